@@ -1,16 +1,14 @@
 //! Records that a topic need not keep go by themselves, and offsets go on.
 
-mod support;
-
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use support::batch::Batch;
-use support::calls::{
+use crate::support::batch::Batch;
+use crate::support::calls::{
     EARLIEST, LATEST, create_topic_with, delete_topic, fetch_all, list_offsets, produce_ok,
 };
-use support::wire::Wire;
-use support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
+use crate::support::wire::Wire;
+use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const BATCHES: i64 = 20;

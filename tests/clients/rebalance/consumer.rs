@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::support::groups::{Consumer, code};
 use super::{Link, Mischief, Random, Shared, Trouble, pause};
+use crate::support::groups::{Consumer, code};
 
 /// What a member says that leaves for good.
 const LEAVES: i32 = -1;

@@ -1,7 +1,5 @@
 //! The handshake traps that broke other brokers, one test each (KIP-511, KIP-482, KIP-584, KIP-896).
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -14,12 +12,13 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use uuid::Uuid;
 
-use support::calls::{
+use crate::support;
+use crate::support::calls::{
     self, code, create_topic, describe_topic, fetch_request, fetch_topic_by_id, metadata_request,
     name,
 };
-use support::wire::{Outcome, Wire, header_v1, request_header};
-use support::{Broker, eventually, unique_topic};
+use crate::support::wire::{Outcome, Wire, header_v1, request_header};
+use crate::support::{Broker, eventually, unique_topic};
 
 const API_VERSIONS: i16 = 18;
 

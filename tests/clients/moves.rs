@@ -1,10 +1,5 @@
 //! Partitions change their core while they are written and read.
 
-mod support;
-
-#[path = "support/clients.rs"]
-mod clients;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,11 +11,16 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use rdkafka::Message;
 use rdkafka::producer::{BaseRecord, Producer};
 
-use clients::{Deliveries, consume, consumer, producer, send};
-use support::batch::Batch;
-use support::calls::{code, create_topic, create_topic_with, fetch_all, name, pin, produce_ok};
-use support::wire::Wire;
-use support::{Broker, Settings, eventually, lacks_own_process, pair_of_cores, unique_topic};
+use crate::clients;
+use crate::clients::{Deliveries, consume, consumer, producer, send};
+use crate::support::batch::Batch;
+use crate::support::calls::{
+    code, create_topic, create_topic_with, fetch_all, name, pin, produce_ok,
+};
+use crate::support::wire::Wire;
+use crate::support::{
+    Broker, Settings, eventually, lacks_own_process, pair_of_cores, unique_topic,
+};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -229,7 +229,7 @@ fn a_skewed_load_evens_out_by_itself() {
     }
 }
 
-/// `cargo test --release --test moves -- --ignored --nocapture`
+/// `cargo test --release --test clients moves:: -- --ignored --nocapture`
 #[test]
 #[ignore = "a measurement"]
 fn pause_and_cost_of_a_move() {

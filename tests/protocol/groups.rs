@@ -1,8 +1,6 @@
 //! Groups on the wire: what each state answers, what survives a killed broker, and the topic that it
 //! all lives in.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -19,14 +17,15 @@ use kafka_protocol::messages::{
     ListGroupsRequest, OffsetFetchRequest,
 };
 
-use support::batch::Batch;
-use support::calls::{self, create_topic, describe_topic, name, produce, text};
-use support::groups::{
+use crate::support;
+use crate::support::batch::Batch;
+use crate::support::calls::{self, create_topic, describe_topic, name, produce, text};
+use crate::support::groups::{
     code, commit, commit_request, committed, find_coordinator, group_id, heartbeat, join,
     join_request, sole_member, sync, sync_request,
 };
-use support::wire::Wire;
-use support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
+use crate::support::wire::Wire;
+use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 

@@ -1,8 +1,6 @@
 //! What Produce accepts and refuses, batch by batch, with Kafka's error for each. Every expectation
 //! was checked against Apache Kafka 4.1.
 
-mod support;
-
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,13 +9,14 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest};
 use uuid::Uuid;
 
-use support::batch::{self, Batch, Record};
-use support::calls::{
+use crate::support;
+use crate::support::batch::{self, Batch, Record};
+use crate::support::calls::{
     LATEST, PRODUCE_BY_NAME, batches, code, create_topic, create_topic_with, fetch, fetch_all,
     fetch_request, init_producer_id, list_offsets, produce, produce_ok, produce_request,
 };
-use support::wire::{Outcome, Wire};
-use support::{Broker, lacks_own_process, unique_topic};
+use crate::support::wire::{Outcome, Wire};
+use crate::support::{Broker, lacks_own_process, unique_topic};
 
 fn now_ms() -> i64 {
     let since = std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970");

@@ -1,8 +1,6 @@
 //! Of each key the newest record stays, at its offset and with its time, and older ones go: the same as
 //! with Apache Kafka, against which this runs too (`tests/interop/with-kafka --config
-//! tests/compaction.toml cargo test --test compaction`).
-
-mod support;
+//! tests/protocol/compaction.toml cargo test --test protocol compaction::`).
 
 use std::collections::HashMap;
 use std::process::Command;
@@ -10,10 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use support::batch::{Batch, GZIP, LZ4, NONE, Record, SNAPPY, ZSTD};
-use support::calls::{alter_brokers, create_topic_with, fetch_all, list_offsets, produce_ok};
-use support::wire::Wire;
-use support::{Settings, eventually, foreign_bootstrap, lacks_own_process, unique_topic};
+use crate::support::batch::{Batch, GZIP, LZ4, NONE, Record, SNAPPY, ZSTD};
+use crate::support::calls::{
+    alter_brokers, create_topic_with, fetch_all, list_offsets, produce_ok,
+};
+use crate::support::wire::Wire;
+use crate::support::{Settings, eventually, foreign_bootstrap, lacks_own_process, unique_topic};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const SEGMENT_BYTES: usize = 1 << 20;

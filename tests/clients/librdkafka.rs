@@ -1,11 +1,6 @@
 //! An unmodified librdkafka against the broker: a million records in each compression, look-ups,
 //! metadata and administration.
 
-mod support;
-
-#[path = "support/clients.rs"]
-mod clients;
-
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -23,9 +18,10 @@ use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{Message, Offset, Timestamp, TopicPartitionList};
 use sha2::{Digest, Sha256};
 
-use clients::{Deliveries, admin, consume, consumer, producer, send};
-use support::calls::{code, text};
-use support::{Broker, eventually, unique_topic};
+use crate::clients;
+use crate::clients::{Deliveries, admin, consume, consumer, producer, send};
+use crate::support::calls::{code, text};
+use crate::support::{Broker, eventually, unique_topic};
 
 const RECORDS: usize = 1_000_000;
 const PARTITIONS: i32 = 12;

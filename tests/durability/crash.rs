@@ -1,10 +1,5 @@
 //! SIGKILL at any moment: what was acknowledged stays, once and in order.
 
-mod support;
-
-#[path = "support/clients.rs"]
-mod clients;
-
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,14 +20,16 @@ use rdkafka::Message;
 use rdkafka::producer::{BaseRecord, Producer};
 use uuid::Uuid;
 
-use clients::{Deliveries, consume, consumer, producer, send};
-use support::batch::Batch;
-use support::calls::{
+use crate::clients;
+use crate::clients::{Deliveries, consume, consumer, producer, send};
+use crate::support;
+use crate::support::batch::Batch;
+use crate::support::calls::{
     LATEST, PRODUCE_BY_NAME, code, create_topic, create_topic_with, create_topics, describe_topic,
     fetch_all, list_offsets, name, produce_ok, produce_request, text,
 };
-use support::wire::{Outcome, Wire, decode_response};
-use support::{Broker, Settings, lacks_own_process, two_cores, unique_topic};
+use crate::support::wire::{Outcome, Wire, decode_response};
+use crate::support::{Broker, Settings, lacks_own_process, two_cores, unique_topic};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 

@@ -1,7 +1,5 @@
 //! Transactions as partitions see them, without a coordinator: WriteTxnMarkers ends them. To ask Apache Kafka
-//! the same: `tests/interop/with-kafka --config tests/markers.toml cargo test --test markers`.
-
-mod support;
+//! the same: `tests/interop/with-kafka --config tests/protocol/markers.toml cargo test --test protocol markers::`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -16,13 +14,13 @@ use kafka_protocol::messages::write_txn_markers_request::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, ProducerId, WriteTxnMarkersRequest};
 
-use support::batch::Batch;
-use support::calls::{
+use crate::support::batch::Batch;
+use crate::support::calls::{
     FETCH_BY_NAME, LATEST, batches, code, create_topic, fetch_request, list_offsets_request, name,
     produce_request, text,
 };
-use support::wire::Wire;
-use support::{Broker, RINGMAIN, Settings, foreign_bootstrap, unique_topic};
+use crate::support::wire::Wire;
+use crate::support::{Broker, RINGMAIN, Settings, foreign_bootstrap, unique_topic};
 
 /// Before version 12 the broker takes no partition into a transaction by itself.
 const PRODUCE: i16 = 11;

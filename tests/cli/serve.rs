@@ -1,11 +1,6 @@
 //! `ringmain serve` as a process: the ready line, the stop, and each start-up error as one line
 //! that says what to do.
 
-mod support;
-
-#[path = "support/confine.rs"]
-mod confine;
-
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -17,13 +12,15 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 
-use support::batch::Batch;
-use support::calls::{
+use crate::confine;
+use crate::support;
+use crate::support::batch::Batch;
+use crate::support::calls::{
     FETCH_BY_NAME, alter_brokers, code, create_topic, create_topic_with, describe_topic, fetch_all,
     fetch_request, metadata_request, produce, produce_ok,
 };
-use support::wire::{Wire, encode_request};
-use support::{
+use crate::support::wire::{Wire, encode_request};
+use crate::support::{
     Broker, Ended, RINGMAIN, Settings, eventually, foreign_bootstrap, run_to_end, temp_dir,
     unique_topic,
 };

@@ -1,8 +1,6 @@
 //! Creating, growing, describing, configuring and deleting topics, with Kafka's error for each
 //! mistake. Every expectation was checked against Apache Kafka 4.1.
 
-mod support;
-
 use std::thread;
 use std::time::Duration;
 
@@ -27,13 +25,14 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use support::batch::Batch;
-use support::calls::{
+use crate::support;
+use crate::support::batch::Batch;
+use crate::support::calls::{
     LATEST, code, create_topic, create_topic_with, create_topics, describe_topic, list_offsets,
     metadata_request, name, produce, produce_ok, text,
 };
-use support::wire::Wire;
-use support::{Broker, eventually, unique_topic};
+use crate::support::wire::Wire;
+use crate::support::{Broker, eventually, unique_topic};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

@@ -1,13 +1,11 @@
 //! `ringmain bench`: what it counts, and the form of what it tells. Never how fast anything is.
 
-mod support;
-
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use support::{Broker, RINGMAIN, temp_dir, unique_topic};
+use crate::support::{Broker, RINGMAIN, temp_dir, unique_topic};
 
 /// The JSON object of `ringmain bench` with these words.
 #[track_caller]

@@ -1,15 +1,13 @@
 //! Records that memory holds no longer come from the segment files, spliced or copied.
 
-mod support;
-
 use kafka_protocol::messages::FetchRequest;
 use sha2::{Digest, Sha256};
 
-use support::Settings;
-use support::batch::{Batch, Received, read_batches};
-use support::calls::{FETCH_BY_NAME, create_topic, fetch_request, produce_ok};
-use support::unique_topic;
-use support::wire::Wire;
+use crate::support::Settings;
+use crate::support::batch::{Batch, Received, read_batches};
+use crate::support::calls::{FETCH_BY_NAME, create_topic, fetch_request, produce_ok};
+use crate::support::unique_topic;
+use crate::support::wire::Wire;
 
 /// Less than what the tests write.
 const TAIL_CACHE: &str = "ringmain.tail.cache.bytes = 1048576\n";

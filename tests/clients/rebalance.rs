@@ -8,15 +8,11 @@
 //! - committed offsets never go back;
 //! - in the end all that was produced is committed.
 //!
-//! `cargo test` runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --test rebalance`
+//! `cargo test` runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --test clients rebalance::`
 //! runs it longer. A failure prints its seed, which `RINGMAIN_REBALANCE_SEED` repeats: the choices, not
 //! the order of threads.
 
-mod support;
-
-#[path = "rebalance/classic.rs"]
 mod classic;
-#[path = "rebalance/consumer.rs"]
 mod consumer;
 
 use std::collections::{BTreeMap, HashMap};
@@ -29,11 +25,12 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::protocol::Request;
 
-use support::batch::Batch;
-use support::calls::{create_topic, fetch_request, produce_request};
-use support::groups::{self, commit_request, find_coordinator};
-use support::wire::{Wire, decode_response, encode_request};
-use support::{Settings, lacks_own_process, unique_topic};
+use crate::support;
+use crate::support::batch::Batch;
+use crate::support::calls::{create_topic, fetch_request, produce_request};
+use crate::support::groups::{self, commit_request, find_coordinator};
+use crate::support::wire::{Wire, decode_response, encode_request};
+use crate::support::{Settings, lacks_own_process, unique_topic};
 
 const PARTITIONS: i32 = 8;
 const MEMBERS: u64 = 6;

@@ -9,20 +9,15 @@
 //! `RINGMAIN_REQUIRE_POWER_CUT=1`. `RINGMAIN_POWER_SEED` repeats the choices of a run as far as
 //! timing lets it; `RINGMAIN_POWER_CUTS` sets how many cuts are tried.
 
-mod support;
-
-#[path = "support/power/mod.rs"]
-mod power;
-
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
-use power::Random;
-use power::device::{Device, Event, Loss, Recording, holds};
-use power::filesystem::{Kind, Mounted, is_unavailable};
-use power::workload::Model;
-use support::{Broker, Settings, foreign_bootstrap, two_cores};
+use crate::power::Random;
+use crate::power::device::{Device, Event, Loss, Recording, holds};
+use crate::power::filesystem::{Kind, Mounted, is_unavailable};
+use crate::power::workload::Model;
+use crate::support::{Broker, Settings, foreign_bootstrap, two_cores};
 
 const DEVICE_BYTES: usize = 192 << 20;
 /// Cuts of one workload; the next one goes on where the last cut left the disk.

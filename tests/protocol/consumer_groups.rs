@@ -1,8 +1,6 @@
 //! Groups of the newer protocol (KIP-848) against the built broker: what survives a killed one, and what
 //! the settings do. The rules of the protocol are tested where they are decided.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -13,10 +11,12 @@ use kafka_protocol::messages::{
     UpdateFeaturesRequest,
 };
 
-use support::calls::{create_topic, name, text};
-use support::groups::{Consumer, code, commit_request, committed, find_coordinator, group_id};
-use support::wire::Wire;
-use support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
+use crate::support::calls::{create_topic, name, text};
+use crate::support::groups::{
+    Consumer, code, commit_request, committed, find_coordinator, group_id,
+};
+use crate::support::wire::Wire;
+use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const UNSUPPORTED_VERSION: i16 = 35;

@@ -4,11 +4,6 @@
 //! Needs root and loop devices; elsewhere the tests say so and pass, unless
 //! `RINGMAIN_REQUIRE_POWER_CUT=1`.
 
-mod support;
-
-#[path = "support/power/mod.rs"]
-mod power;
-
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -20,15 +15,15 @@ use kafka_protocol::messages::delete_records_request::{
 };
 use tempfile::TempDir;
 
-use power::filesystem::{Kind, Mounted, is_unavailable};
-use support::batch::{Batch, Record};
-use support::calls::{
+use crate::power::filesystem::{Kind, Mounted, is_unavailable};
+use crate::support::batch::{Batch, Record};
+use crate::support::calls::{
     EARLIEST, LATEST, create_topic, create_topic_with, delete_topic, fetch_all, list_offsets, name,
     produce,
 };
-use support::groups;
-use support::wire::Wire;
-use support::{Broker, Settings, eventually, foreign_bootstrap, temp_dir};
+use crate::support::groups;
+use crate::support::wire::Wire;
+use crate::support::{Broker, Settings, eventually, foreign_bootstrap, temp_dir};
 
 /// Kafka's clients send again after these: KAFKA_STORAGE_ERROR and REQUEST_TIMED_OUT.
 const RETRIABLE: [i16; 2] = [56, 7];

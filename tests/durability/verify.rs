@@ -1,8 +1,6 @@
 //! `ringmain log verify` against damage of every kind, planted in every file of a data directory. The broker
 //! is the judge: where it refuses to start, or has not all records, the command must have found damage.
 
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,12 +8,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use support::batch::{Batch, Record};
-use support::calls::{
+use crate::support::batch::{Batch, Record};
+use crate::support::calls::{
     create_topic, create_topic_with, fetch, fetch_all, init_producer_id, produce_ok,
 };
-use support::wire::Wire;
-use support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, temp_dir};
+use crate::support::wire::Wire;
+use crate::support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, temp_dir};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const CONFIG: &str = "ringmain.commit.log.bytes = 4194304

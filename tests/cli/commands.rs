@@ -1,8 +1,6 @@
 //! The commands as a person or a script uses them: the built binary, its output and exit codes.
 //! With `RINGMAIN_TEST_BOOTSTRAP` they run against another broker, Apache Kafka for one.
 
-mod support;
-
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -15,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use support::calls::{create_topic_with, fetch_all};
-use support::groups::{Consumer, find_coordinator};
-use support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, unique_topic};
+use crate::support::calls::{create_topic_with, fetch_all};
+use crate::support::groups::{Consumer, find_coordinator};
+use crate::support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, unique_topic};
 
 /// Longer than any of these commands takes on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);

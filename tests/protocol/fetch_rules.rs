@@ -1,8 +1,6 @@
 //! Fetch with its sessions and its waiting, ListOffsets, OffsetForLeaderEpoch and DeleteRecords.
 //! Every expectation was checked against Apache Kafka 4.1.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::delete_records_request::{
@@ -17,14 +15,14 @@ use kafka_protocol::messages::{
     BrokerId, DeleteRecordsRequest, FetchRequest, FetchResponse, OffsetForLeaderEpochRequest,
 };
 
-use support::batch::{self, Batch};
-use support::calls::{
+use crate::support::batch::{self, Batch};
+use crate::support::calls::{
     EARLIEST, FETCH_BY_NAME, LATEST, MAX_TIMESTAMP, batches, code, create_topic, create_topic_with,
     fetch, fetch_all, fetch_request, fetch_topic, list_offsets, list_offsets_request, name,
     produce_ok,
 };
-use support::wire::Wire;
-use support::{Broker, lacks_own_process, unique_topic};
+use crate::support::wire::Wire;
+use crate::support::{Broker, lacks_own_process, unique_topic};
 
 /// A topic of one partition with three batches: offsets 0–2, 3–5, 6–8.
 fn three_batches(wire: &mut Wire, prefix: &str) -> String {

@@ -5,9 +5,9 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupResponse, LeaveGroupRequest};
 
-use super::support::calls::text;
-use super::support::groups::{self, code, group_id, heartbeat_request, join_request};
 use super::{Link, Mischief, PARTITIONS, Random, SESSION, Shared, Trouble, pause};
+use crate::support::calls::text;
+use crate::support::groups::{self, code, group_id, heartbeat_request, join_request};
 
 pub struct Member<'a> {
     shared: &'a Shared,

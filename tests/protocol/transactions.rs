@@ -1,11 +1,6 @@
 //! Transactions on the wire: what the coordinator answers, what survives a killed broker, and a real
 //! client.
 
-mod support;
-
-#[path = "support/clients.rs"]
-mod clients;
-
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
@@ -19,14 +14,15 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::{Value, json};
 
-use support::batch::Batch;
-use support::calls::{create_topic, describe_topic, name, produce_request, text};
-use support::transactions::{
+use crate::clients;
+use crate::support::batch::Batch;
+use crate::support::calls::{create_topic, describe_topic, name, produce_request, text};
+use crate::support::transactions::{
     add, await_state, code, describe, end, find_coordinator, init, init_request, producer,
     transactional_id,
 };
-use support::wire::Wire;
-use support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, unique_topic};
+use crate::support::wire::Wire;
+use crate::support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, unique_topic};
 
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The attribute of a batch that is part of a transaction.

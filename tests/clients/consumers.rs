@@ -1,11 +1,6 @@
 //! Unmodified librdkafka consumers in groups: they share a topic, go on after the broker was killed,
 //! and come back to their place.
 
-mod support;
-
-#[path = "support/clients.rs"]
-mod clients;
-
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,9 +12,10 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
 
-use clients::{Deliveries, producer, send};
-use support::calls::create_topic;
-use support::{Broker, Settings, lacks_own_process, unique_topic};
+use crate::clients;
+use crate::clients::{Deliveries, producer, send};
+use crate::support::calls::create_topic;
+use crate::support::{Broker, Settings, lacks_own_process, unique_topic};
 
 const PARTITIONS: i32 = 4;
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,0 +1,11 @@
+//! The `ringmain` command line: output, exit codes, startup and shutdown.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+#[path = "../support/confine.rs"]
+mod confine;
+
+mod bench;
+mod commands;
+mod serve;

@@ -1,0 +1,12 @@
+//! Real clients under load: librdkafka producers and consumers, rebalances, partition moves.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+#[path = "../support/clients.rs"]
+mod clients;
+
+mod consumers;
+mod librdkafka;
+mod moves;
+mod rebalance;

@@ -1,0 +1,14 @@
+//! Acknowledged data survives kills, power cuts, full disks, damage and upgrades.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+#[path = "../support/clients.rs"]
+mod clients;
+#[path = "../support/power/mod.rs"]
+mod power;
+
+mod crash;
+mod disk_full;
+mod power_cut;
+mod verify;

@@ -1,0 +1,19 @@
+//! Kafka's protocol on the wire, request by request.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+#[path = "../support/clients.rs"]
+mod clients;
+
+mod cold_reads;
+mod compaction;
+mod consumer_groups;
+mod fetch_rules;
+mod groups;
+mod handshake;
+mod markers;
+mod produce_rules;
+mod retention;
+mod topic_rules;
+mod transactions;
