@@ -31,6 +31,11 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub const RINGMAIN: &str = env!("CARGO_BIN_EXE_ringmain");
 
+/// The built broker, or the one that `RINGMAIN_TEST_BINARY` names, such as an earlier release.
+fn broker_binary() -> String {
+    std::env::var("RINGMAIN_TEST_BINARY").unwrap_or_else(|_| RINGMAIN.to_owned())
+}
+
 /// The address of the broker that the person wants tested, if not the built one.
 pub fn foreign_bootstrap() -> Option<String> {
     std::env::var("RINGMAIN_TEST_BOOTSTRAP").ok()
@@ -169,7 +174,7 @@ impl Settings {
 
     pub fn command_without_config(&self, data_dir: &Path) -> Command {
         let mut words = self.wrapper.clone();
-        words.push(RINGMAIN.to_owned());
+        words.push(broker_binary());
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
         command.args(["serve", "--listen", &self.listen, "--admin", &self.admin]);
