@@ -94,6 +94,7 @@ impl SimDisk {
                 capacity_bytes: None,
                 flushes_lie: false,
                 writes_lie: false,
+                fetched_bytes: BTreeMap::new(),
             })),
         }
     }
@@ -382,6 +383,7 @@ impl Disk for SimDisk {
         Ok(SimFile {
             disk: self.clone(),
             inode,
+            is_shared: false,
         })
     }
 
@@ -524,6 +526,17 @@ impl Disk for SimDisk {
 pub struct SimFile {
     disk: SimDisk,
     inode: usize,
+    /// Whether the handle came from an extent: what it reads may be spliced to a socket.
+    is_shared: bool,
+}
+
+impl SimFile {
+    /// Applies a change, which must leave fetched bytes as they are (see [`super::splice`]).
+    async fn change(&self, change: ChangeKind) -> io::Result<()> {
+        let is_harmless = self.disk.lock().keeps_fetched_bytes(self.inode, &change)?;
+        assert!(is_harmless, "bytes changed after they were fetched");
+        self.disk.change_file(self.inode, change).await
+    }
 }
 
 impl DiskFile for SimFile {
@@ -543,7 +556,7 @@ impl DiskFile for SimFile {
             position,
             bytes: buffer.to_vec(),
         };
-        self.disk.change_file(self.inode, write).await
+        self.change(write).await
     }
 
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
@@ -561,7 +574,12 @@ impl DiskFile for SimFile {
                 let current = &state.file(self.inode)?.current;
                 let start = (position as usize).min(current.len());
                 let end = start.saturating_add(len).min(current.len());
-                Ok(current[start..end].to_vec())
+                let bytes = current[start..end].to_vec();
+                if self.is_shared {
+                    let fetched = state.fetched_bytes.entry(self.inode).or_default();
+                    *fetched = end.max(*fetched);
+                }
+                Ok(bytes)
             })
             .await
     }
@@ -577,9 +595,7 @@ impl DiskFile for SimFile {
     }
 
     async fn truncate(&self, len: u64) -> io::Result<()> {
-        self.disk
-            .change_file(self.inode, ChangeKind::Size(len))
-            .await
+        self.change(ChangeKind::Size(len)).await
     }
 
     async fn size(&self) -> io::Result<u64> {
@@ -589,7 +605,10 @@ impl DiskFile for SimFile {
     }
 
     fn share(&self) -> io::Result<SimFile> {
-        Ok(self.clone())
+        Ok(Self {
+            is_shared: true,
+            ..self.clone()
+        })
     }
 
     fn splice_source(_shared: &SimFile) -> Option<SpliceSource> {

@@ -13,6 +13,11 @@
 //! that made its bytes visible: the kernel drops the pages of a range when a direct write to it is
 //! complete, held by a pipe or not, and before that write resolves. (A pipe keeps the page that it
 //! has, whose visible bytes are the same.)
+//!
+//! **Invariant:** bytes that a fetch could see never change in their file. Sockets reference spliced pages until
+//! the peer has read them, which we cannot observe. So a segment is truncated only behind its last batch, a
+//! rewritten block repeats its earlier bytes, compaction writes a new file, and removal only unlinks. The
+//! simulated disk asserts this for every write and truncation.
 
 use std::collections::VecDeque;
 use std::io;

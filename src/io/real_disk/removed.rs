@@ -1,8 +1,11 @@
-//! The space of removed files, given back a piece at a time.
+//! Frees the space of removed segments on a thread of its own.
 //!
-//! A file system that is mounted with `discard` may tell the device of all that a removal frees before the
-//! removal ends, and every write and flush waits meanwhile: some 90 ms for 128 MiB. So a large file's name goes
-//! at once, and then its space, in pieces with breaks between them. Whoever reads the file still has all of it.
+//! The last close of an unlinked file frees its extents, which can take a second for a GiB on a file system
+//! mounted with `discard`. This thread keeps a descriptor until all readers have closed theirs, so that no
+//! executor makes that call.
+//!
+//! The file is never truncated. A socket can reference its page cache folios long after the last descriptor is
+//! closed, and truncation zeroes the cut part of a folio in place (see [`crate::io::splice`]).
 #![allow(unsafe_code)]
 
 use std::ffi::OsStr;
@@ -14,16 +17,12 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::base::limits::REMOVED_FILES_MAX;
 
-/// What is freed at a time. Smaller files go at once. The device answers nobody meanwhile: some 0.8 ms, where
-/// 4 MiB take 4 ms.
-const PIECE_BYTES: u64 = 512 << 10;
-
-/// Where a whole piece takes less, the device does not hear of it now, and the rest goes at once.
-const PIECE_TIME_MIN: Duration = Duration::from_micros(150);
+/// Files up to this size are freed by whoever removes them.
+const SMALL_FILE_BYTES: u64 = 512 << 10;
 
 /// How long a file is left alone that somebody reads.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -43,7 +42,6 @@ static THREAD: LazyLock<Option<SyncSender<Removed>>> = LazyLock::new(|| {
 #[derive(Debug)]
 pub struct Removed {
     file: File,
-    len: u64,
 }
 
 impl Removed {
@@ -53,12 +51,11 @@ impl Removed {
             return None;
         }
         let metadata = std::fs::symlink_metadata(path).ok()?;
-        let len = metadata.len();
-        if !metadata.is_file() || len <= PIECE_BYTES {
+        if !metadata.is_file() || metadata.len() <= SMALL_FILE_BYTES {
             return None;
         }
-        let file = File::options().write(true).open(path).ok()?;
-        Some(Self { file, len })
+        let file = File::open(path).ok()?;
+        Some(Self { file })
     }
 
     /// Has the space freed in the background.
@@ -97,42 +94,14 @@ impl Removed {
             _ => Err(io::Error::last_os_error()),
         }
     }
-
-    fn free_in_pieces(self) -> io::Result<()> {
-        let mut len = self.len;
-        while len > 0 {
-            // At multiples of a piece no page is cut, which may be on its way to a client still.
-            let left = (len - 1) / PIECE_BYTES * PIECE_BYTES;
-            let began = Instant::now();
-            self.file.set_len(left)?;
-            let took = began.elapsed();
-            if len - left == PIECE_BYTES && took < PIECE_TIME_MIN {
-                break;
-            }
-            // Two thirds of the device's time are for others.
-            thread::sleep(2 * took);
-            len = left;
-        }
-        Ok(())
-    }
 }
 
 fn free_all(removed: &Receiver<Removed>, again: &SyncSender<Removed>) {
     for file in removed {
-        if file.has_a_name() {
-            continue;
-        }
-        match file.is_in_use() {
-            Ok(true) => {
-                thread::sleep(LOOK_EVERY);
-                // Without room it goes when its last reader is done.
-                let _ = again.try_send(file);
-            }
-            Ok(false) => {
-                let _ = file.free_in_pieces();
-            }
-            // Nobody can tell whether it is read.
-            Err(_) => {}
+        if !file.has_a_name() && file.is_in_use().unwrap_or(false) {
+            thread::sleep(LOOK_EVERY);
+            // Without room it goes when its last reader is done.
+            let _ = again.try_send(file);
         }
     }
 }

@@ -104,9 +104,19 @@ fn a_removed_file_keeps_its_bytes_while_somebody_reads_it() {
         reader.read_exact_at(&mut last, LEN as u64 - 10).unwrap();
         assert_eq!((last, size_bytes()), ([7; 10], LEN));
         drop(reader);
-        while size_bytes() == LEN {
+        let descriptors = || {
+            let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+            let targets = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
+            targets
+                .filter(|target| {
+                    target.starts_with(&dir) && target.ends_with("large.log (deleted)")
+                })
+                .count()
+        };
+        while descriptors() > 1 {
             executor::sleep(Duration::from_millis(10)).await;
         }
+        assert_eq!(size_bytes(), LEN, "a socket may still hold its pages");
     });
 }
 

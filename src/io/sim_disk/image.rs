@@ -31,6 +31,8 @@ pub(super) struct SimState {
     pub(super) capacity_bytes: Option<u64>,
     pub(super) flushes_lie: bool,
     pub(super) writes_lie: bool,
+    /// By inode: the length of the prefix that fetches have read from.
+    pub(super) fetched_bytes: BTreeMap<usize, usize>,
 }
 
 #[derive(Debug)]
@@ -86,6 +88,25 @@ pub(super) enum ChangeKind {
 pub(super) const ROOT: usize = 0;
 
 impl SimState {
+    pub(super) fn keeps_fetched_bytes(
+        &mut self,
+        inode: usize,
+        change: &ChangeKind,
+    ) -> io::Result<bool> {
+        let fetched = self.fetched_bytes.get(&inode).copied().unwrap_or(0);
+        let current = &self.file(inode)?.current;
+        Ok(match change {
+            ChangeKind::Size(len) => *len >= fetched as u64,
+            ChangeKind::Write { position, bytes } => {
+                let before = current.get(*position as usize..fetched).unwrap_or_default();
+                before
+                    .iter()
+                    .zip(bytes)
+                    .all(|(before, after)| before == after)
+            }
+        })
+    }
+
     pub(super) fn add(&mut self, inode: Inode) -> usize {
         self.inodes.push(inode);
         self.inodes.len() - 1
