@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::executor;
 use super::splice::SpliceSource;
+use crate::base::TimestampMs;
 
 /// Work that runs beside its starter on the same executor.
 pub type LocalTask = Pin<Box<dyn Future<Output = ()>>>;
@@ -87,6 +88,14 @@ pub trait Disk: Clone + 'static {
     /// The former contents are overwritten in place: until it resolves, a crash leaves any mixture
     /// of both. What must be replaced whole is written beside it and renamed.
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
+    /// The modification time of a file; `None` on a disk that keeps no times.
+    async fn modified(&self, _path: &Path) -> io::Result<Option<TimestampMs>> {
+        Ok(None)
+    }
+    /// Sets the modification time of a file. Not flushed.
+    async fn set_modified(&self, _path: &Path, _time: TimestampMs) -> io::Result<()> {
+        Ok(())
+    }
     /// Lets all tasks run that can, and all I/O of the executor that is complete be noticed, the
     /// sockets' included.
     async fn settle(&self);

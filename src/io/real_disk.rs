@@ -8,11 +8,11 @@
 use std::io::{self, Write};
 use std::ops::{Deref, DerefMut};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use glommio::io::{DmaBuffer, DmaFile, OpenOptions, OwnedDmaFile};
@@ -24,6 +24,7 @@ use super::executor;
 use super::pace;
 use super::ring::{self, StableBytes, StableBytesMut};
 use super::splice::SpliceSource;
+use crate::base::TimestampMs;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use removed::Removed;
 
@@ -229,6 +230,20 @@ impl Disk for RealDisk {
         let (path, contents) = (path.to_owned(), contents.to_vec());
         blocking(move || write_whole(&path, &contents).map_err(|error| with_path(&path, error)))
             .await
+    }
+
+    async fn modified(&self, path: &Path) -> io::Result<Option<TimestampMs>> {
+        let path = path.to_owned();
+        let metadata = blocking(move || std::fs::metadata(path)).await?;
+        let time_ms = metadata.mtime().saturating_mul(1000);
+        let time_ms = time_ms.saturating_add(metadata.mtime_nsec() / 1_000_000);
+        Ok(Some(TimestampMs(time_ms)))
+    }
+
+    async fn set_modified(&self, path: &Path, time: TimestampMs) -> io::Result<()> {
+        let path = path.to_owned();
+        let time = UNIX_EPOCH + Duration::from_millis(time.0.try_into().unwrap_or(0));
+        blocking(move || std::fs::File::open(path)?.set_modified(time)).await
     }
 
     async fn settle(&self) {

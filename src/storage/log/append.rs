@@ -66,6 +66,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             state.begin_segment(inner.derived.borrow().encode_snapshot(), now);
         }
         inner.place(&mut state, &batch);
+        state.active().last_append.set(Some(now));
         let commit_log = inner.core.commit_log();
         let inline_bytes_max = commit_log
             .as_ref()

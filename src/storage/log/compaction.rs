@@ -543,9 +543,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         size_bytes: u64,
         index: SegmentIndex,
     ) -> io::Result<()> {
-        let Some(first) = group.first() else {
+        let (Some(first), Some(last)) = (group.first(), group.last()) else {
             return Ok(());
         };
+        let last_append = self.last_append(&last.segment).await.ok();
         self.core.disk.sync_dir(&self.dir).await?;
         for candidate in group {
             candidate.segment.doom().await;
@@ -559,6 +560,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .put_in_place(&self.core.disk, &self.dir, &bases)
             .await?;
         let segment = Segment::rolled(replacement.base, first.segment.created, size_bytes);
+        segment.last_append.set(last_append);
+        self.save_last_append(&segment, &index).await;
         let saved = self
             .save_index(&segment, &index, size_bytes, replacement.end)
             .await;

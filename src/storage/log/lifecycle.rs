@@ -306,6 +306,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 active.allocated_bytes.set(size_bytes);
             }
             let index = active.index.borrow_mut().take();
+            if let Some(index) = &index {
+                inner.save_last_append(&active, index).await;
+            }
             if let Some(mut index) = index
                 && active.index_saved_bytes.get() < size_bytes
             {
@@ -512,6 +515,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             index.note_time();
             let size_bytes = segment.size_bytes.get();
             let end = inner.written_end(&segment);
+            inner.save_last_append(&segment, &index).await;
             let saved = inner.save_index(&segment, &index, size_bytes, end).await;
             match saved {
                 Ok(()) => {

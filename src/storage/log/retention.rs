@@ -9,7 +9,7 @@ use crate::base::{Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
-use crate::storage::index::decode_times;
+use crate::storage::index::{SegmentIndex, decode_times};
 use crate::storage::names::FileKind;
 
 /// Time indexes that are read with one call.
@@ -98,7 +98,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Of the records of the `nth` segment; when it was begun or opened, where they tell no time.
+    /// Of the records of the `nth` segment; the time of its last append where none has a timestamp.
     pub(super) async fn greatest_timestamp(
         &self,
         segments: &[Rc<Segment<D::File>>],
@@ -114,15 +114,38 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Ok(known);
         }
         self.load_index(segment).await?;
-        let greatest = self.ask_index(segment, |index| index.max_timestamp());
-        let greatest = greatest.map(|(timestamp, _)| timestamp);
-        let greatest = greatest
-            .filter(|timestamp| timestamp.0 >= 0)
-            .unwrap_or(segment.created);
-        if segment.index.borrow().is_none() {
+        let is_final = segment.index.borrow().is_none();
+        let greatest = match self.ask_index(segment, record_time) {
+            Some(greatest) => greatest,
+            None => self.looked_at(segment, self.last_append(segment).await)?,
+        };
+        if is_final {
             segment.greatest_timestamp.set(Some(greatest));
         }
         Ok(greatest)
+    }
+
+    /// When the segment got its last batch, or a later time.
+    pub(super) async fn last_append(&self, segment: &Segment<D::File>) -> io::Result<TimestampMs> {
+        let time = match segment.last_append.get() {
+            None if segment.exists.get() => {
+                self.core.disk.modified(&self.segment_path(segment)).await?
+            }
+            known => known,
+        };
+        Ok(time.unwrap_or(segment.created))
+    }
+
+    /// Stores the time of the last append as the modification time of a finished file whose records have no
+    /// timestamps. Write-back, trimming and compaction happen later than the append, and would restart its age.
+    pub(super) async fn save_last_append(&self, segment: &Segment<D::File>, index: &SegmentIndex) {
+        let (None, Some(time)) = (record_time(index), segment.last_append.get()) else {
+            return;
+        };
+        let path = self.segment_path(segment);
+        if let Err(error) = self.core.disk.set_modified(&path, time).await {
+            tracing::warn!(file = %path.display(), %error, "cannot set the modification time; after a restart the segment may be retained longer");
+        }
     }
 
     /// Learns the greatest timestamps of segments from the last entries of their time indexes, where those files
@@ -143,6 +166,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             segment.greatest_timestamp.set(newest);
         }
     }
+}
+
+/// The greatest timestamp of a segment, if any of its records has one.
+fn record_time(index: &SegmentIndex) -> Option<TimestampMs> {
+    let (timestamp, _) = index.max_timestamp()?;
+    (timestamp.0 >= 0).then_some(timestamp)
 }
 
 impl<F: DiskFile> LogState<F> {

@@ -60,8 +60,10 @@ impl Drop for Opening {
 
 pub struct Segment<F: DiskFile> {
     pub base: Offset,
-    /// When the segment was begun; its age counts from here while its records tell none.
+    /// When the segment was begun or opened; `segment.ms` counts from here while its records tell no time.
     pub created: TimestampMs,
+    /// The broker's clock at the last append; `None` where only the file's modification time tells.
+    pub last_append: Cell<Option<TimestampMs>>,
     /// Bytes of batches, pending ones included.
     pub size_bytes: Cell<u64>,
     /// Bytes of batches that the device has whole.
@@ -97,6 +99,7 @@ pub struct Segment<F: DiskFile> {
 pub struct SegmentParts {
     pub base: Offset,
     created: TimestampMs,
+    last_append: Option<TimestampMs>,
     size_bytes: u64,
     allocated_bytes: u64,
     exists: bool,
@@ -113,6 +116,7 @@ impl<F: DiskFile> Segment<F> {
         SegmentParts {
             base: self.base,
             created: self.created,
+            last_append: self.last_append.get(),
             size_bytes: self.size_bytes.get(),
             allocated_bytes: self.allocated_bytes.get(),
             exists: self.exists.get(),
@@ -127,6 +131,7 @@ impl<F: DiskFile> Segment<F> {
         let segment = Self::rolled(parts.base, parts.created, parts.size_bytes);
         segment.allocated_bytes.set(parts.allocated_bytes);
         segment.exists.set(parts.exists);
+        segment.last_append.set(parts.last_append);
         segment.index_saved_bytes.set(parts.index_saved_bytes);
         segment.greatest_timestamp.set(parts.greatest_timestamp);
         *segment.index.borrow_mut() = parts.index;
@@ -139,6 +144,7 @@ impl<F: DiskFile> Segment<F> {
         Self {
             base,
             created,
+            last_append: Cell::new(None),
             size_bytes: Cell::new(0),
             written_bytes: Cell::new(0),
             staged_bytes: Cell::new(0),

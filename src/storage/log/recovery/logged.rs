@@ -155,6 +155,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             && self.references.is_empty()
             && self.config.flush_messages <= 1
             && !self.folder.has_kept_entries
+            // Without timestamps, retention goes by the file's modification time, which must cover them.
+            && BatchView::header(&patch.bytes).is_ok_and(|first| first.max_timestamp().0 >= 0)
     }
 
     /// The batches of a patch that follows what is written, which the derived state has afterwards.
