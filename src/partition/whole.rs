@@ -493,7 +493,7 @@ impl<D: Disk> Partition<D> {
         }
         let found = self
             .log
-            .read(range.from, bytes_max as u64, range.until, at_least_one)
+            .read_records(range.from, bytes_max as u64, range.until, at_least_one)
             .await;
         let found = found.map_err(read_error)?;
         let aborted = lists_aborted.then(|| {

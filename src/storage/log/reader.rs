@@ -2,6 +2,7 @@
 //! stretch of a file, found through the index and a look at the headers.
 
 use std::io;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -10,6 +11,7 @@ use super::scan::{Found, Scanner};
 use super::segment::{OpenFile, Segment};
 use super::{Condition, Log, LogInner, LogState};
 use crate::base::Offset;
+use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::io::disk::{Disk, DiskFile, Extent, OpenMode};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
@@ -56,6 +58,19 @@ impl<S> ReadOutcome<S> {
 
 type Shared<D> = <<D as Disk>::File as DiskFile>::Shared;
 
+/// The arguments of [`Log::read`] beside the offset.
+#[derive(Debug, Clone, Copy)]
+struct ReadLimits {
+    max_bytes: u64,
+    visible_end: Offset,
+    minimum_one_batch: bool,
+    /// See [`Log::read_records`].
+    skips_empty: bool,
+}
+
+/// What was read, or the offset at which to try next.
+type ReadStep<D> = ControlFlow<ReadOutcome<Shared<D>>, Offset>;
+
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Finds the batches from the one that contains `offset` on: whole batches that end below
     /// `visible_end` and are `max_bytes` together at most. A first batch that is larger is found
@@ -71,11 +86,63 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         visible_end: Offset,
         minimum_one_batch: bool,
     ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
+        let limits = ReadLimits {
+            max_bytes,
+            visible_end,
+            minimum_one_batch,
+            skips_empty: false,
+        };
+        self.read_within(offset, limits).await
+    }
+
+    /// As [`read`](Self::read), for consumers: starts at the first batch that has records. Compaction leaves
+    /// empty batches, and some clients never advance past a response without a record. Where only empty batches
+    /// are visible the last one is returned, which takes the other clients to `visible_end`.
+    pub(crate) async fn read_records(
+        &self,
+        offset: Offset,
+        max_bytes: u64,
+        visible_end: Offset,
+        minimum_one_batch: bool,
+    ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
+        let limits = ReadLimits {
+            max_bytes,
+            visible_end,
+            minimum_one_batch,
+            skips_empty: true,
+        };
+        self.read_within(offset, limits).await
+    }
+
+    async fn read_within(
+        &self,
+        mut offset: Offset,
+        limits: ReadLimits,
+    ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
+        loop {
+            match self.read_segment(offset, limits).await? {
+                Break(outcome) => return Ok(outcome),
+                Continue(next) => offset = next,
+            }
+        }
+    }
+
+    async fn read_segment(
+        &self,
+        offset: Offset,
+        limits: ReadLimits,
+    ) -> Result<ReadStep<D>, ReadError> {
+        let ReadLimits {
+            max_bytes,
+            visible_end,
+            minimum_one_batch,
+            ..
+        } = limits;
         let segment = {
             let mut state = self.inner.state.borrow_mut();
             state.check_readable(offset)?;
             if offset >= visible_end || offset >= state.log_end {
-                return Ok(ReadOutcome::default());
+                return Ok(Break(ReadOutcome::default()));
             }
             state.drop_evicted();
             let first = state
@@ -88,7 +155,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 visible_end,
                 minimum_one_batch,
             ) {
-                return Ok(outcome);
+                return Ok(Break(outcome));
             }
             let after = state
                 .segments
@@ -105,15 +172,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
         };
         if max_bytes == 0 && !minimum_one_batch {
-            return Ok(ReadOutcome::cut_short());
+            return Ok(Break(ReadOutcome::cut_short()));
         }
-        let found = self
-            .inner
-            .read_file(&segment, offset, max_bytes, visible_end, minimum_one_batch)
-            .await;
+        let found = self.inner.read_file(&segment, offset, limits).await;
         if found.is_err() && self.inner.is_replaced(&segment).await {
-            let again = self.read(offset, max_bytes, visible_end, minimum_one_batch);
-            return Box::pin(again).await;
+            return Ok(Continue(offset));
         }
         let found = found?;
         // What follows from the batches may have gone with the log, or with its front.
@@ -190,24 +253,39 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         &self,
         segment: &Rc<Segment<D::File>>,
         offset: Offset,
-        max_bytes: u64,
-        visible_end: Offset,
-        minimum_one_batch: bool,
-    ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
+        limits: ReadLimits,
+    ) -> Result<ReadStep<D>, ReadError> {
+        let ReadLimits {
+            max_bytes,
+            visible_end,
+            minimum_one_batch,
+            skips_empty,
+        } = limits;
         self.load_index(segment).await?;
         let open = self.open_for_reading(segment).await?;
         let limit = segment.written_bytes.get();
         let mut scanner = Scanner::look(&open.file, limit);
         let from = self.ask_index(segment, |index| index.position_at_or_before(offset));
-        let found = self.find_batch(segment, &mut scanner, from, offset).await?;
+        let mut found = self.find_batch(segment, &mut scanner, from, offset).await?;
+        while skips_empty
+            && let Some((start, end, last_offset)) = found
+            && end - start == BATCH_HEADER_BYTES as u64
+            && last_offset.next() < visible_end
+        {
+            let next = last_offset.next();
+            found = self.find_batch(segment, &mut scanner, end, next).await?;
+            if found.is_none() {
+                return Ok(Continue(next));
+            }
+        }
         let Some((start, first_end, last_offset)) = found else {
-            return Ok(ReadOutcome::default());
+            return Ok(Break(ReadOutcome::default()));
         };
         if last_offset >= visible_end {
-            return Ok(ReadOutcome::default());
+            return Ok(Break(ReadOutcome::default()));
         }
         if first_end - start > max_bytes && !minimum_one_batch {
-            return Ok(ReadOutcome::cut_short());
+            return Ok(Break(ReadOutcome::cut_short()));
         }
         let end_max = start.saturating_add(max_bytes).min(limit);
         let mut end = first_end;
@@ -235,7 +313,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let shared = self.looked_at(segment, open.share())?;
         let end_offset = self.ask_index(segment, |index| index.end_before(end));
         let end_offset = end_offset.unwrap_or_else(|| self.written_end(segment));
-        Ok(ReadOutcome {
+        Ok(Break(ReadOutcome {
             end: end_offset,
             has_more: end_offset < visible_end,
             extents: vec![Extent::File {
@@ -244,7 +322,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 len: end - start,
             }],
             len: end - start,
-        })
+        }))
     }
 
     /// The batch that contains `offset`, or the next one: its start, its end, its last offset.
