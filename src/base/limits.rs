@@ -12,6 +12,17 @@ pub const TOPIC_NAME_CHARS_MAX: usize = 249;
 /// The fixed part of a record batch of magic 2, in bytes (Kafka protocol, record batch).
 pub const BATCH_HEADER_BYTES: usize = 61;
 
+/// What the records of a produced batch may expand to, in bytes, unless `max.message.bytes` is larger. Compaction
+/// and consumers hold them in memory at once; librdkafka gives up at 100 MB. Beyond it: INVALID_RECORD.
+pub(crate) const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
+
+/// Threads that decompress and compress large batches for one core. Further batches wait.
+pub(crate) const WORKER_THREADS_PER_CORE_MAX: usize = 4;
+
+/// Bytes of small batches that wait on one core for a worker thread or behind a batch that does; large ones
+/// count against `ringmain.network.in.bytes`. Beyond it: KAFKA_STORAGE_ERROR, which producers retry.
+pub(crate) const QUEUED_BATCH_BYTES_PER_CORE_MAX: usize = 256 << 20;
+
 /// A piece of a reply up to this size, in bytes, is copied into one buffer with its neighbours
 /// instead of being referenced: below it a copy costs less than the bookkeeping.
 pub const COPIED_PIECE_BYTES_MAX: usize = 16 * 1024;

@@ -21,6 +21,8 @@ use crate::shard::scatter::{Scattered, scatter};
 
 /// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
 pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> BrokerStarted {
+    // The connection yields by bytes read, but a few bytes of a compressed batch can take milliseconds.
+    executor::yield_if_needed().await;
     let Frame { bytes, permits } = frame;
     let request = match ProduceRequest::decode(bytes, &header) {
         Ok(request) => request,

@@ -99,6 +99,10 @@ pub trait Disk: Clone + 'static {
     /// Lets all tasks run that can, and all I/O of the executor that is complete be noticed, the
     /// sockets' included.
     async fn settle(&self);
+    /// Runs CPU-heavy work where it does not stall the executor. A simulation runs it in place.
+    async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        work()
+    }
 }
 
 /// What is not there need not be removed.

@@ -18,3 +18,4 @@ pub mod sim_disk;
 pub mod sim_executor;
 pub mod socket;
 pub mod splice;
+pub(crate) mod workers;

@@ -249,6 +249,10 @@ impl Disk for RealDisk {
     async fn settle(&self) {
         executor::yield_to_ring().await;
     }
+
+    async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        super::workers::run(work).await
+    }
 }
 
 fn read_whole(path: &Path) -> io::Result<Vec<u8>> {

@@ -22,17 +22,18 @@ use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId}
 use crate::config::{CompressionType, TimestampType, TopicConfig};
 use crate::io::disk::{Disk, DiskFile, Extent};
 use crate::protocol::batch::{self, BatchHeader, Compression};
+use crate::protocol::ingest::{Ingest, Ingested};
 use crate::protocol::marker::EndMarker;
-use crate::protocol::records::{self, RecordsError, ValidBatch, ValidationRules};
+use crate::protocol::records::{RecordsError, ValidBatch, ValidationRules};
 use crate::storage::commit::format::Entry;
 use crate::storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
     encode_partition_metadata, place_file, replace_file,
 };
 use crate::storage::{
-    AbortedTransaction, AppendBatch, AppendError, BatchView, Compacted, CompactionRules,
-    CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup, OpenError, PartitionCheckpoint,
-    ReadError, Retention,
+    AbortedTransaction, AppendBatch, AppendError, Compacted, CompactionRules, CoreStorage, Log,
+    LogConfig, LogEvents, LogIdentity, LogSetup, OpenError, PartitionCheckpoint, ReadError,
+    Retention,
 };
 
 pub use cost::Cost;
@@ -252,19 +253,44 @@ impl<D: Disk> Partition<D> {
         produce_version: i16,
         now: TimestampMs,
     ) -> Result<Produced, PartitionError> {
-        self.state.borrow().check_leadership(LeaderEpoch::UNKNOWN)?;
+        let ingested = self.ingest(produce_version, now).run(records)?;
+        self.append_ingested(ingested, now)
+    }
+
+    /// The first half of [`Partition::produce`], which any thread can run.
+    pub(crate) fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
         let config = self.config.borrow();
-        let log_append_time = is_log_append_time(&config);
         let rules = ValidationRules {
             produce_version,
             batch_bytes_max: config.max_message_bytes as usize,
             keys_required: config.cleanup_policy.compact,
-            log_append_time,
+            log_append_time: is_log_append_time(&config),
             timestamp_before_ms_max: saturated(config.message_timestamp_before_max_ms),
             timestamp_after_ms_max: saturated(config.message_timestamp_after_max_ms),
             now,
         };
-        let valid = records::validate(&records, &rules)?;
+        let compression = stored_compression(&config);
+        let level = compression.and_then(|codec| compression_level(&config, codec));
+        Ingest {
+            rules,
+            compression,
+            level,
+        }
+    }
+
+    /// The second half of [`Partition::produce`].
+    pub(crate) fn append_ingested(
+        &self,
+        ingested: Ingested,
+        now: TimestampMs,
+    ) -> Result<Produced, PartitionError> {
+        self.state.borrow().check_leadership(LeaderEpoch::UNKNOWN)?;
+        let Ingested {
+            records,
+            valid,
+            log_append_time,
+        } = ingested;
+        let config = self.config.borrow();
         let header = valid.header;
         let is_transactional = header.attributes.is_transactional();
         if header.has_producer() || is_transactional {
@@ -281,13 +307,6 @@ impl<D: Disk> Partition<D> {
                 return Ok(self.produced(first, last, &config, known.timestamp, 0, 0));
             }
         }
-        let records = match stored_compression(&config) {
-            Some(wanted) if header.attributes.compression() != Some(wanted) => {
-                let level = compression_level(&config, wanted);
-                records::recompress(&records, wanted, level, rules.batch_bytes_max)?
-            }
-            _ => records,
-        };
         let bytes = records.len() as u64;
         let base_offset = self.append(records, &valid, log_append_time, now)?;
         let last_offset = base_offset.plus(i64::from(header.last_offset_delta));
@@ -545,14 +564,11 @@ impl<D: Disk> Partition<D> {
         };
         let (found, below) = match plan {
             Plan::Answer(answer) => return Ok(answer),
-            Plan::FindTimestamp { timestamp, below } => (
-                self.log
-                    .offset_for_time(timestamp, below, &find_record)
-                    .await,
-                below,
-            ),
+            Plan::FindTimestamp { timestamp, below } => {
+                (self.log.search_time(timestamp, below, None).await, below)
+            }
             Plan::FindMaxTimestamp => {
-                let found = self.log.max_timestamp(&find_record).await;
+                let found = self.log.search_max_timestamp(None).await;
                 if let Ok(Some(found)) = &found {
                     self.wait_committed(found.offset.next()).await?;
                 }
@@ -892,14 +908,6 @@ fn appended_batch(
         timestamp,
         is_transactional: header.attributes.is_transactional(),
     }
-}
-
-fn find_record(
-    batch: &BatchView<'_>,
-    timestamp: TimestampMs,
-    from: Offset,
-) -> Result<Option<(TimestampMs, Offset)>, String> {
-    records::first_not_older(batch.bytes(), timestamp, from).map_err(|error| error.to_string())
 }
 
 fn append_error(error: AppendError) -> PartitionError {

@@ -3,11 +3,13 @@
 //! A batch keeps its first and last offset and its producer's sequence numbers, whatever is left of its
 //! records; these keep their offsets and timestamps.
 
+use std::borrow::Cow;
+
 use bytes::{Bytes, BytesMut};
 
 use super::batch::{self, BatchHeader, Compression};
 use super::builder::put_record;
-use super::compression::compress;
+use super::compression::{DECOMPRESSED_BYTES_MAX, compress_sized};
 use super::contents::{BatchContents, ContentsError, RecordContents};
 use crate::base::TimestampMs;
 use crate::base::limits::BATCH_HEADER_BYTES;
@@ -29,8 +31,8 @@ pub enum Remains {
     Nothing,
 }
 
-/// A batch whose records have more than this without compression, in bytes, is not compacted.
-pub const RECORDS_BYTES_MAX: u64 = 128 << 20;
+/// A batch whose records have this much without compression, in bytes, is not compacted. Produce accepts less.
+pub const RECORDS_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX;
 
 /// Records that are looked at together.
 pub const RECORDS_AT_A_TIME: usize = 256;
@@ -44,12 +46,24 @@ pub fn compact(
     batch: &[u8],
     markers: Markers,
     is_needed: bool,
-    mut wanted: impl FnMut(&[RecordContents<'_>]) -> Vec<bool>,
+    wanted: impl FnMut(&[RecordContents<'_>]) -> Vec<bool>,
 ) -> Result<Remains, ContentsError> {
     let contents = BatchContents::of_sound(batch, RECORDS_BYTES_MAX)?;
+    compact_contents(batch, &contents, Some(markers), is_needed, wanted)
+}
+
+/// [`compact`] for a batch that is decompressed already. Without `markers`, no tombstone expires.
+pub(crate) fn compact_contents(
+    batch: &[u8],
+    contents: &BatchContents<Cow<'_, [u8]>>,
+    markers: Option<Markers>,
+    is_needed: bool,
+    mut wanted: impl FnMut(&[RecordContents<'_>]) -> Vec<bool>,
+) -> Result<Remains, ContentsError> {
     let header = &contents.header;
     let has_horizon = header.attributes.has_delete_horizon();
-    let are_markers_over = has_horizon && header.base_timestamp <= markers.now;
+    let are_markers_over =
+        has_horizon && markers.is_some_and(|markers| header.base_timestamp <= markers.now);
     let (mut kept, mut kept_count, mut must_note_time) = (Vec::new(), 0, false);
     let mut records = contents.records();
     loop {
@@ -73,12 +87,13 @@ pub fn compact(
             false => Remains::Nothing,
         });
     }
-    if kept_count == header.record_count && !must_note_time {
+    let new_horizon = markers
+        .filter(|_| must_note_time)
+        .map(|markers| TimestampMs(markers.now.0.saturating_add(markers.retention_ms)));
+    if kept_count == header.record_count && new_horizon.is_none() {
         return Ok(Remains::All);
     }
-    let horizon = must_note_time
-        .then(|| TimestampMs(markers.now.0.saturating_add(markers.retention_ms)))
-        .or(has_horizon.then_some(header.base_timestamp));
+    let horizon = new_horizon.or(has_horizon.then_some(header.base_timestamp));
     let kept = contents.records().zip(kept).filter(|(_, is_kept)| *is_kept);
     with_records(batch, header, horizon, kept.map(|(record, _)| record)).map(Remains::Some)
 }
@@ -135,7 +150,7 @@ fn with_records<'a>(
         max_timestamp = max_timestamp.max(one.timestamp);
     }
     let compression = header.attributes.compression().unwrap_or(Compression::None);
-    let packed = compress(compression, &records[..])?;
+    let packed = compress_sized(compression, None, &records[..], Some(records.len() as u64))?;
     let mut head = BytesMut::from(&batch[..BATCH_HEADER_BYTES]);
     batch::set_records(
         &mut head,

@@ -1,9 +1,12 @@
 //! The five compressions of record batches, read as streams: the whole expansion of a batch is
 //! never in memory (except a block of snappy, which bounds itself).
 
+mod decoder;
+
 use std::io::{self, Read};
 
 use super::batch::Compression;
+pub(crate) use decoder::{Decoder, Framing};
 
 /// The expansion of a batch at which it is refused, in bytes: what a compressed bomb may cost.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
@@ -11,41 +14,41 @@ pub const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
 /// The start of snappy in the framing of Java's xerial library; then come two versions of four
 /// bytes, and blocks with a length of four bytes each. Others send one bare block.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-const XERIAL_HEADER_BYTES: usize = 16;
+const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
-/// The least that snappy needs for a number of bytes: three for a copy of 64.
-const SNAPPY_EXPANSION_MAX: usize = 22;
 
 /// A stream of the decompressed records.
 pub fn decompressor<'a>(
     compression: Compression,
     bytes: &'a [u8],
 ) -> io::Result<Box<dyn Read + 'a>> {
-    let stream: Box<dyn Read + 'a> = match compression {
-        Compression::None => Box::new(bytes),
-        Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(bytes)),
-        Compression::Snappy => Box::new(SnappyBlocks::new(bytes)),
-        Compression::Lz4 => {
-            check_lz4_header(bytes)?;
-            Box::new(lz4_flex::frame::FrameDecoder::new(bytes))
-        }
-        Compression::Zstd => Box::new(zstd::stream::read::Decoder::with_buffer(bytes)?),
-    };
+    let stream = Decoder::new(compression, bytes)?;
     Ok(Box::new(stream.take(DECOMPRESSED_BYTES_MAX)))
 }
 
-/// Kafka's clients read standard LZ4 frames with independent blocks only: what they could not read
-/// must not get into a log.
-fn check_lz4_header(bytes: &[u8]) -> io::Result<()> {
-    const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
-    const BLOCKS_ARE_INDEPENDENT: u8 = 1 << 5;
-    let has_magic = bytes.starts_with(&MAGIC);
-    let flags = bytes.get(MAGIC.len()).copied().unwrap_or_default();
-    if has_magic && flags & BLOCKS_ARE_INDEPENDENT != 0 {
-        return Ok(());
+/// Whether decoding `packed_bytes` takes a few milliseconds at most, if the caller limits the output.
+pub(crate) fn is_cheap_to_decode(compression: Compression, packed_bytes: usize) -> bool {
+    match compression {
+        // Ten bits of deflate can make the decoder build its Huffman tables, with no output.
+        Compression::Gzip => packed_bytes <= 16 << 10,
+        // The same takes some twenty bytes of Zstandard.
+        Compression::Zstd => packed_bytes <= 256 << 10,
+        Compression::None | Compression::Snappy | Compression::Lz4 => packed_bytes <= 2 << 20,
     }
-    let text = "LZ4 must be in frames with independent blocks";
-    Err(io::Error::new(io::ErrorKind::InvalidData, text))
+}
+
+/// Whether compressing `plain_bytes` takes a few milliseconds at most.
+pub(crate) fn is_cheap_to_encode(
+    compression: Compression,
+    level: Option<i32>,
+    plain_bytes: u64,
+) -> bool {
+    match (compression, level) {
+        (Compression::None | Compression::Snappy | Compression::Lz4, _) => plain_bytes <= 2 << 20,
+        (Compression::Zstd, None | Some(..=3)) => plain_bytes <= 512 << 10,
+        (Compression::Gzip, None | Some(..=6)) => plain_bytes <= 64 << 10,
+        (Compression::Gzip | Compression::Zstd, Some(_)) => plain_bytes <= 4 << 10,
+    }
 }
 
 /// Compresses a stream of records as Java's clients do, at the codec's own default level.
@@ -57,7 +60,18 @@ pub fn compress(compression: Compression, records: impl Read) -> io::Result<Vec<
 pub fn compress_at(
     compression: Compression,
     level: Option<i32>,
+    records: impl Read,
+) -> io::Result<Vec<u8>> {
+    compress_sized(compression, level, records, None)
+}
+
+/// The same where the length of `records` may be known. A Zstandard frame then declares it, which sizes the
+/// encoder's tables and the consumer's buffer.
+pub(crate) fn compress_sized(
+    compression: Compression,
+    level: Option<i32>,
     mut records: impl Read,
+    records_bytes: Option<u64>,
 ) -> io::Result<Vec<u8>> {
     let mut packed = Vec::new();
     match compression {
@@ -75,20 +89,27 @@ pub fn compress_at(
         }
         Compression::Snappy => write_snappy_blocks(&mut records, &mut packed)?,
         Compression::Lz4 => {
-            let mut encoder = lz4_flex::frame::FrameEncoder::new(&mut packed);
+            let mut encoder = lz4::EncoderBuilder::new()
+                .block_mode(lz4::BlockMode::Independent)
+                .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
+                .checksum(lz4::ContentChecksum::NoChecksum)
+                .build(&mut packed)?;
             io::copy(&mut records, &mut encoder)?;
-            encoder.finish().map_err(io::Error::other)?;
+            encoder.finish().1?;
         }
-        Compression::Zstd => zstd::stream::copy_encode(records, &mut packed, level.unwrap_or(0))?,
+        Compression::Zstd => {
+            let mut encoder = zstd::stream::Encoder::new(&mut packed, level.unwrap_or(0))?;
+            encoder.set_pledged_src_size(records_bytes)?;
+            io::copy(&mut records, &mut encoder)?;
+            encoder.finish()?;
+        }
     }
     Ok(packed)
 }
 
 fn write_snappy_blocks(records: &mut impl Read, packed: &mut Vec<u8>) -> io::Result<()> {
     packed.extend_from_slice(&XERIAL_MAGIC);
-    for version in [1_u32, 1] {
-        packed.extend_from_slice(&version.to_be_bytes());
-    }
+    packed.extend_from_slice(&XERIAL_VERSIONS);
     let mut block = Vec::with_capacity(XERIAL_BLOCK_BYTES);
     loop {
         block.clear();
@@ -100,71 +121,6 @@ fn write_snappy_blocks(records: &mut impl Read, packed: &mut Vec<u8>) -> io::Res
         let compressed = compressed.map_err(io::Error::other)?;
         packed.extend_from_slice(&(compressed.len() as u32).to_be_bytes());
         packed.extend_from_slice(&compressed);
-    }
-}
-
-/// Snappy blocks, framed or bare, one in memory at a time.
-struct SnappyBlocks<'a> {
-    rest: &'a [u8],
-    framed: bool,
-    block: io::Cursor<Vec<u8>>,
-}
-
-impl<'a> SnappyBlocks<'a> {
-    fn new(bytes: &'a [u8]) -> Self {
-        let framed = bytes.starts_with(&XERIAL_MAGIC) && bytes.len() >= XERIAL_HEADER_BYTES;
-        let rest = if framed {
-            &bytes[XERIAL_HEADER_BYTES..]
-        } else {
-            bytes
-        };
-        Self {
-            rest,
-            framed,
-            block: io::Cursor::default(),
-        }
-    }
-
-    /// The next compressed block, or none at the end.
-    fn next_block(&mut self) -> io::Result<Option<&'a [u8]>> {
-        if self.rest.is_empty() {
-            return Ok(None);
-        }
-        if !self.framed {
-            return Ok(Some(std::mem::take(&mut self.rest)));
-        }
-        let cut = || io::Error::new(io::ErrorKind::UnexpectedEof, "a snappy block is cut off");
-        let (length, rest) = self.rest.split_first_chunk::<4>().ok_or_else(cut)?;
-        let length = u32::from_be_bytes(*length) as usize;
-        let (block, rest) = rest.split_at_checked(length).ok_or_else(cut)?;
-        self.rest = rest;
-        Ok(Some(block))
-    }
-}
-
-impl Read for SnappyBlocks<'_> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let count = self.block.read(out)?;
-            if count > 0 || out.is_empty() {
-                return Ok(count);
-            }
-            let Some(block) = self.next_block()? else {
-                return Ok(0);
-            };
-            let len = snap::raw::decompress_len(block).map_err(io::Error::other)?;
-            // The length is the sender's claim: it must not decide how much is allocated.
-            if len > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    "a snappy block claims more than it can hold",
-                ));
-            }
-            let block = snap::raw::Decoder::new()
-                .decompress_vec(block)
-                .map_err(io::Error::other)?;
-            self.block = io::Cursor::new(block);
-        }
     }
 }
 

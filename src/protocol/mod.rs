@@ -20,6 +20,7 @@ pub mod contents;
 pub mod fetch;
 pub mod frame;
 pub mod guard;
+pub(crate) mod ingest;
 pub mod marker;
 pub mod produce;
 pub mod records;

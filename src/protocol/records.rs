@@ -6,8 +6,10 @@ use std::io::{self, BufRead, BufReader, Read};
 use bytes::BytesMut;
 
 use super::batch::{self, BatchError, BatchHeader, Compression};
-use super::compression::{compress, compress_at, decompressor};
-use crate::base::limits::BATCH_HEADER_BYTES;
+use super::compression::{
+    DECOMPRESSED_BYTES_MAX, Decoder, Framing, compress, compress_sized, decompressor,
+};
+use crate::base::limits::{BATCH_HEADER_BYTES, PRODUCED_RECORDS_BYTES_MAX};
 use crate::base::{Offset, TimestampMs};
 
 /// What a topic demands of records.
@@ -64,11 +66,80 @@ pub struct ValidBatch {
     pub max_timestamp_delta: i32,
 }
 
+/// A valid batch, and what decompressing it showed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Inspected {
+    pub valid: ValidBatch,
+    /// Size of the records without compression.
+    pub records_bytes: u64,
+    pub framing: Framing,
+}
+
 /// The most single errors that a reply lists.
 const RECORD_ERRORS_MAX: usize = 100;
 
 /// Checks the records of one partition in a Produce request: exactly one sound batch of magic 2.
 pub fn validate(records: &[u8], rules: &ValidationRules) -> Result<ValidBatch, RecordsError> {
+    inspect(records, rules).map(|inspected| inspected.valid)
+}
+
+/// [`validate`], with all that it learnt.
+pub(super) fn inspect(records: &[u8], rules: &ValidationRules) -> Result<Inspected, RecordsError> {
+    let bytes_max = rules.batch_bytes_max;
+    let limit = (bytes_max as u64).clamp(PRODUCED_RECORDS_BYTES_MAX, DECOMPRESSED_BYTES_MAX - 1);
+    inspect_within(records, rules, limit)?.ok_or_else(|| {
+        RecordsError::Invalid(format!(
+            "the records of the batch decompress to more than {limit} bytes: send smaller batches, or raise \
+             max.message.bytes to their uncompressed size (below {DECOMPRESSED_BYTES_MAX})"
+        ))
+    })
+}
+
+/// The same, or `None` where the records decompress to more than `records_bytes_max`.
+pub(super) fn inspect_within(
+    records: &[u8],
+    rules: &ValidationRules,
+    records_bytes_max: u64,
+) -> Result<Option<Inspected>, RecordsError> {
+    let (header, compression) = check_envelope(records, rules)?;
+    let packed = &records[BATCH_HEADER_BYTES..];
+    if compression == Compression::None {
+        let mut source = SummedSource::new(records);
+        let checked = check_records(&header, &mut source, rules);
+        // A wrong checksum explains all else that is wrong.
+        header.check_crc(source.crc())?;
+        return Ok(Some(Inspected {
+            valid: checked?,
+            records_bytes: packed.len() as u64,
+            framing: Framing::Portable,
+        }));
+    }
+    BatchHeader::parse_checked(records)?;
+    let mut decoder = Decoder::new(compression, packed).map_err(unreadable)?;
+    let stream = decoder.by_ref().take(records_bytes_max + 1);
+    let checked = check_records(&header, &mut StreamSource::new(stream), rules);
+    let records_bytes = decoder.decoded_bytes();
+    if records_bytes > records_bytes_max {
+        return Ok(None);
+    }
+    let (valid, framing) = (checked?, decoder.framing());
+    if framing == Framing::Unterminated {
+        return Err(unreadable(damaged(
+            "the LZ4 frame is cut off before its end",
+        )));
+    }
+    Ok(Some(Inspected {
+        valid,
+        records_bytes,
+        framing,
+    }))
+}
+
+/// The checks that need neither the checksum nor the records.
+fn check_envelope(
+    records: &[u8],
+    rules: &ValidationRules,
+) -> Result<(BatchHeader, Compression), RecordsError> {
     let invalid = |text: &str| RecordsError::Invalid(text.to_owned());
     if records.is_empty() {
         return Err(invalid(
@@ -119,24 +190,14 @@ pub fn validate(records: &[u8], rules: &ValidationRules) -> Result<ValidBatch, R
             bytes_max: rules.batch_bytes_max,
         });
     }
-    if compression != Compression::None {
-        BatchHeader::parse_checked(records)?;
-        let stream =
-            decompressor(compression, &records[BATCH_HEADER_BYTES..]).map_err(unreadable)?;
-        return check_records(&header, &mut StreamSource::new(stream), rules);
-    }
-    let mut source = SummedSource::new(records);
-    let checked = check_records(&header, &mut source, rules);
-    // A wrong checksum explains all else that is wrong.
-    header.check_crc(source.crc())?;
-    checked
+    Ok((header, compression))
 }
 
 fn unreadable(error: io::Error) -> RecordsError {
     RecordsError::Invalid(format!("the records of a batch are damaged: {error}"))
 }
 
-/// A valid batch with its records in another compression, at the level that [`compress_at`] takes.
+/// A valid batch with its records in another compression, at the level that `compress_at` takes.
 ///
 /// # Errors
 /// [`RecordsError::TooLarge`]: it has more than `bytes_max` then.
@@ -146,6 +207,17 @@ pub fn recompress(
     level: Option<i32>,
     bytes_max: usize,
 ) -> Result<BytesMut, RecordsError> {
+    recompress_sized(batch, compression, level, bytes_max, None)
+}
+
+/// The same where the size of the records without compression may be known.
+pub(super) fn recompress_sized(
+    batch: &[u8],
+    compression: Compression,
+    level: Option<i32>,
+    bytes_max: usize,
+    records_bytes: Option<u64>,
+) -> Result<BytesMut, RecordsError> {
     let damaged = |error: io::Error| RecordsError::Invalid(error.to_string());
     let header = BatchHeader::parse(batch)?;
     let former = header.attributes.compression().unwrap_or(Compression::None);
@@ -153,7 +225,7 @@ pub fn recompress(
     let packed = match compression {
         // As much as shows that it is too much.
         Compression::None => compress(compression, records.take(bytes_max as u64)),
-        _ => compress_at(compression, level, records),
+        _ => compress_sized(compression, level, records, records_bytes),
     };
     let packed = packed.map_err(damaged)?;
     let bytes = BATCH_HEADER_BYTES + packed.len();
@@ -421,8 +493,15 @@ trait Source {
         Err(damaged("a variable-length number does not end"))
     }
 
+    #[inline]
     fn read_varint(&mut self) -> io::Result<i32> {
-        i32::try_from(self.read_varlong()?).map_err(|_| damaged("a number is too large"))
+        const VARINT_BYTES_MAX: u64 = 5;
+        let start = self.left();
+        let value = self.read_varlong()?;
+        if start - self.left() > VARINT_BYTES_MAX {
+            return Err(damaged("a 32-bit varint is longer than five bytes"));
+        }
+        i32::try_from(value).map_err(|_| damaged("a number is too large"))
     }
 
     /// Skips a byte string with its length; false if it is null.

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
+use super::appends::AppendQueues;
 use super::coordinators::{
     GroupCoordinators, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TransactionCoordinators,
     partition_of_group,
@@ -13,8 +14,8 @@ use super::coordinators::{
 use super::mailbox::{Router, Stopping};
 use super::markers::key_of;
 use super::messages::{
-    Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey, PartitionRead, ProduceItem,
-    ReadCall, ShardDisk,
+    Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey, PartitionRead, ReadCall,
+    ShardDisk,
 };
 use super::openings::{Openings, Placed};
 use super::partitions::{Found, Partitions};
@@ -65,6 +66,7 @@ pub struct Shard {
     coordinators: GroupCoordinators,
     transactions: TransactionCoordinators,
     openings: Openings,
+    append_queues: AppendQueues,
     metrics: Arc<ShardMetrics>,
     request_budget: RequestBudget,
     unsent: Rc<CoreUnsent>,
@@ -100,6 +102,7 @@ impl Shard {
             coordinators,
             transactions,
             openings: Openings::default(),
+            append_queues: AppendQueues::new(),
             router,
             image: RefCell::new(image),
             partitions,
@@ -116,6 +119,10 @@ impl Shard {
 
     pub(super) fn openings(&self) -> &Openings {
         &self.openings
+    }
+
+    pub(super) fn append_queues(&self) -> &AppendQueues {
+        &self.append_queues
     }
 
     pub fn id(&self) -> ShardId {
@@ -241,17 +248,16 @@ impl Shard {
     pub fn start(&self, call: Call) -> StartedCall {
         let partitions = self.partitions.clone();
         match call {
-            Call::Produce(items) => self.start_produce(items),
+            Call::Produce(items) => {
+                start_commit(partitions, self.append_all(items.into_iter().map(Ok)))
+            }
             Call::ProduceTransactional {
                 transactional_id,
                 items,
-            } => match self.place_transactional(transactional_id, items) {
-                Placed::Now(appended) => StartedCall::local(commit(partitions, appended)),
-                Placed::Later(appended) => StartedCall::new(async move {
-                    let appended = appended.await.map_err(|_| Stopping)?;
-                    Ok(commit(partitions, appended).await)
-                }),
-            },
+            } => start_commit(
+                partitions,
+                self.place_transactional(transactional_id, items),
+            ),
             Call::Read(read) => {
                 // Before the first wait: whoever asked may go during the read, and `Unwatch` comes then.
                 if let Some(watcher) = read.watcher {
@@ -320,25 +326,6 @@ impl Shard {
         request.partitions.iter().all(is_known)
     }
 
-    /// Appends at once; the reply waits for the commits.
-    fn start_produce(&self, items: Vec<ProduceItem>) -> StartedCall {
-        let now = TimestampMs::now();
-        let appended = items.into_iter().map(|item| self.append(item, now));
-        StartedCall::local(commit(self.partitions.clone(), appended.collect()))
-    }
-
-    pub(super) fn append(&self, item: ProduceItem, now: TimestampMs) -> Appended {
-        let partition = self.partitions.get(item.key)?;
-        if item.requires_all {
-            partition.check_in_sync()?;
-        }
-        let produced = partition.produce(item.records, item.produce_version, now)?;
-        partition.count_cost(produced.bytes);
-        self.metrics
-            .count_append(produced.record_count, produced.bytes);
-        Ok((partition, produced))
-    }
-
     /// Appends the markers at once; the reply waits for the commits.
     fn start_end_transactions(&self, markers: Vec<(PartitionKey, EndMarker)>) -> StartedCall {
         let now = TimestampMs::now();
@@ -368,6 +355,11 @@ impl Shard {
             CallReply::EndTransactions(answers)
         })
     }
+}
+
+/// The reply to a produce call, once its batches are appended and committed.
+fn start_commit(partitions: Partitions, placed: Placed) -> StartedCall {
+    StartedCall::new(async move { Ok(commit(partitions, placed.appended().await?).await) })
 }
 
 /// Waits for the commits, and for room for more: a producer that hears nothing sends no more than fits its share of

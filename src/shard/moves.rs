@@ -121,6 +121,12 @@ impl Shard {
             }
             executor::sleep(OPENING_PAUSE).await;
         }
+        while self.append_queues().is_busy(key) {
+            if begun.elapsed() > PATIENCE {
+                return Err("large batches of it are being validated".to_owned());
+            }
+            executor::sleep(OPENING_PAUSE).await;
+        }
         match executor::timeout(PATIENCE, self.partitions().detach(key)).await {
             Ok(detached) => detached,
             Err(_) => Err("the disk takes too long".to_owned()),

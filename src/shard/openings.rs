@@ -9,6 +9,7 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Weak;
 
 use super::core::{Appended, Shard};
+use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem};
 use crate::base::{ProducerSession, TimestampMs, TopicPartition};
 use crate::coordinator::Text;
@@ -73,6 +74,16 @@ pub enum Placed {
     Later(OneshotReceiver<Vec<Appended>>),
 }
 
+impl Placed {
+    /// Resolves when every batch is in its log or refused.
+    pub(super) async fn appended(self) -> Result<Vec<Appended>, Stopping> {
+        match self {
+            Self::Now(appended) => Ok(appended),
+            Self::Later(appended) => appended.await.map_err(|_| Stopping),
+        }
+    }
+}
+
 impl Shard {
     /// Appends the batches now, or has them appended in their turn.
     pub(super) fn place_transactional(
@@ -84,12 +95,8 @@ impl Shard {
         let mut queues = self.openings().queues.borrow_mut();
         let queue = queues.get_mut(&transactional_id);
         if queue.is_none() && !items.iter().any(|item| self.guard(item, now).is_some()) {
-            return Placed::Now(
-                items
-                    .into_iter()
-                    .map(|item| self.append(item, now))
-                    .collect(),
-            );
+            drop(queues);
+            return self.append_all(items.into_iter().map(Ok));
         }
         self.openings().expect(&items);
         let (sender, receiver) = oneshot();
@@ -133,11 +140,7 @@ impl Shard {
     }
 
     /// Asks the coordinator where it is needed, then appends.
-    async fn append_verified(
-        &self,
-        transactional_id: &Text,
-        items: Vec<ProduceItem>,
-    ) -> Vec<Appended> {
+    async fn append_verified(&self, transactional_id: &Text, items: Vec<ProduceItem>) -> Placed {
         let mut attempts = 0;
         let outcomes = loop {
             attempts += 1;
@@ -160,10 +163,8 @@ impl Shard {
                 break outcomes;
             }
         };
-        let now = TimestampMs::now();
         let items = items.into_iter().zip(outcomes);
-        let appended = items.map(|(item, outcome)| outcome.and_then(|()| self.append(item, now)));
-        appended.collect()
+        self.append_all(items.map(|(item, outcome)| outcome.map(|()| item)))
     }
 
     /// The coordinator's word on each of the guards.
@@ -243,10 +244,12 @@ async fn work_off(shard: Weak<Shard>, transactional_id: Text) {
             return;
         };
         let keys: Vec<PartitionKey> = items.iter().map(|item| item.key).collect();
-        let result = shard.append_verified(&transactional_id, items).await;
+        let placed = shard.append_verified(&transactional_id, items).await;
         shard.openings().settle(&keys);
-        // The connection may have gone; the batches are in the log all the same.
-        let _ = appended.send(result);
+        if let Ok(result) = placed.appended().await {
+            // The connection may have gone; the batches are in the log all the same.
+            let _ = appended.send(result);
+        }
     }
 }
 

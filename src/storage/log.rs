@@ -24,6 +24,7 @@ mod append;
 mod carried;
 mod compaction;
 mod data_dir;
+mod decode;
 mod in_flight;
 mod keys;
 mod lifecycle;
@@ -102,6 +103,8 @@ pub struct CoreStorage<D: Disk> {
     in_flight: InFlight,
     noted_keys_bytes: Rc<Cell<usize>>,
     unwritten_bytes: Cell<usize>,
+    /// What stored batches decompressed to on the executor since that last yielded for it.
+    expanded_bytes: Cell<usize>,
     direct_bytes_min: Cell<usize>,
     reserve: Reserve,
     data_dir_flushes: DataDirFlushes,
@@ -157,6 +160,7 @@ impl<D: Disk> CoreStorage<D> {
             in_flight: InFlight::default(),
             noted_keys_bytes: Rc::default(),
             unwritten_bytes: Cell::new(0),
+            expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),
             reserve: Reserve::default(),
             data_dir_flushes: DataDirFlushes::default(),

@@ -21,6 +21,8 @@
 //!
 //! Old segments may be removed meanwhile: what was being made of them is given up.
 
+mod filter;
+
 use std::collections::HashSet;
 use std::future::Future;
 use std::io;
@@ -31,17 +33,16 @@ use std::rc::Rc;
 
 use futures_lite::future::yield_now;
 
-use super::keys::{Keys, is_aborted};
+use super::keys::Keys;
 use super::recovery::indexed;
 use super::scan::{Found, Scanner};
 use super::segment::Segment;
 use super::{Log, LogInner};
 use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::{Offset, ProducerId, TimestampMs};
+use crate::base::{Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::io::local::{Begun, Gate, begin};
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::compaction::{Markers, Remains, compact, compact_marker};
+use crate::protocol::compaction::{Markers, Remains};
 use crate::storage::batch_view::BatchView;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
@@ -50,6 +51,7 @@ use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, CompactionMark, encode_compaction_mark, replace_file,
 };
+use filter::Rewriting;
 
 /// What one write takes, in bytes.
 const WRITE_BYTES: usize = 256 << 10;
@@ -159,19 +161,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             retention_ms: rules.delete_retention_ms,
         };
         let mut compacted = Compacted::default();
-        let mut rewriting = Rewriting {
-            keys: &keys,
-            kept_ends,
-            markers,
-            end: Offset::ZERO,
-            writers: HashSet::new(),
-            over: HashSet::new(),
-        };
+        let dirty_from = keys.end;
+        let mut rewriting = Rewriting::new(keys, kept_ends, markers);
         for group in self.groups(rewritten) {
             rewriting.end = group.last().map_or(Offset::ZERO, |last| last.end);
             compacted.add(inner.rewrite(group, &mut rewriting).await?);
         }
-        let dirty_from = keys.end;
         inner
             .save_mark(CompactionMark {
                 gaps_below,
@@ -276,7 +271,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                     if is_full {
                         return Ok(ControlFlow::Break(()));
                     }
-                    keys.note_batch(batch, &*self.inner.derived.borrow());
+                    self.inner.note_batch(&mut keys, batch).await?;
                     keys.end = last_offset.next();
                     Ok(ControlFlow::Continue(()))
                 };
@@ -308,57 +303,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             rest = others;
         }
         groups
-    }
-}
-
-/// What decides which records stay.
-struct Rewriting<'a> {
-    keys: &'a Keys,
-    kept_ends: &'a HashSet<Offset>,
-    markers: Markers,
-    /// Of the group that is rewritten.
-    end: Offset,
-    /// Producers with batches in a transaction whose marker is still to come.
-    writers: HashSet<ProducerId>,
-    /// Markers of this group whose transactions have nothing else in the log.
-    over: HashSet<Offset>,
-}
-
-impl Rewriting<'_> {
-    /// What is left of a batch that ends at `last_offset`.
-    fn remains(
-        &mut self,
-        batch: &[u8],
-        last_offset: Offset,
-        derived: &impl DerivedState,
-    ) -> Remains {
-        let is_needed = last_offset.next() == self.end || self.kept_ends.contains(&last_offset);
-        let Ok(header) = BatchHeader::parse(batch) else {
-            return Remains::All;
-        };
-        let remains = if header.attributes.is_control() {
-            if self.writers.remove(&header.producer_id) {
-                return Remains::All;
-            }
-            self.over.insert(header.base_offset);
-            compact_marker(batch, self.markers, is_needed)
-        } else {
-            if header.attributes.is_transactional() {
-                self.writers.insert(header.producer_id);
-            }
-            // No key of it was noted, and a delete marker would go before what it deletes.
-            if header.base_offset >= self.keys.end {
-                return Remains::All;
-            }
-            let is_aborted = is_aborted(&header, derived);
-            compact(batch, self.markers, is_needed, |records| {
-                if is_aborted {
-                    return vec![false; records.len()];
-                }
-                self.keys.are_newest(records)
-            })
-        };
-        remains.unwrap_or(Remains::All)
     }
 }
 
@@ -510,7 +454,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let mut index = SegmentIndex::new(base);
         for candidate in group {
             self.visit_batches(&candidate.segment, async |batch, last_offset| {
-                let remains = rewriting.remains(batch, last_offset, &*self.derived.borrow());
+                let remains = rewriting.remains(self, batch, last_offset).await;
                 let remains = match &remains {
                     Remains::All => batch,
                     Remains::Some(remains) => remains,

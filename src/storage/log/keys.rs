@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use crate::base::Offset;
 use crate::base::limits::NOTED_KEYS_BYTES_MAX;
 use crate::protocol::batch::{BatchHeader, Compression};
-use crate::protocol::compaction::{RECORDS_AT_A_TIME, RECORDS_BYTES_MAX};
-use crate::protocol::contents::{BatchContents, RecordContents};
+use crate::protocol::compaction::RECORDS_BYTES_MAX;
+use crate::protocol::contents::{BatchContents, ContentsError, RecordContents, Records};
 use crate::storage::derived::DerivedState;
 
 /// A table that grows moves all that it has, and the core waits for that: so there are many.
@@ -20,7 +20,7 @@ const TABLES: usize = 64;
 pub const KEY_BYTES: usize = 64;
 
 /// Keys that are noted without a turn of other tasks. Few in tests, whose segments are small.
-const NOTED_AT_A_TIME: usize = if cfg!(test) { 3 } else { 1024 };
+pub const NOTED_AT_A_TIME: usize = if cfg!(test) { 3 } else { 1024 };
 
 /// A batch with more records is not noted: others would wait for that.
 const NOTED_RECORDS_MAX: i32 = 10_000;
@@ -64,24 +64,6 @@ impl Keys {
         }
     }
 
-    /// A batch whose records cannot be read replaces nothing, and stays whole. Nor does one that was aborted.
-    pub fn note_batch(&mut self, batch: &[u8], derived: &impl DerivedState) {
-        let Ok(contents) = BatchContents::of_sound(batch, RECORDS_BYTES_MAX) else {
-            return;
-        };
-        if contents.header.attributes.is_control() || is_aborted(&contents.header, derived) {
-            return;
-        }
-        let mut noted = contents.records().flatten().filter_map(noted_key);
-        loop {
-            let some: Vec<_> = noted.by_ref().take(RECORDS_AT_A_TIME).collect();
-            if some.is_empty() {
-                return;
-            }
-            self.note(&some);
-        }
-    }
-
     /// Which of the records no later one replaces. Those without a key stand for nothing in a compacted log,
     /// and go.
     pub fn are_newest(&self, records: &[RecordContents<'_>]) -> Vec<bool> {
@@ -95,6 +77,13 @@ impl Keys {
         };
         records.iter().zip(keys).map(is_newest).collect()
     }
+}
+
+/// The keys of a batch's records.
+pub fn keys_of(records: Records<'_>) -> Result<Vec<NotedKey>, ContentsError> {
+    records
+        .filter_map(|record| record.map(noted_key).transpose())
+        .collect()
 }
 
 fn noted_key(record: RecordContents<'_>) -> Option<NotedKey> {

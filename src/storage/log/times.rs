@@ -40,6 +40,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         visible_end: Offset,
         find_record: FindRecord<'_>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.search_time(timestamp, visible_end, Some(find_record))
+            .await
+    }
+
+    /// The same. Without `find_record` the log decodes the batches, large ones on a worker thread.
+    pub(crate) async fn search_time(
+        &self,
+        timestamp: TimestampMs,
+        visible_end: Offset,
+        find_record: Option<FindRecord<'_>>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
         let log_start = self.log_start_offset();
         let segments: Vec<_> = {
             let state = self.inner.state.borrow();
@@ -54,7 +65,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             let loaded = self.inner.load_index(&segment).await;
             if loaded.is_err() && self.inner.is_replaced(&segment).await {
-                let again = self.offset_for_time(timestamp, visible_end, find_record);
+                let again = self.search_time(timestamp, visible_end, find_record);
                 return Box::pin(again).await;
             }
             loaded?;
@@ -65,8 +76,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 continue;
             }
             let end = self.segment_end(&segment.base).min(visible_end);
-            let find = |batch: &BatchView<'_>| match batch.max_timestamp() >= timestamp {
-                true => self.record_in(batch, timestamp, find_record),
+            let find = async |batch: &BatchView<'_>| match batch.max_timestamp() >= timestamp {
+                true => self.record_in(batch, timestamp, find_record).await,
                 false => Ok(None),
             };
             let found = self.find_batch(from.max(log_start), end, find).await?;
@@ -85,11 +96,32 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         &self,
         find_record: FindRecord<'_>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.search_max_timestamp(Some(find_record)).await
+    }
+
+    /// The same; see [`search_time`](Self::search_time).
+    pub(crate) async fn search_max_timestamp(
+        &self,
+        find_record: Option<FindRecord<'_>>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        loop {
+            let log_start = self.log_start_offset();
+            let found = self.max_timestamp_from(log_start, find_record).await;
+            if matches!(found, Ok(Some(_))) || self.log_start_offset() == log_start {
+                return found;
+            }
+        }
+    }
+
+    async fn max_timestamp_from(
+        &self,
+        log_start: Offset,
+        find_record: Option<FindRecord<'_>>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
         let segments: Vec<_> = {
             let state = self.inner.state.borrow();
             state.segments.iter().cloned().collect()
         };
-        let log_start = self.log_start_offset();
         let mut greatest: Option<(TimestampMs, Offset)> = None;
         for segment in segments {
             if segment.size_bytes.get() == 0 {
@@ -97,19 +129,27 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             let loaded = self.inner.load_index(&segment).await;
             if loaded.is_err() && self.inner.is_replaced(&segment).await {
-                return Box::pin(self.max_timestamp(find_record)).await;
+                return Box::pin(self.max_timestamp_from(log_start, find_record)).await;
             }
             loaded?;
             let mut found = self
                 .inner
                 .ask_index(&segment, |index| index.max_timestamp());
-            if found.is_some_and(|(_, offset)| offset < log_start) {
-                // Of this segment only the end is left.
+            if let Some((timestamp, last_offset)) = found
+                && segment.base < log_start
+                && (last_offset < log_start
+                    || self
+                        .record_at(last_offset, timestamp, find_record)
+                        .await?
+                        .is_none())
+            {
+                // The record that the index names is deleted: look through the rest of the segment.
                 found = None;
                 let end = self.segment_end(&segment.base);
-                let note = |batch: &BatchView<'_>| {
-                    if found.is_none_or(|(known, _)| batch.max_timestamp() > known) {
-                        found = Some((batch.max_timestamp(), batch.last_offset()));
+                let note = async |batch: &BatchView<'_>| {
+                    let newest = self.newest_undeleted(batch, find_record).await?;
+                    if newest > found.map(|(known, _)| known) {
+                        found = newest.map(|newest| (newest, batch.last_offset()));
                     }
                     Ok(None::<()>)
                 };
@@ -124,17 +164,77 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let Some((timestamp, last_offset)) = greatest else {
             return Ok(None);
         };
-        let find = |batch: &BatchView<'_>| self.record_in(batch, timestamp, find_record);
+        self.record_at(last_offset, timestamp, find_record).await
+    }
+
+    /// The greatest timestamp among the records of a batch from the log start on.
+    async fn newest_undeleted(
+        &self,
+        batch: &BatchView<'_>,
+        find_record: Option<FindRecord<'_>>,
+    ) -> Result<Option<TimestampMs>, ReadError> {
+        if batch.base_offset() >= self.log_start_offset() {
+            return Ok(Some(batch.max_timestamp()));
+        }
+        // Bisects: a record with `newest` exists, and none above `high`.
+        let first = self
+            .record_in(batch, TimestampMs::NONE, find_record)
+            .await?;
+        let Some(mut newest) = first.map(|first| first.timestamp.0) else {
+            return Ok(None);
+        };
+        let mut high = batch.max_timestamp().0;
+        while newest < high {
+            let middle = (newest + 1).midpoint(high);
+            match self
+                .record_in(batch, TimestampMs(middle), find_record)
+                .await?
+            {
+                Some(found) => newest = found.timestamp.0.max(middle),
+                None => high = middle - 1,
+            }
+        }
+        Ok(Some(TimestampMs(newest)))
+    }
+
+    /// [`record_in`](Self::record_in) the batch that ends at `last_offset`.
+    async fn record_at(
+        &self,
+        last_offset: Offset,
+        timestamp: TimestampMs,
+        find_record: Option<FindRecord<'_>>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let find =
+            async |batch: &BatchView<'_>| self.record_in(batch, timestamp, find_record).await;
         self.find_batch(last_offset, last_offset.next(), find).await
     }
 
-    fn record_in(
+    /// The first record of a batch, from the log start on, that is not older than `timestamp`.
+    async fn record_in(
         &self,
         batch: &BatchView<'_>,
         timestamp: TimestampMs,
-        find_record: FindRecord<'_>,
+        find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let found = find_record(batch, timestamp, self.log_start_offset());
+        let from = self.log_start_offset();
+        let found = match find_record {
+            Some(find_record) => find_record(batch, timestamp, from),
+            None => {
+                let found = self
+                    .inner
+                    .core
+                    .with_contents(batch.bytes(), move |_, contents| {
+                        for record in contents.records() {
+                            let record = record?;
+                            if record.timestamp >= timestamp && record.offset >= from {
+                                return Ok(Some((record.timestamp, record.offset)));
+                            }
+                        }
+                        Ok(None)
+                    });
+                found.await.map_err(|error| error.to_string())
+            }
+        };
         let found = found.map_err(|reason| self.damaged(reason))?;
         Ok(found.map(|(timestamp, offset)| TimestampedOffset {
             timestamp,
@@ -149,7 +249,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         &self,
         from: Offset,
         end: Offset,
-        mut look: impl FnMut(&BatchView<'_>) -> Result<Option<T>, ReadError>,
+        mut look: impl AsyncFnMut(&BatchView<'_>) -> Result<Option<T>, ReadError>,
     ) -> Result<Option<T>, ReadError> {
         let mut offset = from;
         let mut bytes_max = 0; // most often the first batch is the one
@@ -168,7 +268,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 while !rest.is_empty() {
                     let batch = BatchView::whole(rest);
                     let batch = batch.map_err(|fault| self.damaged(fault.to_string()))?;
-                    let found = look(&batch)?;
+                    let found = look(&batch).await?;
                     if found.is_some() {
                         return Ok(found);
                     }

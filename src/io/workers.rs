@@ -1,0 +1,79 @@
+//! Threads for CPU-heavy work that cannot yield, such as one call into a compression library.
+//!
+//! Each executor starts its own on demand. They inherit its CPU affinity, so the broker stays within `--cores`,
+//! and run at a lower priority, so the kernel preempts them for the executor. They end with the executor.
+
+use std::cell::Cell;
+use std::thread;
+
+use rustix::process::{getpriority_process, setpriority_process};
+
+use super::executor::spawn_local;
+use super::local::{Semaphore, oneshot};
+use super::ring::across_threads;
+use crate::base::limits::WORKER_THREADS_PER_CORE_MAX;
+
+/// Beside a saturated executor, one worker gets a quarter of the core.
+const NICE_INCREMENT: i32 = 5;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+struct Workers {
+    queue: (flume::Sender<Job>, flume::Receiver<Job>),
+    /// One for each job in progress. Callers wait here, where a cancelled one leaves no work behind.
+    permits: Semaphore,
+    threads: Cell<usize>,
+}
+
+thread_local! {
+    static WORKERS: Workers = Workers {
+        queue: flume::unbounded(),
+        permits: Semaphore::new(WORKER_THREADS_PER_CORE_MAX),
+        threads: Cell::new(0),
+    };
+}
+
+/// Runs `work` on a worker thread of this executor, or on the executor where the system grants no thread.
+pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let permit = WORKERS.with(|workers| workers.permits.acquire(1)).await;
+    let (sender, receiver) = flume::bounded(1);
+    WORKERS.with(|workers| workers.submit(Box::new(move || drop(sender.send(work())))));
+    // The permit is held until the job ends, even if the caller is cancelled.
+    let (done, result) = oneshot();
+    spawn_local(async move {
+        if let Ok(output) = across_threads(receiver.recv_async()).await {
+            let _ = done.send(output);
+        }
+        drop(permit);
+    })
+    .detach();
+    result.await.expect("a worker thread panicked")
+}
+
+impl Workers {
+    fn submit(&self, job: Job) {
+        let (sender, receiver) = &self.queue;
+        if self.threads.get() < self.permits.capacity() - self.permits.free() {
+            let jobs = receiver.clone();
+            match thread::Builder::new()
+                .name("worker".into())
+                .spawn(move || serve(&jobs))
+            {
+                Ok(_) => self.threads.update(|threads| threads + 1),
+                Err(_) if self.threads.get() == 0 => return job(),
+                Err(_) => {}
+            }
+        }
+        // Cannot fail: `self` holds a receiver.
+        let _ = sender.send(job);
+    }
+}
+
+fn serve(jobs: &flume::Receiver<Job>) {
+    // On Linux this applies to the calling thread only. Where it is denied, the worker competes as an equal.
+    let _ =
+        getpriority_process(None).and_then(|nice| setpriority_process(None, nice + NICE_INCREMENT));
+    for job in jobs {
+        job();
+    }
+}

@@ -1,0 +1,89 @@
+//! From a producer's batch to the bytes that the log stores: validation, then recompression where the topic or
+//! the batch's framing calls for it. It needs no partition state, so an expensive batch can take another thread.
+
+use bytes::BytesMut;
+
+use super::batch::{BatchHeader, Compression};
+use super::compression::{Framing, is_cheap_to_decode, is_cheap_to_encode};
+use super::records::{
+    Inspected, RecordsError, ValidBatch, ValidationRules, inspect, inspect_within, recompress_sized,
+};
+
+/// What [`Ingest::run_if_cheap`] decompresses before it gives up: twice a client's largest default batch.
+const CHEAP_RECORDS_BYTES_MAX: u64 = 2 << 20;
+
+/// What a topic does with a produced batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ingest {
+    pub rules: ValidationRules,
+    /// `compression.type`; `None` keeps the producer's.
+    pub compression: Option<Compression>,
+    /// The level of that compression.
+    pub level: Option<i32>,
+}
+
+/// A batch that is ready for the log.
+#[derive(Debug)]
+pub(crate) struct Ingested {
+    pub records: BytesMut,
+    pub valid: ValidBatch,
+    pub log_append_time: bool,
+}
+
+/// See [`Ingest::run_if_cheap`].
+#[derive(Debug)]
+pub(crate) enum Attempt {
+    Done(Ingested),
+    /// The batch, unchanged.
+    Expensive(BytesMut),
+}
+
+impl Ingest {
+    /// May take minutes.
+    pub(crate) fn run(&self, records: BytesMut) -> Result<Ingested, RecordsError> {
+        let inspected = inspect(&records, &self.rules)?;
+        self.finish(records, &inspected)
+    }
+
+    /// The same as [`run`](Self::run), if that takes a few milliseconds at most.
+    pub(crate) fn run_if_cheap(&self, records: BytesMut) -> Result<Attempt, RecordsError> {
+        let header = BatchHeader::parse(&records).ok();
+        let compression = header.and_then(|header| header.attributes.compression());
+        if compression.is_some_and(|codec| !is_cheap_to_decode(codec, records.len())) {
+            return Ok(Attempt::Expensive(records));
+        }
+        let is_cheap = |inspected: &Inspected| {
+            let target = self.recompression(inspected);
+            target
+                .is_none_or(|codec| is_cheap_to_encode(codec, self.level, inspected.records_bytes))
+        };
+        match inspect_within(&records, &self.rules, CHEAP_RECORDS_BYTES_MAX)?.filter(is_cheap) {
+            Some(inspected) => self.finish(records, &inspected).map(Attempt::Done),
+            None => Ok(Attempt::Expensive(records)),
+        }
+    }
+
+    /// The codec with which the records must be compressed again, if they must.
+    fn recompression(&self, inspected: &Inspected) -> Option<Compression> {
+        let sent = inspected.valid.header.attributes.compression();
+        let stored = self.compression.or(sent);
+        stored.filter(|_| stored != sent || inspected.framing != Framing::Portable)
+    }
+
+    fn finish(
+        &self,
+        mut records: BytesMut,
+        inspected: &Inspected,
+    ) -> Result<Ingested, RecordsError> {
+        if let Some(codec) = self.recompression(inspected) {
+            let (bytes_max, records_bytes) =
+                (self.rules.batch_bytes_max, Some(inspected.records_bytes));
+            records = recompress_sized(&records, codec, self.level, bytes_max, records_bytes)?;
+        }
+        Ok(Ingested {
+            records,
+            valid: inspected.valid,
+            log_append_time: self.rules.log_append_time,
+        })
+    }
+}

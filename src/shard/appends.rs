@@ -1,0 +1,219 @@
+//! Produced batches on their way into the logs of this shard.
+//!
+//! A batch is validated and appended when its call starts. One that would stall the core goes to a worker thread
+//! instead. **Invariant:** later batches of that partition queue behind it, so the partition's order is kept.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, VecDeque};
+use std::rc::{Rc, Weak};
+use std::time::{Duration, Instant};
+
+use super::core::{Appended, Shard};
+use super::messages::{PartitionKey, ProduceItem, ShardDisk};
+use super::openings::Placed;
+use crate::base::TimestampMs;
+use crate::base::limits::{QUEUED_BATCH_BYTES_PER_CORE_MAX, SMALL_FRAME_BYTES_MAX};
+use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
+use crate::io::{executor, workers};
+use crate::partition::{Partition, PartitionError, Produced};
+use crate::protocol::ingest::{Attempt, Ingested};
+
+/// After this much time on the executor, the remaining batches of a call take worker threads, however cheap.
+const CALL_TIME_MAX: Duration = Duration::from_millis(10);
+
+/// What a queued batch is charged at least, for its bookkeeping.
+const QUEUED_BATCH_BYTES_MIN: usize = 512;
+
+/// The batches that wait, by partition. A partition has an entry as long as a task drains it.
+pub(super) struct AppendQueues {
+    queues: RefCell<HashMap<PartitionKey, VecDeque<Queued>>>,
+    memory: Semaphore,
+}
+
+struct Queued {
+    item: ProduceItem,
+    appended: OneshotSender<Appended>,
+    _memory: Permit,
+}
+
+enum Outcome {
+    Appended(Rc<Partition<ShardDisk>>, Produced),
+    Deferred(ProduceItem),
+}
+
+impl AppendQueues {
+    pub(super) fn new() -> Self {
+        Self {
+            queues: RefCell::default(),
+            memory: Semaphore::new(QUEUED_BATCH_BYTES_PER_CORE_MAX),
+        }
+    }
+
+    /// Whether a batch of the partition is queued or on a worker thread.
+    pub(super) fn is_busy(&self, key: PartitionKey) -> bool {
+        self.queues.borrow().contains_key(&key)
+    }
+
+    fn pop(&self, key: PartitionKey) -> Option<Queued> {
+        let mut queues = self.queues.borrow_mut();
+        let next = queues.get_mut(&key)?.pop_front();
+        if next.is_none() {
+            queues.remove(&key);
+        }
+        next
+    }
+}
+
+impl Shard {
+    /// Appends or queues the batches of one call. An error among `items` is that batch's result.
+    pub(super) fn append_all(
+        &self,
+        items: impl ExactSizeIterator<Item = Result<ProduceItem, PartitionError>>,
+    ) -> Placed {
+        let now = TimestampMs::now();
+        let started = (items.len() > 1).then(Instant::now);
+        let mut results = Vec::with_capacity(items.len());
+        let mut queued = Vec::new();
+        for (index, item) in items.enumerate() {
+            results.push(item.and_then(|item| {
+                let must_wait = self.append_queues().is_busy(item.key)
+                    || started.is_some_and(|started| started.elapsed() > CALL_TIME_MAX);
+                let outcome = match must_wait {
+                    true => Outcome::Deferred(item),
+                    false => self.append_if_cheap(item, now)?,
+                };
+                match outcome {
+                    Outcome::Appended(partition, produced) => Ok((partition, produced)),
+                    Outcome::Deferred(item) => {
+                        queued.push((index, self.enqueue(item)?));
+                        // Stands unless the queue answers.
+                        Err(PartitionError::Stopping)
+                    }
+                }
+            }));
+        }
+        if queued.is_empty() {
+            return Placed::Now(results);
+        }
+        let (sender, receiver) = oneshot();
+        executor::spawn_local(async move {
+            for (index, appended) in queued {
+                if let Ok(appended) = appended.await {
+                    results[index] = appended;
+                }
+            }
+            let _ = sender.send(results);
+        })
+        .detach();
+        Placed::Later(receiver)
+    }
+
+    fn enqueue(&self, item: ProduceItem) -> Result<OneshotReceiver<Appended>, PartitionError> {
+        let AppendQueues { queues, memory } = self.append_queues();
+        let bytes = match item.records.len() {
+            bytes if bytes > SMALL_FRAME_BYTES_MAX => QUEUED_BATCH_BYTES_MIN,
+            bytes => bytes.max(QUEUED_BATCH_BYTES_MIN),
+        };
+        let Some(memory) = memory.try_acquire(bytes) else {
+            let reason = "too many batches wait for compression work on this core; try again";
+            return Err(PartitionError::Storage(reason.to_owned()));
+        };
+        let key = item.key;
+        let is_drained = self.append_queues().is_busy(key);
+        let (appended, receiver) = oneshot();
+        let queued = Queued {
+            item,
+            appended,
+            _memory: memory,
+        };
+        queues
+            .borrow_mut()
+            .entry(key)
+            .or_default()
+            .push_back(queued);
+        if !is_drained {
+            executor::spawn_local(drain(self.weak(), key)).detach();
+        }
+        Ok(receiver)
+    }
+
+    fn append_if_cheap(
+        &self,
+        item: ProduceItem,
+        now: TimestampMs,
+    ) -> Result<Outcome, PartitionError> {
+        let partition = self.writable(item.key, item.requires_all)?;
+        let ingest = partition.ingest(item.produce_version, now);
+        Ok(match ingest.run_if_cheap(item.records)? {
+            Attempt::Done(ingested) => {
+                let produced = self.append(item.key, &partition, ingested, now)?;
+                Outcome::Appended(partition, produced)
+            }
+            Attempt::Expensive(records) => Outcome::Deferred(ProduceItem { records, ..item }),
+        })
+    }
+
+    async fn append_by_worker(&self, item: ProduceItem) -> Appended {
+        let ProduceItem {
+            key,
+            records,
+            produce_version,
+            requires_all,
+        } = item;
+        let ingest = self
+            .writable(key, requires_all)?
+            .ingest(produce_version, TimestampMs::now());
+        let ingested = workers::run(move || ingest.run(records)).await?;
+        // The topic may have been deleted meanwhile.
+        let partition = self.writable(key, requires_all)?;
+        let produced = self.append(key, &partition, ingested, TimestampMs::now())?;
+        Ok((partition, produced))
+    }
+
+    fn writable(
+        &self,
+        key: PartitionKey,
+        requires_all: bool,
+    ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
+        let partition = self.partitions().get(key)?;
+        if requires_all {
+            partition.check_in_sync()?;
+        }
+        Ok(partition)
+    }
+
+    fn append(
+        &self,
+        _key: PartitionKey,
+        partition: &Partition<ShardDisk>,
+        ingested: Ingested,
+        now: TimestampMs,
+    ) -> Result<Produced, PartitionError> {
+        let produced = partition.append_ingested(ingested, now)?;
+        partition.count_cost(produced.bytes);
+        self.metrics()
+            .count_append(produced.record_count, produced.bytes);
+        Ok(produced)
+    }
+}
+
+/// Appends the queued batches of a partition in order. The first is known to need a worker thread.
+async fn drain(shard: Weak<Shard>, key: PartitionKey) {
+    let mut is_first = true;
+    while let Some(shard) = shard.upgrade()
+        && let Some(queued) = shard.append_queues().pop(key)
+    {
+        let outcome = match std::mem::take(&mut is_first) {
+            true => Ok(Outcome::Deferred(queued.item)),
+            false => shard.append_if_cheap(queued.item, TimestampMs::now()),
+        };
+        let appended = match outcome {
+            Ok(Outcome::Appended(partition, produced)) => Ok((partition, produced)),
+            Ok(Outcome::Deferred(item)) => shard.append_by_worker(item).await,
+            Err(error) => Err(error),
+        };
+        // The connection may have gone; the batch is in the log all the same.
+        let _ = queued.appended.send(appended);
+        executor::yield_if_needed().await;
+    }
+}

@@ -1,0 +1,46 @@
+//! Looks into stored batches without stalling the core: a few bytes can decompress to many megabytes.
+
+use std::borrow::Cow;
+
+use super::CoreStorage;
+use crate::io::disk::Disk;
+use crate::protocol::batch::BatchHeader;
+use crate::protocol::compaction::RECORDS_BYTES_MAX;
+use crate::protocol::compression::is_cheap_to_decode;
+use crate::protocol::contents::{BatchContents, ContentsError};
+
+/// Bytes that the executor decompresses, and may compress again, before other tasks run.
+const INLINE_BYTES_MAX: usize = 128 << 10;
+
+impl<D: Disk> CoreStorage<D> {
+    /// Calls `work` with a batch, whose CRC must be right, and its decompressed records. A large batch takes a
+    /// worker thread.
+    pub(super) async fn with_contents<T: Send + 'static>(
+        &self,
+        batch: &[u8],
+        work: impl FnOnce(&[u8], &BatchContents<Cow<'_, [u8]>>) -> Result<T, ContentsError>
+        + Send
+        + 'static,
+    ) -> Result<T, ContentsError> {
+        let compression = BatchHeader::parse(batch)?.attributes.compression();
+        if compression.is_some_and(|codec| is_cheap_to_decode(codec, batch.len())) {
+            match BatchContents::of_sound(batch, INLINE_BYTES_MAX as u64) {
+                Ok(contents) => {
+                    // Callers yield by the bytes that they read; this covers the rest.
+                    let expansion = contents.records_bytes().saturating_sub(batch.len());
+                    self.expanded_bytes.update(|bytes| bytes + expansion);
+                    if self.expanded_bytes.get() >= INLINE_BYTES_MAX {
+                        self.expanded_bytes.set(0);
+                        self.disk.settle().await;
+                    }
+                    return work(batch, &contents);
+                }
+                Err(ContentsError::TooLarge(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let batch = batch.to_vec();
+        let job = move || work(&batch, &BatchContents::of_sound(&batch, RECORDS_BYTES_MAX)?);
+        self.disk.compute(job).await
+    }
+}
