@@ -179,6 +179,10 @@ impl<D: Disk> Partition<D> {
         })
     }
 
+    pub(crate) fn log(&self) -> &Log<D, Replayed> {
+        &self.log
+    }
+
     pub fn topic_id(&self) -> TopicId {
         self.topic_id
     }

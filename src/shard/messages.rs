@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::moves::Departed;
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId};
+use crate::base::{LeaderEpoch, Offset, ShardId};
 use crate::cluster::MetadataImage;
 use crate::coordinator::messages::ListedGroup;
 use crate::coordinator::transaction::messages::ListedTransaction;
@@ -19,6 +19,7 @@ use crate::partition::{ActiveProducer, EpochEnd, ListedOffset, PartitionError, P
 use crate::protocol::marker::EndMarker;
 
 pub use crate::partition::Cost;
+pub use crate::storage::log_manager::PartitionKey;
 
 /// The disk that shards run on.
 pub type ShardDisk = RealDisk;
@@ -26,13 +27,6 @@ pub type ShardDisk = RealDisk;
 pub type SharedFile = <<ShardDisk as Disk>::File as DiskFile>::Shared;
 pub type SharedExtent = Extent<SharedFile>;
 pub type PartitionRead = crate::partition::PartitionRead<SharedFile>;
-
-/// A partition, by what never changes its meaning.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct PartitionKey {
-    pub topic_id: TopicId,
-    pub partition: PartitionIndex,
-}
 
 /// Work for the shard that owns the partitions named.
 #[derive(Debug)]

@@ -2,8 +2,8 @@
 
 mod moving;
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap};
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -17,35 +17,28 @@ use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
 use super::removal::Doomed;
 use super::sweep::stray_name;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::base::{LeaderEpoch, Offset, ShardId, TimestampMs, TopicId};
+use crate::base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
 use crate::cluster::{MetadataImage, TopicImage, placement};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
 use crate::io::executor;
 use crate::io::local::Semaphore;
 use crate::observability::{CommitLogUsage, ShardMetrics};
+use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
-use crate::storage::checkpoint::{self, CheckpointEntry, CoreCheckpoint, MergedCheckpoint};
-use crate::storage::commit::format::{Entry, EntryKind, FileHeader};
-use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged};
-use crate::storage::commit::{self, CommitLog, LoggedEntries, replay};
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::{
-    PARTITION_METADATA, decode_partition_metadata, replace_file,
-};
-use crate::storage::{CoreStorage, LogIdentity, PartitionCheckpoint};
+use crate::storage::commit::LoggedEntries;
+use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot};
+use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+use crate::storage::{CoreStorage, Log};
 
-/// A partition of this shard, or why it is not there.
-#[derive(Clone)]
-enum Slot {
-    Online(Rc<Partition<ShardDisk>>),
-    /// With what the last checkpoint said of it: it stays in every later one, so that recovery
-    /// keeps knowing what was acknowledged.
-    Offline {
-        name: String,
-        reason: String,
-        checkpoint: Option<PartitionCheckpoint>,
-    },
+pub use crate::storage::log_manager::Found;
+
+impl ManagedLog<ShardDisk> for Rc<Partition<ShardDisk>> {
+    type Derived = Replayed;
+
+    fn log(&self) -> &Log<ShardDisk, Replayed> {
+        Partition::log(self)
+    }
 }
 
 /// Cheap to clone; clones are the same.
@@ -61,39 +54,15 @@ struct Inner {
     image: RefCell<MetadataImage>,
     router: Rc<Router>,
     metrics: Arc<ShardMetrics>,
-    generation: u64,
-    checkpoint_sequence: Cell<u64>,
-    /// Groups of the commit log up to this one are not needed.
-    released_group: Cell<u64>,
-    /// Where partitions started that the commit log may hold beside this shard's own.
-    guests_from: RefCell<BTreeSet<ShardId>>,
-    /// Partitions that went to another shard, as they went: until that has written a checkpoint, only this
-    /// shard's tells of them.
-    departed: RefCell<HashMap<PartitionKey, CheckpointEntry>>,
-    /// One checkpoint is written at a time.
-    checkpoint_turn: Semaphore,
-    /// How many were begun, and which of them was the last to be saved.
-    checkpoints_begun: Cell<u64>,
-    checkpoint_saved: Cell<u64>,
-    slots: RefCell<HashMap<PartitionKey, Slot>>,
+    logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
     watchers: Watchers,
     /// Files that are to be removed.
     doomed: Doomed,
 }
 
-/// An ownership is a run's generation and, in so many low bits, the moves of the partition in it.
-const MOVES_BITS: u32 = 16;
-
 /// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
 /// indexes and folders.
 pub const OTHER_RESERVE_BYTES: u64 = 16 << 20;
-
-/// What a start found on the disk.
-#[derive(Default)]
-pub struct Found {
-    pub checkpoints: MergedCheckpoint,
-    pub logged: LoggedEntries,
-}
 
 impl Found {
     /// Reads what all cores left for this shard.
@@ -106,32 +75,7 @@ impl Found {
         shard: ShardId,
         shard_count: u16,
     ) -> Result<Self, String> {
-        let checkpoints = checkpoint::read_all(disk, data_dir)
-            .await
-            .map_err(|error| error.to_string())?;
-        for (file, reason) in &checkpoints.damaged {
-            warn!(file = %file.display(), reason, "ignoring a damaged checkpoint: its partitions are scanned whole");
-        }
-        let is_own =
-            |topic_id, partition| placement::shard_of(topic_id, partition, shard_count) == shard;
-        let logged = replay::read_all(disk, data_dir, &checkpoints, shard, shard_count, is_own)
-            .await
-            .map_err(|error| error.to_string())?;
-        if logged.torn_groups > 0 {
-            info!(
-                groups = logged.torn_groups,
-                "the commit log ends in groups that were never acknowledged"
-            );
-        }
-        Ok(Self {
-            checkpoints,
-            logged,
-        })
-    }
-
-    /// Of the last run.
-    pub fn generation(&self) -> u64 {
-        self.checkpoints.generation.max(self.logged.generation)
+        Self::read_placed(disk, data_dir, shard, shard_count, placement::shard_of).await
     }
 }
 
@@ -146,22 +90,25 @@ impl Partitions {
         metrics: Arc<ShardMetrics>,
         generation: u64,
     ) -> Self {
+        let commit_logs_bytes = config.commit_log_bytes * u64::from(router.shard_count());
+        let setup = ManagerSetup {
+            data_dir: config.data_dir.clone(),
+            shard: router.shard(),
+            shard_count: router.shard_count(),
+            placement: placement::shard_of,
+            generation,
+            commit_log_bytes: config.commit_log_bytes,
+            reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
+            yield_point: || Box::pin(executor::yield_if_needed()),
+        };
         Self(Rc::new(Inner {
+            logs: LogManager::new(Rc::clone(&storage), setup),
             storage,
             unwritten_bytes_max: config.network_in_bytes + config.commit_log_bytes as usize,
             config: RefCell::new(config),
             image: RefCell::new(MetadataImage::empty("")),
             router,
             metrics,
-            generation,
-            checkpoint_sequence: Cell::new(0),
-            released_group: Cell::new(0),
-            guests_from: RefCell::default(),
-            departed: RefCell::default(),
-            checkpoint_turn: Semaphore::new(1),
-            checkpoints_begun: Cell::new(0),
-            checkpoint_saved: Cell::new(0),
-            slots: RefCell::default(),
             watchers: Watchers::default(),
             doomed: Doomed::default(),
         }))
@@ -175,10 +122,10 @@ impl Partitions {
     /// # Errors
     /// The partition is not here, or offline.
     pub fn get(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
-        match self.0.slots.borrow().get(&key) {
-            Some(Slot::Online(partition)) => Ok(Rc::clone(partition)),
-            Some(Slot::Offline { reason, .. }) => Err(PartitionError::Offline {
-                reason: reason.clone(),
+        match self.0.logs.get(key) {
+            Some(Slot::Online(partition)) => Ok(partition),
+            Some(Slot::Offline(offline)) => Err(PartitionError::Offline {
+                reason: offline.reason.clone(),
             }),
             None => Err(PartitionError::NotHere),
         }
@@ -208,12 +155,7 @@ impl Partitions {
     }
 
     pub(super) fn online(&self) -> Vec<(PartitionKey, Rc<Partition<ShardDisk>>)> {
-        let slots = self.0.slots.borrow();
-        let online = slots.iter().filter_map(|(key, slot)| match slot {
-            Slot::Online(partition) => Some((*key, Rc::clone(partition))),
-            Slot::Offline { .. } => None,
-        });
-        online.collect()
+        self.0.logs.online()
     }
 
     // --- metadata ----------------------------------------------------------------------------
@@ -243,10 +185,9 @@ impl Partitions {
                 if self.0.router.routes().owner_of(key) != self.0.router.shard() {
                     continue;
                 }
-                let known = self.0.slots.borrow().get(&key).cloned();
-                match known {
+                match self.0.logs.get(key) {
                     Some(Slot::Online(partition)) => partition.set_config(config.clone()),
-                    Some(Slot::Offline { .. }) => {}
+                    Some(Slot::Offline(_)) => {}
                     None => missing.push((key, Arc::clone(topic), config.clone())),
                 }
             }
@@ -294,14 +235,9 @@ impl Partitions {
         let mut retirements = Vec::new();
         for key in former.topics_gone_in(image).flat_map(keys_of) {
             self.0.router.routes().forget(key);
-            let departed = self.0.departed.borrow_mut().remove(&key);
-            if let Some(departed) = departed {
-                let this = self.clone();
-                retirements.push(executor::spawn_local(async move {
-                    this.forget_departed(departed).await;
-                }));
-            }
-            let slot = self.0.slots.borrow_mut().remove(&key);
+            let deletion = self.0.logs.forget_departed(key);
+            retirements.extend(deletion.map(executor::spawn_local));
+            let slot = self.0.logs.remove(key);
             if slot.is_none() {
                 continue; // another core's
             }
@@ -314,9 +250,9 @@ impl Partitions {
                     this.retire(&partition, key).await;
                     drop(turn);
                 }));
-            } else if let Some(Slot::Offline { name, .. }) = slot {
-                self.0.metrics.partition_not_offline(&name);
-                self.put_aside(&name, key.topic_id).await;
+            } else if let Some(Slot::Offline(offline)) = slot {
+                self.0.metrics.partition_not_offline(&offline.folder);
+                self.put_aside(&offline.folder, key.topic_id).await;
             }
         }
         for retirement in retirements {
@@ -368,63 +304,24 @@ impl Partitions {
         missing: Vec<(PartitionKey, Arc<TopicImage>, TopicConfig)>,
         found: &mut Found,
     ) {
-        let turns = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
-        let mut openings = Vec::with_capacity(missing.len());
-        for (key, topic, config) in missing {
-            let turn = turns.acquire(1).await;
-            let id = (key.topic_id, key.partition);
-            let checkpoint = found.checkpoints.partitions.get(&id).cloned();
-            let logged = found.logged.partitions.remove(&id).unwrap_or_default();
+        let logs = missing.into_iter().map(|(key, topic, config)| {
             let this = self.clone();
-            openings.push(executor::spawn_local(async move {
-                let kept = logged.clone();
-                let is_online = this.open(key, &topic, config, checkpoint, logged).await;
-                drop(turn);
-                (!is_online).then_some((id, kept))
-            }));
-        }
-        for opening in openings {
-            // What an offline partition did not take is kept for the start that opens it.
-            found.logged.partitions.extend(opening.await);
-        }
-    }
-
-    /// True where the partition is online afterwards.
-    async fn open(
-        &self,
-        key: PartitionKey,
-        topic: &TopicImage,
-        config: TopicConfig,
-        checkpoint: Option<PartitionCheckpoint>,
-        logged: Vec<Entry>,
-    ) -> bool {
-        let known = checkpoint.clone();
-        let setup = PartitionSetup {
-            checkpoint,
-            logged,
-            ..self.setup(key, topic, config, 0)
-        };
-        let dir = setup.dir.clone();
-        let slot = match Partition::open(&self.0.storage, setup).await {
-            Ok(partition) => Slot::Online(Rc::new(partition)),
-            Err(reason) => {
-                error!(%reason, dir = %dir.display(), "a partition is offline");
-                let name = format!("{}-{}", topic.name, key.partition);
-                self.0.metrics.partition_offline(&name, &reason);
-                Slot::Offline {
-                    name,
-                    reason,
-                    checkpoint: known,
-                }
-            }
-        };
-        let is_online = matches!(slot, Slot::Online(_));
-        self.0.slots.borrow_mut().insert(key, slot);
-        is_online
-    }
-
-    fn ownership(&self, moves: u16) -> u64 {
-        (self.0.generation << MOVES_BITS) + u64::from(moves)
+            let folder = format!("{}-{}", topic.name, key.partition);
+            let name = folder.clone();
+            let open = async move |checkpoint, logged| {
+                let setup = PartitionSetup {
+                    checkpoint,
+                    logged,
+                    ..this.setup(key, &topic, config, 0)
+                };
+                let opened = Partition::open(&this.0.storage, setup).await;
+                opened
+                    .map(Rc::new)
+                    .inspect_err(|reason| this.0.metrics.partition_offline(&name, reason))
+            };
+            (key, folder, open)
+        });
+        self.0.logs.open_all(logs, found).await;
     }
 
     /// What a partition is opened with that has moved so often in this run.
@@ -447,11 +344,7 @@ impl Partitions {
             dir: broker
                 .data_dir
                 .join(format!("{}-{}", topic.name, key.partition)),
-            identity: LogIdentity {
-                topic_id: key.topic_id,
-                partition: key.partition,
-                ownership: self.ownership(moves),
-            },
+            identity: self.0.logs.identity(key, moves),
             node: broker.node_id,
             leader_epoch: image.map_or(LeaderEpoch::UNKNOWN, |image| image.leader_epoch),
             config,
@@ -465,38 +358,18 @@ impl Partitions {
 
     // --- the commit log ---------------------------------------------------------------------
 
+    /// [`quarantine`](Self::quarantine), then [`keep_carried`](Self::keep_carried).
+    pub(super) async fn finish_recovery(&self, found: Found) -> Result<(), String> {
+        self.0.logs.finish_recovery(found).await
+    }
+
     /// Keeps what the logs carried over from former commit logs until this run's has it. To be called when all
     /// partitions of the shard are open.
     ///
     /// # Errors
     /// One line that says what could not be written.
     pub async fn keep_carried(&self) -> Result<(), String> {
-        let (shard, shard_count) = (self.0.router.shard(), self.0.router.shard_count());
-        let online = self.online().into_iter();
-        let carried = online.map(|(_, partition)| partition.carried_over());
-        let carried: io::Result<Vec<_>> = carried.filter_map(Result::transpose).collect();
-        let core_dir = checkpoint::core_dir(&self.config().data_dir, shard);
-        let is_own =
-            |topic_id, partition| placement::shard_of(topic_id, partition, shard_count) == shard;
-        let kept = async { keep_carried(self.disk(), &core_dir, carried?, is_own).await };
-        kept.await.map_err(|error| {
-            format!(
-                "cannot keep the newest records in {}: {error}; free some space",
-                core_dir.display()
-            )
-        })
-    }
-
-    /// Has the commit log of this run take what the logs carried over.
-    async fn log_carried(&self, core_dir: &Path) -> io::Result<()> {
-        let online = self.online().into_iter();
-        let logging = online.map(|(_, partition)| {
-            executor::spawn_local(async move { partition.log_carried_over().await })
-        });
-        for logged in logging.collect::<Vec<_>>() {
-            logged.await?;
-        }
-        forget_carried(self.disk(), core_dir).await
+        self.0.logs.keep_carried().await
     }
 
     /// Writes the first checkpoint of this run beside the one of the last. To be called when all
@@ -506,11 +379,7 @@ impl Partitions {
     /// # Errors
     /// The device failed or is full.
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
-        let _turn = self.0.checkpoint_turn.acquire(1).await;
-        let checkpoint = self.checkpoint_of(self.current_entries().await).await?;
-        let disk = &self.0.storage.disk;
-        let shard = self.0.router.shard();
-        checkpoint::write_first(disk, &self.config().data_dir, shard, &checkpoint).await
+        self.0.logs.save_first_checkpoint().await
     }
 
     /// Begins a commit log of this run. To be called when all shards have saved their first
@@ -519,36 +388,7 @@ impl Partitions {
     /// # Errors
     /// The device failed or is full.
     pub async fn start_commit_log(&self) -> io::Result<()> {
-        self.write_checkpoint().await?;
-        let storage = &self.0.storage;
-        let shard = self.0.router.shard();
-        let shard_count = self.0.router.shard_count();
-        let config = self.config();
-        let this = self.clone();
-        let before_reuse = Box::new(move |released_group| -> commit::log::LocalResult<()> {
-            let this = this.clone();
-            this.0.released_group.set(released_group);
-            Box::pin(async move { this.write_checkpoint().await })
-        });
-        let core_dir = checkpoint::core_dir(&config.data_dir, shard);
-        let commit_log = CommitLog::start(
-            &storage.disk,
-            storage.spawn.clone(),
-            &core_dir,
-            self.file_header(0),
-            config.commit_log_bytes,
-            before_reuse,
-        )
-        .await?;
-        storage.set_commit_log(commit_log);
-        let commit_logs_bytes = config.commit_log_bytes * u64::from(shard_count);
-        storage.set_reserve(commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES));
-        storage.check_space(&config.data_dir, 0).await;
-        self.log_carried(&core_dir).await?;
-        if shard == ShardId(0) {
-            checkpoint::remove_others(&storage.disk, &config.data_dir, shard_count.into()).await?;
-        }
-        Ok(())
+        self.0.logs.start_commit_log().await
     }
 
     /// Keeps what the commit logs hold of partitions that are offline, for the start that opens them,
@@ -559,66 +399,7 @@ impl Partitions {
     /// # Errors
     /// One line that says what could not be written.
     pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
-        let disk = &self.0.storage.disk;
-        let data_dir = &self.config().data_dir;
-        for ((topic_id, partition), entries) in logged.partitions {
-            let key = PartitionKey {
-                topic_id,
-                partition,
-            };
-            let offline = match self.0.slots.borrow().get(&key) {
-                Some(Slot::Offline { name, .. }) => Some(data_dir.join(name)),
-                Some(Slot::Online(_)) | None => None,
-            };
-            if let Some(dir) = offline.filter(|_| !entries.is_empty()) {
-                keep_logged(disk, &dir, &entries).await.map_err(|error| {
-                    format!(
-                        "cannot keep the records of an offline partition in {}: {error}",
-                        dir.display()
-                    )
-                })?;
-                warn!(dir = %dir.display(), entries = entries.len(),
-                    "the commit log holds records of a partition that is offline; they are kept in its folder until it can be opened");
-                continue;
-            }
-            let mut bytes = Vec::new();
-            for entry in &entries {
-                if let EntryKind::Inline(batches) = &entry.kind {
-                    bytes.extend_from_slice(batches);
-                }
-            }
-            if bytes.is_empty() {
-                continue;
-            }
-            let name = format!("unknown-{partition}.{}-stray", topic_id.0.simple());
-            let dir = data_dir.join(name);
-            let first = entries
-                .first()
-                .map_or(Offset::ZERO, |entry| entry.place.segment_base);
-            let written = async {
-                disk.create_dir_all(&dir).await?;
-                replace_file(disk, &dir, &file_name(first, FileKind::Log), &bytes).await?;
-                disk.sync_dir(data_dir).await
-            };
-            written.await.map_err(|error: io::Error| {
-                format!(
-                    "cannot put aside the records of an unknown topic in {}: {error}",
-                    dir.display()
-                )
-            })?;
-            warn!(dir = %dir.display(), %topic_id, partition, bytes = bytes.len(),
-                "the commit log holds records of a partition whose topic does not exist; they are put aside, remove them when they are not needed");
-        }
-        Ok(())
-    }
-
-    fn file_header(&self, runs_later: u64) -> FileHeader {
-        let router = &self.0.router;
-        FileHeader::new(
-            self.0.generation + runs_later,
-            router.shard(),
-            router.shard_count(),
-        )
+        self.0.logs.quarantine(logged).await
     }
 
     /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;
@@ -638,9 +419,8 @@ impl Partitions {
     /// Registers a parked fetch: the next commit to one of the partitions wakes it. Those that are not here
     /// have another owner, or none.
     pub fn watch(&self, watcher: Watcher, keys: impl Iterator<Item = PartitionKey>) {
-        let slots = self.0.slots.borrow();
         let mut watchers = self.0.watchers.borrow_mut();
-        for key in keys.filter(|key| slots.contains_key(key)) {
+        for key in keys.filter(|key| self.0.logs.get(*key).is_some()) {
             let waiting = watchers.entry(key).or_default();
             if !waiting.contains(&watcher) {
                 waiting.push(watcher);
@@ -675,64 +455,7 @@ impl Partitions {
     /// # Errors
     /// The file could not be written; the former one is still in place.
     pub async fn write_checkpoint(&self) -> io::Result<()> {
-        let begun_before = self.0.checkpoints_begun.get();
-        let _turn = self.0.checkpoint_turn.acquire(1).await;
-        if self.0.checkpoint_saved.get() > begun_before {
-            return Ok(()); // others wanted one, too, and it was begun after all that this one is to have
-        }
-        let number = self.0.checkpoints_begun.get() + 1;
-        self.0.checkpoints_begun.set(number);
-        let entries = self.current_entries().await;
-        self.write_entries(entries).await?;
-        self.0.checkpoint_saved.set(number);
-        Ok(())
-    }
-
-    async fn current_entries(&self) -> Vec<CheckpointEntry> {
-        let mut entries = self.absent_entries();
-        for (key, partition) in self.online() {
-            let state = partition.checkpoint().await;
-            entries.push(entry(key, moves_of(&partition), state));
-            executor::yield_if_needed().await;
-        }
-        entries
-    }
-
-    /// Of partitions that are offline, or at another shard.
-    fn absent_entries(&self) -> Vec<CheckpointEntry> {
-        let slots = self.0.slots.borrow();
-        let offline = slots.iter().filter_map(|(key, slot)| match slot {
-            Slot::Offline { checkpoint, .. } => Some(entry(*key, 0, checkpoint.clone()?)),
-            Slot::Online(_) => None,
-        });
-        let departed = self.0.departed.borrow();
-        offline.chain(departed.values().cloned()).collect()
-    }
-
-    async fn write_entries(&self, entries: Vec<CheckpointEntry>) -> io::Result<()> {
-        let checkpoint = self.checkpoint_of(entries).await?;
-        let disk = &self.0.storage.disk;
-        let shard = self.0.router.shard();
-        checkpoint::write(disk, &self.config().data_dir, shard, &checkpoint).await
-    }
-
-    /// The next checkpoint of the core, whose folder is there then.
-    async fn checkpoint_of(&self, entries: Vec<CheckpointEntry>) -> io::Result<CoreCheckpoint> {
-        let disk = &self.0.storage.disk;
-        let data_dir = &self.config().data_dir;
-        let shard = self.0.router.shard();
-        let sequence = self.0.checkpoint_sequence.get() + 1;
-        self.0.checkpoint_sequence.set(sequence);
-        let dir = checkpoint::core_dir(data_dir, shard);
-        disk.create_dir_all(&dir).await?;
-        disk.sync_dir(data_dir).await?;
-        Ok(CoreCheckpoint {
-            generation: self.0.generation,
-            sequence,
-            released_group: self.0.released_group.get(),
-            guests_from: self.0.guests_from.borrow().clone(),
-            entries,
-        })
+        self.0.logs.write_checkpoint().await
     }
 
     /// What is due now and then: flushes that were postponed, writes that had no space, gauges, memory
@@ -741,9 +464,8 @@ impl Partitions {
         let router = &self.0.router;
         let metrics = &self.0.metrics;
         metrics.set_parked_fetches(router.parked_count() as u64);
-        self.0.storage.tick(now);
+        self.0.logs.tick(now);
         if let Some(commit_log) = self.0.storage.commit_log() {
-            commit_log.retry();
             let counters = commit_log.counters();
             metrics.set_commit_log(CommitLogUsage {
                 groups: counters.groups.get(),
@@ -777,47 +499,7 @@ impl Partitions {
 
     /// Closes all partitions and writes the last checkpoint.
     pub async fn close(&self) -> io::Result<()> {
-        if let Some(commit_log) = self.0.storage.commit_log() {
-            commit_log.stop().await;
-        }
-        let _turn = self.0.checkpoint_turn.acquire(1).await;
-        let online = self.online();
-        let mut entries = self.absent_entries();
-        self.0.slots.borrow_mut().clear();
-        let turns = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
-        let mut closings = Vec::with_capacity(online.len());
-        for (key, partition) in online {
-            let turn = turns.acquire(1).await;
-            closings.push(executor::spawn_local(async move {
-                let closed = partition.close().await;
-                let is_closed = closed.is_ok();
-                let state = closed.unwrap_or_else(|error| {
-                    warn!(%error, topic_id = %key.topic_id, partition = key.partition,
-                        "a partition was not closed cleanly; it is recovered at the next start");
-                    partition.last_checkpoint()
-                });
-                drop(turn);
-                (entry(key, moves_of(&partition), state), is_closed)
-            }));
-        }
-        let mut are_all_closed = true;
-        for closing in closings {
-            let (entry, is_closed) = closing.await;
-            are_all_closed &= is_closed;
-            entries.push(entry);
-        }
-        let Some(commit_log) = self.0.storage.commit_log() else {
-            // Another shard may not have read what it needs: the former checkpoint stays, and what
-            // former commit logs hold with it.
-            return Ok(());
-        };
-        self.write_entries(entries).await?;
-        if are_all_closed {
-            let config = self.config();
-            let dir = checkpoint::core_dir(&config.data_dir, self.0.router.shard());
-            commit_log.close(&dir, self.file_header(1)).await?;
-        }
-        Ok(())
+        self.0.logs.close().await.map(drop)
     }
 
     /// Keeps the background work going until the task is dropped.
@@ -844,21 +526,6 @@ impl Partitions {
                 }
             }
         }
-    }
-}
-
-/// How often the partition has moved in this run.
-fn moves_of(partition: &Partition<ShardDisk>) -> u16 {
-    const MASK: u64 = (1 << MOVES_BITS) - 1;
-    (partition.ownership() & MASK) as u16
-}
-
-fn entry(key: PartitionKey, moves: u16, state: PartitionCheckpoint) -> CheckpointEntry {
-    CheckpointEntry {
-        topic_id: key.topic_id,
-        partition: key.partition,
-        moves,
-        state,
     }
 }
 

@@ -300,8 +300,7 @@ impl ShardSeed {
             found.generation() + 1,
         );
         partitions.apply(&self.image, &mut found).await;
-        partitions.quarantine(found.logged).await?;
-        partitions.keep_carried().await?;
+        partitions.finish_recovery(found).await?;
         let shard = Shard::new(
             Rc::clone(&router),
             self.image,

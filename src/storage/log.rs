@@ -7,7 +7,8 @@
 //!                                            [= commit log =][= unlogged =]
 //!                           [--------------- tail cache -----------------]
 //! ```
-//! `log start <= flushed <= written <= log end`. An append places a batch in memory at once, and
+//! `flushed <= written <= log end`, `flushed <= durable <= log end` and `log start <= durable`; none of them
+//! goes back. An append places a batch in memory at once, and
 //! then goes one of two ways:
 //! - *inline*: the core's commit log takes the batch, and its flush makes it durable. The writer
 //!   puts it into the segment later, in whole blocks, without a flush of its own.
@@ -30,6 +31,7 @@ mod keys;
 mod lifecycle;
 mod member;
 mod moving;
+mod offsets;
 mod reader;
 mod recovery;
 mod retention;

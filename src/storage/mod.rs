@@ -3,7 +3,8 @@
 //! Reading order: the batch and what is derived from it ([`batch_view`], [`index`]), the memory of
 //! the newest batches ([`tail`]), the log itself ([`log`]), what makes small appends of all logs
 //! durable together ([`commit`]), and the files that outlive them ([`checkpoint`],
-//! [`partition_files`]). [`trial`] runs all that under load, to measure it.
+//! [`partition_files`]). `log_manager` starts, checkpoints and closes the logs of a core.
+//! [`trial`] runs all that under load, to measure it.
 //!
 //! Absent: what offsets mean to clients (high watermark, leader epochs, producers), which is the
 //! partition's.
@@ -17,6 +18,7 @@ pub mod derived;
 pub mod error;
 pub mod index;
 pub mod log;
+pub(crate) mod log_manager;
 pub mod names;
 pub mod partition_files;
 pub mod tail;

@@ -2,16 +2,13 @@
 
 use std::rc::Rc;
 
-use tracing::warn;
-
-use super::{Partitions, Slot, entry, moves_of};
-use crate::base::{LeaderEpoch, Offset, ShardId};
+use super::Partitions;
+use crate::base::ShardId;
 use crate::config::TopicConfig;
 use crate::partition::Partition;
 use crate::shard::messages::{PartitionKey, ShardCosts};
 use crate::shard::moves::Departed;
-use crate::storage::checkpoint::CheckpointEntry;
-use crate::storage::commit::format::{Entry, EntryKind, EntryPlace};
+use crate::storage::log_manager::moves_of;
 
 impl Partitions {
     /// Has the checkpoint say that the commit log may hold partitions that started on that shard. Resolves
@@ -20,15 +17,7 @@ impl Partitions {
     /// # Errors
     /// The checkpoint could not be written.
     pub async fn expect_guests(&self, from: ShardId) -> std::io::Result<()> {
-        let is_new = self.0.guests_from.borrow_mut().insert(from);
-        if !is_new || from == self.0.router.shard() {
-            return Ok(());
-        }
-        let written = self.write_checkpoint().await;
-        if written.is_err() {
-            self.0.guests_from.borrow_mut().remove(&from);
-        }
-        written
+        self.0.logs.expect_guests(from).await
     }
 
     /// Takes a partition out, with all its records in flushed segments. Nobody appends to it any more, and its
@@ -40,15 +29,12 @@ impl Partitions {
         let partition = self.get(key).map_err(|error| error.to_string())?;
         let topic = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
         let topic = topic.ok_or("its topic is gone")?;
-        let moves = moves_of(&partition);
-        let next = moves
+        let next = moves_of(partition.log())
             .checked_add(1)
             .ok_or("it moved too often since the start")?;
         let parts = partition.take_apart().await;
         let parts = parts.map_err(|error| error.to_string())?;
-        let state = entry(key, moves, parts.checkpoint().clone());
-        self.0.departed.borrow_mut().insert(key, state);
-        self.0.slots.borrow_mut().remove(&key);
+        self.0.logs.depart(key);
         self.wake_all(key);
         Ok(Departed {
             key,
@@ -77,35 +63,9 @@ impl Partitions {
             self.retire(&partition, key).await;
             return;
         }
-        self.0.departed.borrow_mut().remove(&key);
-        self.0
-            .slots
-            .borrow_mut()
-            .insert(key, Slot::Online(partition));
+        self.0.logs.adopt(key, partition);
         let router = &self.0.router;
         router.routes().release(key, router.shard());
-    }
-
-    /// The topic of a partition that went to another shard is gone: has the commit log say so, too, behind what it
-    /// holds of the partition. That shard's may be used again before.
-    pub(super) async fn forget_departed(&self, departed: CheckpointEntry) {
-        let Some(commit_log) = self.0.storage.commit_log() else {
-            return;
-        };
-        let entry = Entry {
-            place: EntryPlace {
-                topic_id: departed.topic_id,
-                partition: departed.partition,
-                ownership: self.ownership(departed.moves),
-                leader_epoch: LeaderEpoch::UNKNOWN,
-                segment_base: Offset::ZERO,
-                position: 0,
-            },
-            kind: EntryKind::Deletion,
-        };
-        if let Err(error) = commit_log.log_control(entry).await {
-            warn!(%error, "cannot log the deletion of a partition");
-        }
     }
 
     /// What the partitions cost since this was asked last.

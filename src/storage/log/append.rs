@@ -142,7 +142,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         state.pending_count += 1;
         state.pending_bytes += len;
         self.core.note_unwritten(len, 0);
-        state.log_end = batch.last_offset.next();
+        state.advance_log_end(batch.last_offset.next());
         self.stir(state);
     }
 

@@ -36,7 +36,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         for batch in batches {
             self.inner.place(state, batch);
         }
-        state.durable = state.log_end;
+        state.advance_durable(state.log_end);
         state.commit.files.push_back((FORMER_FILES, state.log_end));
     }
 

@@ -215,8 +215,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// [`remove_old_segments`](Self::remove_old_segments).
     pub fn advance_log_start(&self, offset: Offset) -> Offset {
         let mut state = self.inner.state.borrow_mut();
-        let new_start = offset.min(state.durable);
-        state.log_start = state.log_start.max(new_start);
+        state.advance_log_start(offset);
         state.log_start
     }
 
@@ -295,7 +294,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             if inner.state.borrow().flushed != mark {
                 let open = inner.open_active(mark).await?;
                 open.file.sync_data().await?;
-                inner.state.borrow_mut().flushed = mark;
+                inner.state.borrow_mut().advance_flushed(mark);
             }
             if active.allocated_bytes.get() != size_bytes {
                 let open = active

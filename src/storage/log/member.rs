@@ -327,11 +327,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
         let (moved, stages) = {
             let mut state = self.state.borrow_mut();
             let moved = match ack {
-                Ack::Durable(end) if end > state.durable => {
-                    state.durable = end;
-                    Some(end)
-                }
-                Ack::Durable(_) => None,
+                Ack::Durable(end) => state.advance_durable(end).then_some(end),
                 Ack::LoggedAgain { end, file_number } => {
                     state.commit.logged_again = (end, file_number);
                     None

@@ -239,6 +239,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
     };
     let log = log.with(core, flushed);
     log.carry_over(&carried);
+    log.inner.state.borrow().assert_offsets();
     Ok(log)
 }
 

@@ -439,11 +439,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             batch.chunk.mark_written(position);
             records += (batch.last_offset.0 - batch.base_offset.0) as u64 + 1;
             written_bytes += len;
-            state.written = Mark {
+            let written = Mark {
                 offset: batch.last_offset.next(),
                 segment_base: segment.base,
                 position,
             };
+            state.advance_written(written);
             state.pending_count -= 1;
             if is_unlogged {
                 state.commit.unlogged_count -= 1;
@@ -472,10 +473,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             state.commit.has_unlogged_writes |= is_unlogged;
         }
         let flush_due = is_direct || (is_alone && state.is_flush_due());
-        let moves = is_relaxed && mark.offset > state.durable;
-        if moves {
-            state.durable = mark.offset;
-        }
+        let moves = is_relaxed && state.advance_durable(mark.offset);
         let reference = reference.filter(|_| !is_alone && !state.drains);
         drop(state);
         self.core.tail.evict();
@@ -496,17 +494,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     fn note_flushed(&self, mark: Mark, reference: Option<(EntryPlace, Reference)>) {
         let moves = {
             let state = &mut *self.state.borrow_mut();
-            state.flushed = mark;
             if state.written.offset == mark.offset {
                 state.records_since_flush = 0;
                 state.commit.has_unlogged_writes = false;
             }
             state.commit.references.extend(reference);
-            let moves = mark.offset > state.durable;
-            if moves {
-                state.durable = mark.offset;
-            }
-            moves
+            state.advance_flushed(mark)
         };
         self.progress_waiters.wake_all();
         if moves {
@@ -560,8 +553,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 segment_base: end,
                 position: 0,
             };
-            state.written = begun;
-            state.flushed = begun;
+            state.advance_written(begun);
+            state.advance_flushed(begun);
             state.tail_block = None;
         }
         self.save_index_in_background(segment.clone());

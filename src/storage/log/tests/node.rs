@@ -1,21 +1,19 @@
 //! A node on the simulated disk: several partitions on one or more cores, each core with a commit
-//! log, and what was promised of every partition.
+//! log, and what was promised of every partition. Startup, checkpoints and shutdown are the broker's own
+//! [`LogManager`].
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use futures_lite::future::yield_now;
 
 use super::simulated::{DATA_DIR, expected_trace_of, small_segments};
 use super::*;
 use crate::base::{ShardId, TopicId};
-use crate::io::local::Semaphore;
-use crate::io::sim_disk::{SimDisk, SimRandom, UNREADABLE};
-use crate::storage::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
-use crate::storage::commit::format::FileHeader;
-use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged};
-use crate::storage::commit::log::LocalResult;
-use crate::storage::commit::replay;
+use crate::io::local::oneshot;
+use crate::io::sim_disk::{SimDisk, SimRandom};
+use crate::storage::log_manager::{
+    Found, LogManager, ManagedLog, ManagerSetup, PartitionKey, Slot, moves_of,
+};
 use crate::storage::partition_files::create_partition_dir;
 
 /// Four files of six blocks: groups of twelve kibibytes, batches of six.
@@ -25,8 +23,23 @@ pub fn topic_id(partition: usize) -> TopicId {
     TopicId(uuid::Uuid::from_u128(partition as u128 + 1))
 }
 
+fn key(partition: usize) -> PartitionKey {
+    PartitionKey {
+        topic_id: topic_id(partition),
+        partition: 0,
+    }
+}
+
+fn folder(partition: usize) -> String {
+    format!("t-{partition}")
+}
+
 fn dir(partition: usize) -> PathBuf {
-    Path::new(DATA_DIR).join(format!("t-{partition}"))
+    Path::new(DATA_DIR).join(folder(partition))
+}
+
+fn placement(topic: TopicId, _: PartitionIndex, shard_count: u16) -> ShardId {
+    ShardId((topic.0.as_u128() as u16 - 1) % shard_count)
 }
 
 /// The batch that `partition` has at `base`, in every run.
@@ -100,92 +113,37 @@ impl Promise {
     }
 }
 
-/// A core: its storage, and what it writes checkpoints of.
+/// A log as its core's manager holds it.
+#[derive(Clone)]
+struct Opened {
+    log: Log<SimDisk, Trace>,
+    trace: Rc<RefCell<Trace>>,
+    promise: Rc<Promise>,
+}
+
+impl ManagedLog<SimDisk> for Opened {
+    type Derived = Trace;
+
+    fn log(&self) -> &Log<SimDisk, Trace> {
+        &self.log
+    }
+}
+
 pub struct Core {
-    pub storage: Rc<CoreStorage<SimDisk>>,
-    checkpoints: Rc<Checkpoints>,
-}
-
-/// A partition, its moves, and its checkpoint.
-type State = (usize, u16, PartitionCheckpoint);
-
-struct Checkpoints {
-    disk: SimDisk,
-    shard: ShardId,
-    generation: u64,
-    sequence: Cell<u64>,
-    released_group: Cell<u64>,
-    guests_from: RefCell<BTreeSet<ShardId>>,
-    turn: Semaphore,
-    logs: RefCell<Vec<(usize, Log<SimDisk, Trace>)>>,
-    /// Partitions that moved to another core, as they went.
-    departed: RefCell<Vec<State>>,
-    /// What the last run knew of partitions that cannot be opened.
-    offline: Vec<State>,
-}
-
-impl Checkpoints {
-    async fn write(&self) -> io::Result<()> {
-        let _turn = self.turn.acquire(1).await;
-        let states = self.states().await;
-        self.save(states).await
-    }
-
-    async fn write_first(&self) -> io::Result<()> {
-        let checkpoint = self.checkpoint_of(self.states().await);
-        checkpoint::write_first(&self.disk, Path::new(DATA_DIR), self.shard, &checkpoint).await
-    }
-
-    async fn states(&self) -> Vec<State> {
-        let logs = self.logs.borrow().clone();
-        let mut states = Vec::new();
-        for (partition, log) in logs {
-            states.push((partition, moves_of(&log), log.checkpoint().await));
-            yield_now().await;
-        }
-        states
-    }
-
-    async fn save(&self, states: Vec<State>) -> io::Result<()> {
-        let checkpoint = self.checkpoint_of(states);
-        checkpoint::write(&self.disk, Path::new(DATA_DIR), self.shard, &checkpoint).await
-    }
-
-    fn checkpoint_of(&self, states: Vec<State>) -> CoreCheckpoint {
-        self.sequence.set(self.sequence.get() + 1);
-        let entries = states
-            .into_iter()
-            .chain(self.departed.borrow().iter().cloned())
-            .chain(self.offline.iter().cloned())
-            .map(|(partition, moves, state)| CheckpointEntry {
-                topic_id: topic_id(partition),
-                partition: 0,
-                moves,
-                state,
-            })
-            .collect();
-        CoreCheckpoint {
-            generation: self.generation,
-            sequence: self.sequence.get(),
-            released_group: self.released_group.get(),
-            guests_from: self.guests_from.borrow().clone(),
-            entries,
-        }
-    }
+    storage: Rc<CoreStorage<SimDisk>>,
+    manager: Rc<LogManager<SimDisk, Opened>>,
 }
 
 /// One life of a node.
 pub struct Node {
-    disk: SimDisk,
     pub cores: Vec<Core>,
     pub partitions: Vec<Held>,
-    generation: u64,
     ticks: Cell<i64>,
 }
 
 impl Node {
     /// Recovers what the disk holds, and then begins the commit logs. `announce` is called with the
-    /// promise of each partition as soon as that holds. Partitions that cannot be read are offline.
+    /// promise of each partition as soon as that holds. Partitions that meet an injected fault are offline.
     pub async fn start(
         disk: &SimDisk,
         spawn: &Spawn,
@@ -194,146 +152,87 @@ impl Node {
         flaw: Flaw,
         announce: impl Fn(usize, Rc<Promise>),
     ) -> Result<Self, String> {
-        let data_dir = Path::new(DATA_DIR);
         let failed = |error: io::Error| format!("starting: {error}");
-        for shard in 0..core_count {
-            let core_dir = checkpoint::core_dir(data_dir, shard_id(shard));
-            disk.create_dir_all(&core_dir).await.map_err(failed)?;
-        }
-        disk.sync_dir(data_dir).await.map_err(failed)?;
-        disk.sync_dir(Path::new("/")).await.map_err(failed)?;
-        let merged = checkpoint::read_all(disk, data_dir)
+        disk.create_dir_all(Path::new(DATA_DIR))
             .await
-            .map_err(|error| error.to_string())?;
-        if !merged.damaged.is_empty() {
-            return Err(format!("damaged checkpoints: {:?}", merged.damaged));
-        }
+            .map_err(failed)?;
+        disk.sync_dir(Path::new("/")).await.map_err(failed)?;
         let mut node = Self {
-            disk: disk.clone(),
             cores: Vec::new(),
             partitions: Vec::new(),
-            generation: 0,
             ticks: Cell::new(0),
         };
-        let mut held = Vec::new();
         for shard in 0..core_count {
-            let mut found = replay::read_all(
-                disk,
-                data_dir,
-                &merged,
-                shard_id(shard),
-                core_count as u16,
-                move |topic, _| (topic.0.as_u128() as usize - 1) % core_count == shard,
-            )
-            .await
-            .map_err(|error| error.to_string())?;
-            let generation = merged.generation.max(found.generation) + 1;
-            node.generation = generation;
             let storage = CoreStorage::new(disk.clone(), spawn.clone(), 5_000, 100_000, 3);
             storage.flaw.set(flaw);
-            let mut logs = Vec::new();
-            let mut offline = Vec::new();
-            for partition in (shard..partition_count).step_by(core_count) {
-                let key = (topic_id(partition), 0);
-                let known = merged.partitions.get(&key).cloned();
-                let logged = found.partitions.remove(&key).unwrap_or_default();
-                let kept = (known.clone(), logged.clone());
-                let opened = open(&storage, partition, generation, known, logged).await;
-                if matches!(&opened, Err(error) if error.contains(UNREADABLE)) {
-                    let (known, logged) = kept;
-                    if !logged.is_empty() {
-                        let dir = dir(partition);
-                        keep_logged(disk, &dir, &logged).await.map_err(failed)?;
+            let own: Vec<_> = (shard..partition_count).step_by(core_count).collect();
+            let core =
+                Core::recover(storage, ShardId(shard as u16), core_count as u16, &own).await?;
+            for partition in own {
+                match core.manager.get(key(partition)).expect("it was opened") {
+                    Slot::Online(Opened {
+                        log,
+                        trace,
+                        promise,
+                    }) => {
+                        // Only now: what was carried over may not have been flushed before.
+                        announce(partition, promise.clone());
+                        let (log, core) = (RefCell::new(log), Cell::new(shard));
+                        node.partitions.push(Held {
+                            partition,
+                            log,
+                            core,
+                            trace,
+                            promise,
+                        });
                     }
-                    offline.extend(known.map(|known| (partition, 0, known)));
-                    continue;
+                    Slot::Offline(offline) if offline.reason.contains("injected") => {}
+                    Slot::Offline(offline) => return Err(offline.reason.clone()),
                 }
-                let opened = opened?;
-                opened.core.set(shard);
-                logs.push((partition, opened.log()));
-                held.push(opened);
             }
-            if let Some((topic, _)) = found.partitions.keys().next() {
-                return Err(format!("the commit logs know {topic:?}, which never was"));
-            }
-            let carried = logs.iter().map(|(_, log)| log.carried_over());
-            let carried: io::Result<Vec<_>> = carried.filter_map(Result::transpose).collect();
-            let core_dir = checkpoint::core_dir(data_dir, shard_id(shard));
-            let is_own = |topic: TopicId, _| (topic.0.as_u128() as usize - 1) % core_count == shard;
-            if flaw != Flaw::CarriedUnkept {
-                let kept = keep_carried(disk, &core_dir, carried.map_err(failed)?, is_own);
-                kept.await.map_err(failed)?;
-            }
-            // What was carried over may not have been flushed before.
-            for opened in held.iter().filter(|held: &&Held| held.core.get() == shard) {
-                announce(opened.partition, opened.promise.clone());
-            }
-            node.cores.push(Core {
-                storage,
-                checkpoints: Rc::new(Checkpoints {
-                    disk: disk.clone(),
-                    shard: shard_id(shard),
-                    generation,
-                    sequence: Cell::new(0),
-                    released_group: Cell::new(0),
-                    guests_from: RefCell::default(),
-                    departed: RefCell::default(),
-                    turn: Semaphore::new(1),
-                    logs: RefCell::new(logs),
-                    offline,
-                }),
-            });
+            node.cores.push(core);
         }
-        held.sort_by_key(|held| held.partition);
-        node.partitions = held;
-        node.start_commit_logs().await.map_err(failed)?;
+        node.partitions.sort_by_key(|held| held.partition);
+        node.on_all_cores(async |manager| manager.save_first_checkpoint().await)
+            .await
+            .map_err(failed)?;
+        node.on_all_cores(async |manager| manager.start_commit_log().await)
+            .await
+            .map_err(failed)?;
         Ok(node)
     }
 
-    /// As the shards do: each for itself, once all partitions are open.
-    async fn start_commit_logs(&self) -> io::Result<()> {
-        let data_dir = Path::new(DATA_DIR);
+    /// Runs a step on all cores at the same time, as the shards do, and waits for all of them.
+    async fn on_all_cores(
+        &self,
+        step: impl AsyncFn(Rc<LogManager<SimDisk, Opened>>) -> io::Result<()> + Copy + 'static,
+    ) -> io::Result<()> {
+        let mut steps = Vec::new();
         for core in &self.cores {
-            core.checkpoints.write_first().await?;
+            let (manager, (done, result)) = (core.manager.clone(), oneshot());
+            (core.storage.spawn)(Box::pin(
+                async move { drop(done.send(step(manager).await)) },
+            ));
+            steps.push(result);
         }
-        for (shard, core) in self.cores.iter().enumerate() {
-            core.checkpoints.write().await?;
-            let checkpoints = core.checkpoints.clone();
-            let before_reuse = Box::new(move |released_group| -> LocalResult<()> {
-                checkpoints.released_group.set(released_group);
-                let checkpoints = checkpoints.clone();
-                Box::pin(async move { checkpoints.write().await })
-            });
-            let core_dir = checkpoint::core_dir(data_dir, shard_id(shard));
-            let commit_log = CommitLog::start(
-                &self.disk,
-                core.storage.spawn.clone(),
-                &core_dir,
-                self.header(shard, 0),
-                COMMIT_LOG_BYTES,
-                before_reuse,
-            )
-            .await?;
-            core.storage.set_commit_log(commit_log);
-            let logs = core.checkpoints.logs.borrow().clone();
-            for (_, log) in logs {
-                log.log_carried_over().await?;
-            }
-            forget_carried(&self.disk, &core_dir).await?;
-            if shard == 0 {
-                checkpoint::remove_others(&self.disk, data_dir, self.cores.len()).await?;
-            }
+        let mut all = Ok(());
+        for result in steps {
+            all = all.and(result.await.expect("the task ran"));
         }
-        Ok(())
-    }
-
-    fn header(&self, shard: usize, runs_later: u64) -> FileHeader {
-        let generation = self.generation + runs_later;
-        FileHeader::new(generation, shard_id(shard), self.cores.len() as u16)
+        all
     }
 
     pub async fn checkpoint(&self, core: usize) -> io::Result<()> {
-        self.cores[core].checkpoints.write().await
+        self.cores[core].manager.write_checkpoint().await
+    }
+
+    /// Begins a checkpoint that nobody waits for: it meets appends, moves and other checkpoints.
+    pub fn checkpoint_in_background(&self, core: usize) {
+        let Core { storage, manager } = &self.cores[core];
+        let manager = manager.clone();
+        (storage.spawn)(Box::pin(
+            async move { drop(manager.write_checkpoint().await) },
+        ));
     }
 
     /// As the shards do it, without their messages.
@@ -342,40 +241,32 @@ impl Node {
         if from == to {
             return Ok(());
         }
-        let home = shard_id(held.partition % self.cores.len());
-        let host = &self.cores[to];
-        let is_known = host.checkpoints.guests_from.borrow().contains(&home);
-        if !is_known && host.storage.flaw.get() != Flaw::UnannouncedGuest {
-            host.checkpoints.guests_from.borrow_mut().insert(home);
-            if let Err(error) = self.checkpoint(to).await {
-                host.checkpoints.guests_from.borrow_mut().remove(&home);
-                return Err(error);
-            }
+        let (key, host) = (key(held.partition), &self.cores[to]);
+        if host.storage.flaw.get() != Flaw::UnannouncedGuest {
+            let home = placement(key.topic_id, 0, self.cores.len() as u16);
+            host.manager.expect_guests(home).await?;
         }
         let log = held.log();
         let _kept = log.keep_segments().await;
         let parts = log.take_apart().await?;
-        let moves = moves_of(&log);
-        let is_other = |partition: usize| partition != held.partition;
-        let source = &self.cores[from].checkpoints;
-        source.logs.borrow_mut().retain(|one| is_other(one.0));
-        let state = (held.partition, moves, parts.checkpoint.clone());
-        source.departed.borrow_mut().push(state);
-        let target = &host.checkpoints;
-        target.departed.borrow_mut().retain(|one| is_other(one.0));
+        self.cores[from].manager.depart(key);
+        let identity = host.manager.identity(key, moves_of(&log) + 1);
+        let (trace, promise) = (held.trace.clone(), held.promise.clone());
         let setup = LogSetup {
             config: log.config(),
-            ..setup(
-                held.partition,
-                log.identity().ownership + 1,
-                &held.trace,
-                &held.promise,
-            )
+            ..setup(held.partition, identity, &trace, &promise)
         };
         let log = Log::of_parts(host.storage.clone(), setup, parts);
-        target.logs.borrow_mut().push((held.partition, log.clone()));
-        held.log.replace(log);
+        held.log.replace(log.clone());
         held.core.set(to);
+        host.manager.adopt(
+            key,
+            Opened {
+                log,
+                trace,
+                promise,
+            },
+        );
         Ok(())
     }
 
@@ -383,60 +274,81 @@ impl Node {
     pub fn tick(&self) {
         self.ticks.update(|ticks| ticks + 1);
         for core in &self.cores {
-            core.storage.tick(TimestampMs(1_000 * self.ticks.get()));
-            if let Some(commit_log) = core.storage.commit_log() {
-                commit_log.retry();
-            }
+            core.manager.tick(TimestampMs(1_000 * self.ticks.get()));
         }
     }
 
-    /// Ends as a clean stop does.
+    /// A clean stop.
     pub async fn close(&self) -> Result<(), String> {
-        let failed = |error: io::Error| format!("closing: {error}");
-        for (shard, core) in self.cores.iter().enumerate() {
-            let Some(commit_log) = core.storage.commit_log() else {
-                continue;
-            };
-            commit_log.stop().await;
-            let _turn = core.checkpoints.turn.acquire(1).await;
-            let mut states = Vec::new();
-            for (partition, log) in core.checkpoints.logs.take() {
-                let moves = moves_of(&log);
-                states.push((partition, moves, log.close().await.map_err(failed)?));
-            }
-            core.checkpoints.save(states).await.map_err(failed)?;
-            let core_dir = checkpoint::core_dir(Path::new(DATA_DIR), shard_id(shard));
-            commit_log
-                .close(&core_dir, self.header(shard, 1))
-                .await
-                .map_err(failed)?;
-        }
-        Ok(())
+        let closed =
+            self.on_all_cores(async |manager| manager.close().await?.pop().map_or(Ok(()), Err));
+        closed.await.map_err(|error| format!("closing: {error}"))
     }
 }
 
-impl Drop for Node {
+impl Core {
+    async fn recover(
+        storage: Rc<CoreStorage<SimDisk>>,
+        shard: ShardId,
+        shard_count: u16,
+        partitions: &[usize],
+    ) -> Result<Self, String> {
+        let data_dir = PathBuf::from(DATA_DIR);
+        let mut found =
+            Found::read_placed(&storage.disk, &data_dir, shard, shard_count, placement).await?;
+        if !found.checkpoints.damaged.is_empty() {
+            return Err(format!(
+                "damaged checkpoints: {:?}",
+                found.checkpoints.damaged
+            ));
+        }
+        let is_known = |topic: &TopicId| partitions.iter().any(|it| topic_id(*it) == *topic);
+        if let Some((topic, _)) = found.logged.partitions.keys().find(|it| !is_known(&it.0)) {
+            return Err(format!("the commit logs know {topic:?}, which never was"));
+        }
+        let setup = ManagerSetup {
+            data_dir,
+            shard,
+            shard_count,
+            placement,
+            generation: found.generation() + 1,
+            commit_log_bytes: COMMIT_LOG_BYTES,
+            // Without a reserve, every kind of write meets a full disk.
+            reserve_bytes: 0,
+            yield_point: || Box::pin(yield_now()),
+        };
+        let manager = LogManager::new(storage.clone(), setup);
+        let logs = partitions.iter().map(|&partition| {
+            let (storage, identity) = (storage.clone(), manager.identity(key(partition), 0));
+            let open = async move |checkpoint, logged| {
+                open(&storage, partition, identity, checkpoint, logged).await
+            };
+            (key(partition), folder(partition), open)
+        });
+        manager.open_all(logs, &mut found).await;
+        match storage.flaw.get() {
+            Flaw::CarriedUnkept => manager.quarantine(found.logged).await?,
+            _ => manager.finish_recovery(found).await?,
+        }
+        Ok(Self { storage, manager })
+    }
+}
+
+impl Drop for Core {
     /// The logs hold their core's storage, which holds the commit log, which holds its members and
     /// makes checkpoints of them: lives would add up.
     fn drop(&mut self) {
-        for core in &self.cores {
-            core.checkpoints.logs.take();
-            core.storage.commit_log.take();
-        }
+        self.storage.commit_log.take();
     }
-}
-
-fn shard_id(shard: usize) -> ShardId {
-    ShardId(shard as u16)
 }
 
 async fn open(
     storage: &Rc<CoreStorage<SimDisk>>,
     partition: usize,
-    generation: u64,
+    identity: LogIdentity,
     checkpoint: Option<PartitionCheckpoint>,
     logged: Vec<Entry>,
-) -> Result<Held, String> {
+) -> Result<Opened, String> {
     create_partition_dir(&storage.disk, &dir(partition), topic_id(partition))
         .await
         .map_err(|error| format!("no folder: {error}"))?;
@@ -445,16 +357,14 @@ async fn open(
     let setup = LogSetup {
         checkpoint,
         logged,
-        ..setup(partition, generation << 16, &trace, &promise)
+        ..setup(partition, identity, &trace, &promise)
     };
     let log = Log::open(storage.clone(), setup, TimestampMs(1_000))
         .await
         .map_err(|error| format!("opening partition {partition}: {error}"))?;
     promise.note(log.durable_offset());
-    Ok(Held {
-        partition,
-        log: RefCell::new(log),
-        core: Cell::new(0),
+    Ok(Opened {
+        log,
         trace,
         promise,
     })
@@ -462,17 +372,13 @@ async fn open(
 
 fn setup(
     partition: usize,
-    ownership: u64,
+    identity: LogIdentity,
     trace: &Rc<RefCell<Trace>>,
     promise: &Rc<Promise>,
 ) -> LogSetup<Trace> {
     let promise = promise.clone();
     LogSetup {
-        identity: LogIdentity {
-            topic_id: topic_id(partition),
-            partition: 0,
-            ownership,
-        },
+        identity,
         dir: dir(partition),
         config: config(),
         checkpoint: None,
@@ -483,10 +389,6 @@ fn setup(
             on_failed: Box::new(|_| {}),
         },
     }
-}
-
-fn moves_of(log: &Log<SimDisk, Trace>) -> u16 {
-    (log.identity().ownership & 0xffff) as u16
 }
 
 impl Held {

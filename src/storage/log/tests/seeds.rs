@@ -51,6 +51,12 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
             }
             30..33 => {
                 let core = random.below(node.cores.len() as u64) as usize;
+                for _ in 0..random.below(3) {
+                    node.checkpoint_in_background(core);
+                }
+                if random.percent(30) {
+                    continue;
+                }
                 // A failed checkpoint leaves the former one.
                 let _ = patiently(node, disk, node.checkpoint(core)).await;
             }

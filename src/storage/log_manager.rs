@@ -1,0 +1,272 @@
+//! All logs of one core: their startup, checkpoints, moves between cores, and shutdown. The shards and the crash
+//! simulation both run this code.
+//!
+//! Absent: topics and their settings, and the messages between cores. The caller says which logs exist, and makes
+//! the cores wait for each other where [`startup`] requires it.
+
+mod checkpoints;
+mod startup;
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use tracing::warn;
+
+use super::checkpoint::{self, CheckpointEntry};
+use super::commit::format::{Entry, EntryKind, EntryPlace, FileHeader};
+use super::{CoreStorage, DerivedState, Log, LogIdentity, PartitionCheckpoint};
+use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
+use crate::io::disk::{Disk, LocalTask, local_task};
+use crate::io::local::{Semaphore, oneshot};
+use checkpoints::Checkpoints;
+pub use startup::Found;
+
+/// An ownership epoch is a run's generation and, in so many low bits, the moves of the partition in it.
+const MOVES_BITS: u32 = u16::BITS;
+
+/// A partition, by what never changes its meaning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct PartitionKey {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+}
+
+/// Without a random seed, so that a simulation repeats. Clients do not choose topic ids.
+type KeyMap<T> = HashMap<PartitionKey, T, BuildHasherDefault<DefaultHasher>>;
+
+/// The shard, of so many, that opens a partition at startup.
+pub(crate) type Placement = fn(TopicId, PartitionIndex, u16) -> ShardId;
+
+/// A cheap handle to whatever owns a log.
+pub(crate) trait ManagedLog<D: Disk>: Clone + 'static {
+    type Derived: DerivedState;
+
+    fn log(&self) -> &Log<D, Self::Derived>;
+}
+
+/// A log of this core, or why it could not be opened.
+#[derive(Clone)]
+pub(crate) enum Slot<L> {
+    Online(L),
+    Offline(Rc<Offline>),
+}
+
+pub(crate) struct Offline {
+    pub folder: String,
+    pub reason: String,
+    /// Repeated in every later checkpoint, so that recovery keeps knowing what was acknowledged.
+    checkpoint: Option<PartitionCheckpoint>,
+}
+
+pub(crate) struct ManagerSetup {
+    pub data_dir: PathBuf,
+    pub shard: ShardId,
+    pub shard_count: u16,
+    pub placement: Placement,
+    /// Of this run: greater than [`Found::generation`].
+    pub generation: u64,
+    pub commit_log_bytes: u64,
+    /// See [`CoreStorage::set_reserve`].
+    pub reserve_bytes: u64,
+    /// Awaited between the logs of a checkpoint, to let other tasks run.
+    pub yield_point: fn() -> LocalTask,
+}
+
+pub(crate) struct LogManager<D: Disk, L> {
+    storage: Rc<CoreStorage<D>>,
+    setup: ManagerSetup,
+    slots: RefCell<KeyMap<Slot<L>>>,
+    /// Logs that moved to another core, as they left. Until that core writes a checkpoint, only ours has them.
+    departed: RefCell<KeyMap<CheckpointEntry>>,
+    checkpoints: Checkpoints,
+}
+
+impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
+    /// Nothing is open yet.
+    pub fn new(storage: Rc<CoreStorage<D>>, setup: ManagerSetup) -> Rc<Self> {
+        Rc::new(Self {
+            storage,
+            setup,
+            slots: RefCell::default(),
+            departed: RefCell::default(),
+            checkpoints: Checkpoints::new(),
+        })
+    }
+
+    pub fn get(&self, key: PartitionKey) -> Option<Slot<L>> {
+        self.slots.borrow().get(&key).cloned()
+    }
+
+    pub fn online(&self) -> Vec<(PartitionKey, L)> {
+        let slots = self.slots.borrow();
+        let online = slots.iter().filter_map(|(key, slot)| match slot {
+            Slot::Online(log) => Some((*key, log.clone())),
+            Slot::Offline(_) => None,
+        });
+        online.collect()
+    }
+
+    /// Takes a log out of later checkpoints. The caller retires it.
+    pub fn remove(&self, key: PartitionKey) -> Option<Slot<L>> {
+        self.slots.borrow_mut().remove(&key)
+    }
+
+    /// The identity of a log that has moved so often in this run.
+    pub fn identity(&self, key: PartitionKey, moves: u16) -> LogIdentity {
+        LogIdentity {
+            topic_id: key.topic_id,
+            partition: key.partition,
+            ownership: (self.setup.generation << MOVES_BITS) + u64::from(moves),
+        }
+    }
+
+    /// Gives up a log that was just [taken apart](Log::take_apart) for another core.
+    pub fn depart(&self, key: PartitionKey) {
+        if let Some(Slot::Online(owner)) = self.remove(key) {
+            let log = owner.log();
+            let entry = entry(key, moves_of(log), log.last_checkpoint());
+            self.departed.borrow_mut().insert(key, entry);
+        }
+    }
+
+    /// Takes a log from another core, after [`expect_guests`](Self::expect_guests).
+    pub fn adopt(&self, key: PartitionKey, log: L) {
+        self.departed.borrow_mut().remove(&key);
+        self.slots.borrow_mut().insert(key, Slot::Online(log));
+    }
+
+    /// For a deleted partition that had moved away: the future logs the deletion behind what this core's commit log
+    /// holds of it, since the other core may reuse its commit log first.
+    pub fn forget_departed(
+        &self,
+        key: PartitionKey,
+    ) -> Option<impl Future<Output = ()> + use<D, L>> {
+        let departed = self.departed.borrow_mut().remove(&key)?;
+        let commit_log = self.storage.commit_log()?;
+        let entry = Entry {
+            place: EntryPlace {
+                topic_id: key.topic_id,
+                partition: key.partition,
+                ownership: self.identity(key, departed.moves).ownership,
+                leader_epoch: LeaderEpoch::UNKNOWN,
+                segment_base: Offset::ZERO,
+                position: 0,
+            },
+            kind: EntryKind::Deletion,
+        };
+        Some(async move {
+            if let Err(error) = commit_log.log_control(entry).await {
+                warn!(%error, "cannot log the deletion of a partition");
+            }
+        })
+    }
+
+    /// Starts the flushes that are due, and retries the writes that found no space.
+    pub fn tick(&self, now: TimestampMs) {
+        self.storage.tick(now);
+        if let Some(commit_log) = self.storage.commit_log() {
+            commit_log.retry();
+        }
+    }
+
+    /// Closes all logs and writes the last checkpoint. Returns the errors of the logs that did not close, which the
+    /// next startup recovers.
+    ///
+    /// # Errors
+    /// The checkpoint or the commit log could not be written.
+    pub async fn close(&self) -> io::Result<Vec<io::Error>> {
+        if let Some(commit_log) = self.storage.commit_log() {
+            commit_log.stop().await;
+        }
+        let _permit = self.checkpoints.writing.acquire(1).await;
+        let online = self.online();
+        let mut entries = self.absent_entries();
+        self.slots.borrow_mut().clear();
+        let closings = online.into_iter().map(async |(key, owner)| {
+            let closed = owner.log().close().await;
+            (key, owner, closed)
+        });
+        let mut unclosed = Vec::new();
+        for (key, owner, closed) in self.run_all(PARTITIONS_OPENED_AT_A_TIME, closings).await {
+            let state = closed.unwrap_or_else(|error| {
+                warn!(%error, topic_id = %key.topic_id, partition = key.partition,
+                    "a partition was not closed cleanly; it is recovered at the next start");
+                unclosed.push(error);
+                owner.log().last_checkpoint()
+            });
+            entries.push(entry(key, moves_of(owner.log()), state));
+        }
+        let Some(commit_log) = self.storage.commit_log() else {
+            // Another shard may not have read what it needs: the former checkpoint stays, and what
+            // former commit logs hold with it.
+            return Ok(unclosed);
+        };
+        self.write_entries(entries).await?;
+        if unclosed.is_empty() {
+            commit_log
+                .close(&self.core_dir(), self.file_header(1))
+                .await?;
+        }
+        Ok(unclosed)
+    }
+
+    /// Runs each future as a task, so many at a time, and returns their results in order.
+    async fn run_all<T: 'static>(
+        &self,
+        at_a_time: usize,
+        futures: impl Iterator<Item = impl Future<Output = T> + 'static>,
+    ) -> Vec<T> {
+        let permits = Semaphore::new(at_a_time);
+        let mut receivers = Vec::new();
+        for future in futures {
+            let permit = permits.acquire(1).await;
+            let (sender, receiver) = oneshot();
+            receivers.push(receiver);
+            (self.storage.spawn)(local_task(async move {
+                let _ = sender.send(future.await);
+                drop(permit);
+            }));
+        }
+        let mut results = Vec::with_capacity(receivers.len());
+        for receiver in receivers {
+            results.push(
+                receiver
+                    .await
+                    .expect("a spawned task runs as long as its executor"),
+            );
+        }
+        results
+    }
+
+    fn core_dir(&self) -> PathBuf {
+        checkpoint::core_dir(&self.setup.data_dir, self.setup.shard)
+    }
+
+    fn file_header(&self, runs_later: u64) -> FileHeader {
+        let setup = &self.setup;
+        FileHeader::new(
+            setup.generation + runs_later,
+            setup.shard,
+            setup.shard_count,
+        )
+    }
+}
+
+/// How often the log has moved in this run.
+pub(crate) fn moves_of<D: Disk, S: DerivedState>(log: &Log<D, S>) -> u16 {
+    (log.identity().ownership & ((1 << MOVES_BITS) - 1)) as u16
+}
+
+fn entry(key: PartitionKey, moves: u16, state: PartitionCheckpoint) -> CheckpointEntry {
+    CheckpointEntry {
+        topic_id: key.topic_id,
+        partition: key.partition,
+        moves,
+        state,
+    }
+}

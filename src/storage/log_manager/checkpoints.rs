@@ -1,0 +1,132 @@
+//! Writes a core's checkpoint, one at a time. Callers that wait together share one.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io;
+
+use super::{LogManager, ManagedLog, Slot, entry, moves_of};
+use crate::base::ShardId;
+use crate::io::disk::Disk;
+use crate::io::local::Semaphore;
+use crate::storage::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
+
+pub(super) struct Checkpoints {
+    pub writing: Semaphore,
+    /// Commit groups up to this one are not needed.
+    pub released_group: Cell<u64>,
+    sequence: Cell<u64>,
+    /// The startup shards of migrated partitions that the commit log may hold.
+    guests_from: RefCell<BTreeSet<ShardId>>,
+    /// How many were begun, and which of them was the last to be saved.
+    begun: Cell<u64>,
+    saved: Cell<u64>,
+}
+
+impl Checkpoints {
+    pub fn new() -> Self {
+        Self {
+            writing: Semaphore::new(1),
+            released_group: Cell::new(0),
+            sequence: Cell::new(0),
+            guests_from: RefCell::default(),
+            begun: Cell::new(0),
+            saved: Cell::new(0),
+        }
+    }
+}
+
+impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
+    /// Resolves when a checkpoint that was begun after this call is durable.
+    ///
+    /// # Errors
+    /// The file could not be written; the former one is still in place.
+    pub async fn write_checkpoint(&self) -> io::Result<()> {
+        let Checkpoints {
+            writing,
+            begun,
+            saved,
+            ..
+        } = &self.checkpoints;
+        let begun_before = begun.get();
+        let _permit = writing.acquire(1).await;
+        if saved.get() > begun_before {
+            return Ok(());
+        }
+        begun.update(|begun| begun + 1);
+        self.write_entries(self.current_entries().await).await?;
+        saved.set(begun.get());
+        Ok(())
+    }
+
+    /// Writes the first checkpoint of this run beside that of the last.
+    ///
+    /// # Errors
+    /// The device failed or is full.
+    pub async fn save_first_checkpoint(&self) -> io::Result<()> {
+        let _permit = self.checkpoints.writing.acquire(1).await;
+        let checkpoint = self.checkpoint_of(self.current_entries().await).await?;
+        let (disk, setup) = (&self.storage.disk, &self.setup);
+        checkpoint::write_first(disk, &setup.data_dir, setup.shard, &checkpoint).await
+    }
+
+    /// Records that the commit log may hold partitions whose startup shard is `from`. Resolves when a startup
+    /// would look for them here.
+    ///
+    /// # Errors
+    /// The checkpoint could not be written.
+    pub async fn expect_guests(&self, from: ShardId) -> io::Result<()> {
+        let guests_from = &self.checkpoints.guests_from;
+        let is_new = guests_from.borrow_mut().insert(from);
+        if !is_new || from == self.setup.shard {
+            return Ok(());
+        }
+        let written = self.write_checkpoint().await;
+        if written.is_err() {
+            guests_from.borrow_mut().remove(&from);
+        }
+        written
+    }
+
+    async fn current_entries(&self) -> Vec<CheckpointEntry> {
+        let mut entries = self.absent_entries();
+        for (key, owner) in self.online() {
+            let log = owner.log();
+            entries.push(entry(key, moves_of(log), log.checkpoint().await));
+            (self.setup.yield_point)().await;
+        }
+        entries
+    }
+
+    /// Of logs that are offline, or on another core.
+    pub(super) fn absent_entries(&self) -> Vec<CheckpointEntry> {
+        let slots = self.slots.borrow();
+        let offline = slots.iter().filter_map(|(key, slot)| match slot {
+            Slot::Offline(offline) => Some(entry(*key, 0, offline.checkpoint.clone()?)),
+            Slot::Online(_) => None,
+        });
+        offline
+            .chain(self.departed.borrow().values().cloned())
+            .collect()
+    }
+
+    pub(super) async fn write_entries(&self, entries: Vec<CheckpointEntry>) -> io::Result<()> {
+        let checkpoint = self.checkpoint_of(entries).await?;
+        let (disk, setup) = (&self.storage.disk, &self.setup);
+        checkpoint::write(disk, &setup.data_dir, setup.shard, &checkpoint).await
+    }
+
+    /// The next checkpoint of the core, whose folder exists then.
+    async fn checkpoint_of(&self, entries: Vec<CheckpointEntry>) -> io::Result<CoreCheckpoint> {
+        let (disk, checkpoints) = (&self.storage.disk, &self.checkpoints);
+        checkpoints.sequence.update(|sequence| sequence + 1);
+        disk.create_dir_all(&self.core_dir()).await?;
+        disk.sync_dir(&self.setup.data_dir).await?;
+        Ok(CoreCheckpoint {
+            generation: self.setup.generation,
+            sequence: checkpoints.sequence.get(),
+            released_group: checkpoints.released_group.get(),
+            guests_from: checkpoints.guests_from.borrow().clone(),
+            entries,
+        })
+    }
+}

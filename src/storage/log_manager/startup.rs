@@ -1,0 +1,233 @@
+//! Startup, in three phases. Every core finishes a phase before any core begins the next, because partitions may
+//! have changed cores since the last run.
+//!
+//! | phase | calls | afterwards |
+//! |---|---|---|
+//! | 1 | [`Found::read_placed`], `open_all`, `finish_recovery` | the old commit logs' batches are in flushed segments or spill files |
+//! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this run |
+//! | 3 | `start_commit_log` | the old checkpoints and commit logs are gone |
+
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+use tracing::{error, info, warn};
+
+use super::{LogManager, ManagedLog, Offline, PartitionKey, Placement, Slot};
+use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use crate::base::{Offset, ShardId};
+use crate::io::disk::Disk;
+use crate::storage::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
+use crate::storage::commit::format::{Entry, EntryKind};
+use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged};
+use crate::storage::commit::log::LocalResult;
+use crate::storage::commit::{CommitLog, LoggedEntries, replay};
+use crate::storage::names::{FileKind, file_name};
+use crate::storage::partition_files::replace_file;
+
+/// What a startup found on the disk.
+#[derive(Default)]
+pub struct Found {
+    pub checkpoints: MergedCheckpoint,
+    pub logged: LoggedEntries,
+}
+
+impl Found {
+    /// Reads what all cores left for this shard.
+    ///
+    /// # Errors
+    /// One line that says what is wrong and what to do.
+    pub(crate) async fn read_placed<D: Disk>(
+        disk: &D,
+        data_dir: &Path,
+        shard: ShardId,
+        shard_count: u16,
+        placement: Placement,
+    ) -> Result<Self, String> {
+        let checkpoints = checkpoint::read_all(disk, data_dir)
+            .await
+            .map_err(|error| error.to_string())?;
+        for (file, reason) in &checkpoints.damaged {
+            warn!(file = %file.display(), reason, "ignoring a damaged checkpoint: its partitions are scanned whole");
+        }
+        let is_own = |topic_id, partition| placement(topic_id, partition, shard_count) == shard;
+        let logged = replay::read_all(disk, data_dir, &checkpoints, shard, shard_count, is_own)
+            .await
+            .map_err(|error| error.to_string())?;
+        if logged.torn_groups > 0 {
+            info!(
+                groups = logged.torn_groups,
+                "the commit log ends in groups that were never acknowledged"
+            );
+        }
+        Ok(Self {
+            checkpoints,
+            logged,
+        })
+    }
+
+    /// Of the last run.
+    pub fn generation(&self) -> u64 {
+        self.checkpoints.generation.max(self.logged.generation)
+    }
+}
+
+impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
+    /// Opens logs, each given by its key, its folder's name, and a function of its checkpoint and commit log
+    /// entries. A log that fails is offline, and its entries stay in `found`.
+    pub async fn open_all<Open>(
+        self: &Rc<Self>,
+        logs: impl Iterator<Item = (PartitionKey, String, Open)>,
+        found: &mut Found,
+    ) where
+        Open: AsyncFnOnce(Option<PartitionCheckpoint>, Vec<Entry>) -> Result<L, String> + 'static,
+    {
+        let openings = logs.map(|(key, folder, open)| {
+            let id = (key.topic_id, key.partition);
+            let checkpoint = found.checkpoints.partitions.get(&id).cloned();
+            let logged = found.logged.partitions.remove(&id).unwrap_or_default();
+            let this = Rc::clone(self);
+            async move {
+                let (slot, unused) = match open(checkpoint.clone(), logged.clone()).await {
+                    Ok(log) => (Slot::Online(log), None),
+                    Err(reason) => {
+                        let dir = this.setup.data_dir.join(&folder);
+                        error!(%reason, dir = %dir.display(), "a partition is offline");
+                        let offline = Offline {
+                            folder,
+                            reason,
+                            checkpoint,
+                        };
+                        (Slot::Offline(Rc::new(offline)), Some((id, logged)))
+                    }
+                };
+                this.slots.borrow_mut().insert(key, slot);
+                unused
+            }
+        });
+        let unused = self.run_all(PARTITIONS_OPENED_AT_A_TIME, openings).await;
+        found.logged.partitions.extend(unused.into_iter().flatten());
+    }
+
+    /// Saves whatever only the old commit logs still hold.
+    ///
+    /// # Errors
+    /// One line that says what could not be written.
+    pub async fn finish_recovery(&self, found: Found) -> Result<(), String> {
+        self.quarantine(found.logged).await?;
+        self.keep_carried().await
+    }
+
+    /// Spills the entries of offline logs into their folders. Batches of unknown topics become a segment in a
+    /// `-stray` folder.
+    pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
+        let disk = &self.storage.disk;
+        let data_dir = &self.setup.data_dir;
+        for ((topic_id, partition), entries) in logged.partitions {
+            let key = PartitionKey {
+                topic_id,
+                partition,
+            };
+            let offline = match self.get(key) {
+                Some(Slot::Offline(offline)) => Some(data_dir.join(&offline.folder)),
+                Some(Slot::Online(_)) | None => None,
+            };
+            if let Some(dir) = offline.filter(|_| !entries.is_empty()) {
+                keep_logged(disk, &dir, &entries).await.map_err(|error| {
+                    format!(
+                        "cannot keep the records of an offline partition in {}: {error}",
+                        dir.display()
+                    )
+                })?;
+                warn!(dir = %dir.display(), entries = entries.len(),
+                    "the commit log holds records of a partition that is offline; they are kept in its folder until it can be opened");
+                continue;
+            }
+            let mut bytes = Vec::new();
+            for entry in &entries {
+                if let EntryKind::Inline(batches) = &entry.kind {
+                    bytes.extend_from_slice(batches);
+                }
+            }
+            if bytes.is_empty() {
+                continue;
+            }
+            let name = format!("unknown-{partition}.{}-stray", topic_id.0.simple());
+            let dir = data_dir.join(name);
+            let first = entries
+                .first()
+                .map_or(Offset::ZERO, |entry| entry.place.segment_base);
+            let written = async {
+                disk.create_dir_all(&dir).await?;
+                replace_file(disk, &dir, &file_name(first, FileKind::Log), &bytes).await?;
+                disk.sync_dir(data_dir).await
+            };
+            written.await.map_err(|error: io::Error| {
+                format!(
+                    "cannot put aside the records of an unknown topic in {}: {error}",
+                    dir.display()
+                )
+            })?;
+            warn!(dir = %dir.display(), %topic_id, partition, bytes = bytes.len(),
+                "the commit log holds records of a partition whose topic does not exist; they are put aside, remove them when they are not needed");
+        }
+        Ok(())
+    }
+
+    /// Spills the WAL-only batches of open logs, until the commit log of this run has them.
+    pub async fn keep_carried(&self) -> Result<(), String> {
+        let online = self.online().into_iter();
+        let carried = online.filter_map(|(_, owner)| owner.log().carried_over().transpose());
+        let carried: io::Result<Vec<_>> = carried.collect();
+        let (setup, core_dir) = (&self.setup, self.core_dir());
+        let is_own = |topic_id, partition| {
+            (setup.placement)(topic_id, partition, setup.shard_count) == setup.shard
+        };
+        let kept = async { keep_carried(&self.storage.disk, &core_dir, carried?, is_own).await };
+        kept.await.map_err(|error| {
+            format!(
+                "cannot keep the newest records in {}: {error}; free some space",
+                core_dir.display()
+            )
+        })
+    }
+
+    /// Begins the commit log of this run, and has it take the WAL-only batches.
+    ///
+    /// # Errors
+    /// The device failed or is full.
+    pub async fn start_commit_log(self: &Rc<Self>) -> io::Result<()> {
+        self.write_checkpoint().await?;
+        let (storage, setup, core_dir) = (&self.storage, &self.setup, self.core_dir());
+        let this = Rc::clone(self);
+        let before_reuse = Box::new(move |released_group| -> LocalResult<()> {
+            let this = Rc::clone(&this);
+            this.checkpoints.released_group.set(released_group);
+            Box::pin(async move { this.write_checkpoint().await })
+        });
+        let commit_log = CommitLog::start(
+            &storage.disk,
+            storage.spawn.clone(),
+            &core_dir,
+            self.file_header(0),
+            setup.commit_log_bytes,
+            before_reuse,
+        )
+        .await?;
+        storage.set_commit_log(commit_log);
+        storage.set_reserve(setup.reserve_bytes);
+        storage.check_space(&setup.data_dir, 0).await;
+        // All at once, so that they share a few flushes.
+        let online = self.online().into_iter();
+        let logging = online.map(async |(_, owner)| owner.log().log_carried_over().await);
+        for logged in self.run_all(logging.len(), logging).await {
+            logged?;
+        }
+        forget_carried(&storage.disk, &core_dir).await?;
+        if setup.shard == ShardId(0) {
+            checkpoint::remove_others(&storage.disk, &setup.data_dir, setup.shard_count.into())
+                .await?;
+        }
+        Ok(())
+    }
+}
