@@ -125,10 +125,20 @@ pub const NAMED_TIMES_MAX: usize = 4;
 /// OUT_OF_ORDER_SEQUENCE_NUMBER.
 pub const PRODUCER_BATCHES_REMEMBERED: usize = 5;
 
-/// Producers remembered per partition. Short-lived producers each bring an id of their own, and
-/// an id costs about 300 bytes until it expires. Beyond it the least recently used are forgotten:
-/// their next batch is accepted with any sequence, as after an expiry.
+/// Producers of one partition whose transactions are being verified. Beyond it their coordinators are asked again.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
+
+/// What one producer on one partition counts against `ringmain.producer.state.bytes`: its slot in a half-full hash
+/// table, and its remembered batches.
+pub(crate) const PRODUCER_STATE_BYTES: usize = 384;
+
+/// How long a producer must have been idle, in milliseconds, before a full budget evicts its state. By default
+/// Java's producer retries for 2 minutes and librdkafka's for 5.
+pub(crate) const PRODUCER_EVICTION_IDLE_MS_MIN: i64 = 60 * 60 * 1000;
+
+/// New producers, per core, whose refused first batch is remembered so that a later batch cannot overtake it.
+/// Beyond it, new producers are accepted only at sequence 0 for a minute; others get KAFKA_STORAGE_ERROR and retry.
+pub(crate) const REFUSED_PRODUCERS_PER_CORE_MAX: usize = 65_536;
 
 /// Partitions remembered by all fetch sessions of a shard, about 200 bytes each. Beyond it a full
 /// fetch gets no session, and a session that grows is closed (FETCH_SESSION_ID_NOT_FOUND): both

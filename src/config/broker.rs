@@ -74,6 +74,10 @@ pub struct BrokerConfig {
 }
 
 impl BrokerConfig {
+    pub(crate) fn producer_state_bytes(&self) -> usize {
+        Reader(|name: &str| self.settings.value(name)).unsigned("ringmain.producer.state.bytes")
+    }
+
     /// Derives everything from checked layers. The problems that remain are those of settings
     /// that do not fit each other.
     pub fn from_settings(settings: BrokerSettings) -> Result<Self, Vec<Problem>> {

@@ -72,7 +72,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 28] = [
+const COUNTERS: [(&str, &str, Read); 30] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -162,6 +162,16 @@ const COUNTERS: [(&str, &str, Read); 28] = [
         |m| m.stalls.get(),
     ),
     (
+        "producers_refused",
+        "Batches of new producers that were refused because ringmain.producer.state.bytes was used up",
+        |m| m.producers_refused.get(),
+    ),
+    (
+        "producers_evicted",
+        "Idle producers whose state was dropped early because ringmain.producer.state.bytes was used up",
+        |m| m.producers_evicted.get(),
+    ),
+    (
         "mailbox_depth_sum",
         "Messages of other cores that waited at each heartbeat, summed up",
         |m| m.mailbox_depth_sum.get(),
@@ -201,7 +211,7 @@ const COUNTERS: [(&str, &str, Read); 28] = [
     ),
 ];
 
-const GAUGES: [(&str, &str, Read); 11] = [
+const GAUGES: [(&str, &str, Read); 12] = [
     (
         "connections",
         "Connections that are open",
@@ -223,6 +233,11 @@ const GAUGES: [(&str, &str, Read); 11] = [
     ("parked_fetches", "Fetches that wait for data", |m| {
         m.parked_fetches.get()
     }),
+    (
+        "producer_state_bytes",
+        "Memory for the state of idempotent and transactional producers; ringmain.producer.state.bytes is its limit",
+        |m| m.producer_state_bytes.get(),
+    ),
     (
         "coordinator_bytes",
         "Memory that groups, their members and offsets, and transactions take; ringmain.coordinator.bytes is its limit",

@@ -49,6 +49,9 @@ pub struct ShardMetrics {
     pub(super) mailbox_depth: Count,
     pub(super) mailbox_depth_sum: Count,
     pub(super) parked_fetches: Count,
+    pub(super) producer_state_bytes: Count,
+    pub(super) producers_refused: Count,
+    pub(super) producers_evicted: Count,
     pub(super) coordinator_bytes: Count,
     pub(super) open_transactions: Count,
     /// In milliseconds since 1970; 0 for none.
@@ -89,6 +92,9 @@ impl ShardMetrics {
             mailbox_depth: Count::default(),
             mailbox_depth_sum: Count::default(),
             parked_fetches: Count::default(),
+            producer_state_bytes: Count::default(),
+            producers_refused: Count::default(),
+            producers_evicted: Count::default(),
             coordinator_bytes: Count::default(),
             open_transactions: Count::default(),
             oldest_transaction_start: Count::default(),
@@ -224,6 +230,13 @@ impl ShardMetrics {
     /// Memory that groups, their offsets and transactions take.
     pub fn set_coordinator_bytes(&self, bytes: u64) {
         self.coordinator_bytes.set(bytes);
+    }
+
+    /// The use of `ringmain.producer.state.bytes`, and what it cost since the last call.
+    pub(crate) fn report_producer_state(&self, bytes: u64, refused: u64, evicted: u64) {
+        self.producer_state_bytes.set(bytes);
+        self.producers_refused.add(refused);
+        self.producers_evicted.add(evicted);
     }
 
     /// Fetches that wait for data.

@@ -14,13 +14,13 @@
 //!
 //! Transactional batches open a transaction, which a marker ends; see [`verification`] for who may open one.
 //!
-//! Expiry and the least-recently-used order go by the broker's clock at the append, not by the
-//! records' timestamps, which producers choose (Kafka goes by the latter, and forgets a producer
-//! of old records at once).
+//! Expiry goes by the broker's clock at the append, not by the records' timestamps, which producers choose
+//! (Kafka goes by the latter, and forgets a producer of old records at once). Nothing else forgets a
+//! producer: the shard bounds their number before it appends.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use crate::base::limits::{PRODUCER_BATCHES_REMEMBERED, PRODUCERS_PER_PARTITION_MAX};
+use crate::base::limits::PRODUCER_BATCHES_REMEMBERED;
 use crate::base::{Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use crate::protocol::marker::EndMarker;
 
@@ -198,19 +198,12 @@ pub struct ActiveProducer {
 }
 
 /// All producers of one partition.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
     producers: HashMap<ProducerId, Producer>,
     transactions: Transactions,
     verifications: Verifications,
     uses: u64,
-    count_max: usize,
-}
-
-impl Default for ProducerStates {
-    fn default() -> Self {
-        Self::with_limit(PRODUCERS_PER_PARTITION_MAX)
-    }
 }
 
 impl ProducerStates {
@@ -218,14 +211,8 @@ impl ProducerStates {
         Self::default()
     }
 
-    fn with_limit(count_max: usize) -> Self {
-        Self {
-            producers: HashMap::new(),
-            transactions: Transactions::default(),
-            verifications: Verifications::default(),
-            uses: 0,
-            count_max,
-        }
+    pub(crate) fn contains(&self, producer_id: ProducerId) -> bool {
+        self.producers.contains_key(&producer_id)
     }
 
     /// How many producers are remembered.
@@ -433,7 +420,6 @@ impl ProducerStates {
         epoch: ProducerEpoch,
         now: TimestampMs,
     ) -> &mut Producer {
-        self.make_room_for(producer_id);
         self.uses += 1;
         let producer = self
             .producers
@@ -442,24 +428,6 @@ impl ProducerStates {
         producer.last_append = now;
         producer.last_use = self.uses;
         producer
-    }
-
-    /// Forgets the least recently used ones when a new producer finds no room: a sixteenth at a
-    /// time, so that the scan is paid for by many newcomers. Open transactions stay.
-    fn make_room_for(&mut self, producer_id: ProducerId) {
-        if self.producers.len() < self.count_max || self.producers.contains_key(&producer_id) {
-            return;
-        }
-        let mut idle: Vec<(u64, ProducerId)> = self
-            .producers
-            .iter()
-            .filter(|(_, producer)| producer.transaction_first_offset.is_none())
-            .map(|(id, producer)| (producer.last_use, *id))
-            .collect();
-        idle.sort_unstable_by_key(|(last_use, _)| *last_use);
-        for (_, id) in idle.iter().take(self.count_max / 16 + 1) {
-            self.producers.remove(id);
-        }
     }
 
     /// Forgets producers that appended nothing for `expiration_ms` (`producer.id.expiration.ms`)
@@ -471,6 +439,7 @@ impl ProducerStates {
             producer.transaction_first_offset.is_some()
                 || now.0.saturating_sub(producer.last_append.0) < expiration_ms
         });
+        self.producers.shrink_to(2 * self.producers.len());
         before - self.producers.len()
     }
 

@@ -216,6 +216,14 @@ impl<D: Disk> Partition<D> {
         self.replayed.borrow().producers.active()
     }
 
+    pub(crate) fn producer_count(&self) -> usize {
+        self.replayed.borrow().producers.len()
+    }
+
+    pub(crate) fn knows_producer(&self, producer_id: ProducerId) -> bool {
+        self.replayed.borrow().producers.contains(producer_id)
+    }
+
     /// Whether it has no records, also none that are being written.
     pub fn is_empty(&self) -> bool {
         self.log_start() >= self.log_end()

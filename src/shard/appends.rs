@@ -8,6 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
+use super::admission::FirstBatch;
 use super::core::{Appended, Shard};
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 use super::openings::Placed;
@@ -16,6 +17,7 @@ use crate::base::limits::{QUEUED_BATCH_BYTES_PER_CORE_MAX, SMALL_FRAME_BYTES_MAX
 use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::{executor, workers};
 use crate::partition::{Partition, PartitionError, Produced};
+use crate::protocol::batch::BatchHeader;
 use crate::protocol::ingest::{Attempt, Ingested};
 
 /// After this much time on the executor, the remaining batches of a call take worker threads, however cheap.
@@ -108,6 +110,19 @@ impl Shard {
         Placed::Later(receiver)
     }
 
+    /// Returns `error` for a batch that does not reach its log, and tells [`admission`](super::admission).
+    pub(super) fn refuse(&self, item: &ProduceItem, error: PartitionError) -> PartitionError {
+        if let Ok(partition) = self.partitions().get(item.key)
+            && let Ok(header) = BatchHeader::parse(&item.records)
+            && let Some(first) = first_batch(item.key, &partition, &header)
+        {
+            self.partitions()
+                .admission()
+                .refused(first, &error, TimestampMs::now());
+        }
+        error
+    }
+
     fn enqueue(&self, item: ProduceItem) -> Result<OneshotReceiver<Appended>, PartitionError> {
         let AppendQueues { queues, memory } = self.append_queues();
         let bytes = match item.records.len() {
@@ -116,7 +131,7 @@ impl Shard {
         };
         let Some(memory) = memory.try_acquire(bytes) else {
             let reason = "too many batches wait for compression work on this core; try again";
-            return Err(PartitionError::Storage(reason.to_owned()));
+            return Err(self.refuse(&item, PartitionError::Storage(reason.to_owned())));
         };
         let key = item.key;
         let is_drained = self.append_queues().is_busy(key);
@@ -184,17 +199,40 @@ impl Shard {
 
     fn append(
         &self,
-        _key: PartitionKey,
+        key: PartitionKey,
         partition: &Partition<ShardDisk>,
         ingested: Ingested,
         now: TimestampMs,
     ) -> Result<Produced, PartitionError> {
-        let produced = partition.append_ingested(ingested, now)?;
+        let produced = match first_batch(key, partition, &ingested.valid.header) {
+            None => partition.append_ingested(ingested, now)?,
+            Some(first) => {
+                let admission = || self.partitions().admission();
+                let checked = admission().check(first);
+                checked
+                    .and_then(|()| partition.append_ingested(ingested, now))
+                    .inspect(|_| admission().admitted(first))
+                    .inspect_err(|error| admission().refused(first, error, now))?
+            }
+        };
         partition.count_cost(produced.bytes);
         self.metrics()
             .count_append(produced.record_count, produced.bytes);
         Ok(produced)
     }
+}
+
+fn first_batch(
+    key: PartitionKey,
+    partition: &Partition<ShardDisk>,
+    header: &BatchHeader,
+) -> Option<FirstBatch> {
+    let is_new = header.has_producer() && !partition.knows_producer(header.producer_id);
+    is_new.then(|| FirstBatch {
+        key,
+        producer: header.producer(),
+        sequence: header.base_sequence,
+    })
 }
 
 /// Appends the queued batches of a partition in order. The first is known to need a worker thread.

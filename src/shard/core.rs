@@ -336,6 +336,9 @@ impl Shard {
             }
             let append = || {
                 let partition = self.partitions.get(key)?;
+                if !partition.knows_producer(marker.producer.id) {
+                    self.partitions.admission().admit_marker()?;
+                }
                 let end = partition.end_transaction(&marker, now)?;
                 Ok((partition, end))
             };

@@ -4,7 +4,8 @@
 //! Reading order: [`messages`] (what shards say to each other), [`mailbox`] (how it gets there), [`routes`]
 //! (to which shard), [`partitions`] (the partitions of this shard), [`moves`] (of partitions between
 //! shards), [`coordinators`] (the groups and transactions of this shard, with their [`timers`]), [`core`]
-//! (the shard itself), `appends` (produced batches), [`openings`] (batches of transactions), [`scatter`] (one request to many shards),
+//! (the shard itself), `appends` (produced batches), `admission` (of new producers),
+//! [`openings`] (batches of transactions), [`scatter`] (one request to many shards),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
 //! [`compaction`], [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
 //! before the start).
@@ -12,6 +13,7 @@
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
 
+mod admission;
 mod appends;
 pub mod compaction;
 pub mod connections;

@@ -164,7 +164,10 @@ impl Shard {
             }
         };
         let items = items.into_iter().zip(outcomes);
-        self.append_all(items.map(|(item, outcome)| outcome.map(|()| item)))
+        self.append_all(items.map(|(item, outcome)| match outcome {
+            Ok(()) => Ok(item),
+            Err(error) => Err(self.refuse(&item, error)),
+        }))
     }
 
     /// The coordinator's word on each of the guards.

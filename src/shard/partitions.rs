@@ -1,6 +1,7 @@
 //! The partitions that this shard owns, and who waits for them.
 
 mod moving;
+mod producers;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use tracing::{error, info, warn};
 
+use super::admission::Admission;
 use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
 use super::removal::Doomed;
@@ -55,6 +57,7 @@ struct Inner {
     router: Rc<Router>,
     metrics: Arc<ShardMetrics>,
     logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
+    admission: RefCell<Admission>,
     watchers: Watchers,
     /// Files that are to be removed.
     doomed: Doomed,
@@ -90,6 +93,8 @@ impl Partitions {
         metrics: Arc<ShardMetrics>,
         generation: u64,
     ) -> Self {
+        let mut admission = Admission::default();
+        admission.update(0, config.producer_state_bytes(), TimestampMs::now());
         let commit_logs_bytes = config.commit_log_bytes * u64::from(router.shard_count());
         let setup = ManagerSetup {
             data_dir: config.data_dir.clone(),
@@ -109,6 +114,7 @@ impl Partitions {
             image: RefCell::new(MetadataImage::empty("")),
             router,
             metrics,
+            admission: RefCell::new(admission),
             watchers: Watchers::default(),
             doomed: Doomed::default(),
         }))
@@ -388,6 +394,7 @@ impl Partitions {
     /// # Errors
     /// The device failed or is full.
     pub async fn start_commit_log(&self) -> io::Result<()> {
+        self.check_producer_budget(TimestampMs::now());
         self.0.logs.start_commit_log().await
     }
 
@@ -465,6 +472,7 @@ impl Partitions {
         let metrics = &self.0.metrics;
         metrics.set_parked_fetches(router.parked_count() as u64);
         self.0.logs.tick(now);
+        self.check_producer_budget(now);
         if let Some(commit_log) = self.0.storage.commit_log() {
             let counters = commit_log.counters();
             metrics.set_commit_log(CommitLogUsage {

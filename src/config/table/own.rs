@@ -31,6 +31,10 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.poll.us", Long, "0", Between(0, 1000), Low, ReadOnly, Effective,
       "How long a core without work looks for some before it sleeps, in microseconds. It saves the time \
        to wake up, and takes processor time. `ringmain tune profile` measures what suits the machine."],
+    ["ringmain.producer.state.bytes", Long, "268435456", AtLeast(65536), Medium, ClusterWide, Effective,
+      "Memory for the state of idempotent and transactional producers on one core, in bytes; a producer \
+       takes 384 for each partition that it writes to. When it is full, producers idle for an hour are \
+       evicted, and new producers get the retriable KAFKA_STORAGE_ERROR."],
     ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), High, ReadOnly, Effective,
       "How much of the newest records one core keeps in memory for its consumers, in bytes."],
 };

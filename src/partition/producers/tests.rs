@@ -249,8 +249,8 @@ fn expiry_goes_by_the_brokers_clock() {
 }
 
 #[test]
-fn the_least_recently_used_producers_are_forgotten_beyond_the_limit() {
-    let mut states = ProducerStates::with_limit(32);
+fn other_producers_displace_no_state() {
+    let mut states = ProducerStates::new();
     let batch = |id: i64, first: i32| AppendedBatch {
         producer_id: ProducerId(id),
         epoch: epoch(0),
@@ -260,22 +260,17 @@ fn the_least_recently_used_producers_are_forgotten_beyond_the_limit() {
         timestamp: NOW,
         is_transactional: false,
     };
-    for id in 0..32 {
+    for id in 0..20_000 {
         states.update(batch(id, 0), NOW);
     }
-    states.update(batch(0, 1), NOW); // used again
-    for id in 32..100 {
-        states.update(batch(id, 0), NOW);
-        assert!(states.len() <= 32);
-    }
-    let knows = |id: i64| states.batches(ProducerId(id)).next().is_some();
-    assert!(!knows(1) && !knows(40));
-    assert!(knows(99) && knows(80));
+    let file = states.encode_snapshot();
+    states.restore(&file, NOW).expect("our own snapshot");
+    assert!((0..20_000).all(|id| states.batches(ProducerId(id)).count() == 1));
 }
 
 #[test]
 fn the_order_of_use_survives_a_restart() {
-    let mut states = ProducerStates::with_limit(4);
+    let mut states = ProducerStates::new();
     let batch = |id: i64| AppendedBatch {
         producer_id: ProducerId(id),
         epoch: epoch(0),
@@ -291,11 +286,13 @@ fn the_order_of_use_survives_a_restart() {
     let file = states.encode_snapshot();
     states.restore(&file, NOW).expect("our own snapshot");
     states.update(batch(9), NOW);
-    assert_eq!(states.len(), 4);
-    assert!(
-        states.batches(ProducerId(3)).next().is_none(),
-        "3 was the oldest"
-    );
+    let snapshot = read_snapshot(&states.encode_snapshot()).expect("our own snapshot");
+    let ids: Vec<_> = snapshot
+        .producers
+        .iter()
+        .map(|it| it.producer_id.0)
+        .collect();
+    assert_eq!(ids, [3, 1, 2, 0, 9]);
 }
 
 #[test]

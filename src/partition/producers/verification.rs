@@ -122,7 +122,7 @@ impl Verifications {
 }
 
 /// Sequence numbers go round: of two, the lower one is at most half of them behind.
-fn precedes(sequence: i32, other: i32) -> bool {
+pub(crate) fn precedes(sequence: i32, other: i32) -> bool {
     (1..1 << 30).contains(&sequence_after(other, sequence.wrapping_neg()))
 }
 

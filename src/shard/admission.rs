@@ -1,0 +1,187 @@
+//! Decides whether a producer that is new to a partition may write to it.
+//!
+//! Producer state is what detects a retry, so a full `ringmain.producer.state.bytes` refuses newcomers instead of
+//! dropping state that a retry may need.
+//!
+//! A partition accepts any sequence number from a producer that it does not know. If the first batch in flight is
+//! refused and the second accepted, the first is lost or reordered. So retriable refusals are remembered, and later
+//! batches wait for the refused one.
+
+use std::collections::HashMap;
+
+use super::messages::PartitionKey;
+use crate::base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
+use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
+use crate::partition::PartitionError;
+use crate::partition::producers::NO_SEQUENCE;
+use crate::partition::producers::verification::precedes;
+
+/// How long a refusal is remembered: twice a client's default request timeout.
+const REFUSAL_KEPT_MS: i64 = 60_000;
+
+/// A batch of a producer that its partition does not know.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FirstBatch {
+    pub key: PartitionKey,
+    pub producer: ProducerSession,
+    pub sequence: i32,
+}
+
+struct Refusal {
+    epoch: ProducerEpoch,
+    sequence: i32,
+    at: TimestampMs,
+}
+
+/// Of one core. It counts a producer once for each partition.
+#[derive(Default)]
+pub(super) struct Admission {
+    count: usize,
+    count_max: usize,
+    refusals: HashMap<(PartitionKey, ProducerId), Refusal>,
+    /// When a refusal last found no room in `refusals`.
+    overflowed_at: Option<TimestampMs>,
+    refused_count: u64,
+}
+
+impl Admission {
+    /// Sets the true count, which expiry, deletions and moves change, and drops old refusals.
+    pub fn update(&mut self, count: usize, budget_bytes: usize, now: TimestampMs) {
+        self.count = count;
+        self.count_max = budget_bytes / PRODUCER_STATE_BYTES;
+        let is_recent = |at: &TimestampMs| now.0.saturating_sub(at.0) < REFUSAL_KEPT_MS;
+        self.refusals.retain(|_, refusal| is_recent(&refusal.at));
+        self.overflowed_at = self.overflowed_at.filter(is_recent);
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.count >= self.count_max
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.count * PRODUCER_STATE_BYTES
+    }
+
+    /// How often the budget has refused since the last call.
+    pub fn take_refused_count(&mut self) -> u64 {
+        std::mem::take(&mut self.refused_count)
+    }
+
+    /// Whether the batch may be appended. Follow with [`admitted`](Self::admitted) or [`refused`](Self::refused).
+    pub fn check(&mut self, batch: FirstBatch) -> Result<(), PartitionError> {
+        let refusal = self.refusal_of(batch);
+        let may_be_later = refusal.is_none() && self.overflowed_at.is_some() && batch.sequence > 0;
+        if self.is_full() || may_be_later {
+            return Err(self.over_budget());
+        }
+        if refusal.is_some_and(|refusal| precedes(refusal.sequence, batch.sequence)) {
+            return Err(PartitionError::OutOfOrderSequence {
+                producer_id: batch.producer.id,
+                found: batch.sequence,
+                last: NO_SEQUENCE,
+            });
+        }
+        Ok(())
+    }
+
+    /// Counts the marker of an unknown producer. Markers may exceed the budget by a quarter, so that a transaction
+    /// whose batches were refused can abort.
+    pub fn admit_marker(&mut self) -> Result<(), PartitionError> {
+        if self.count >= self.count_max + self.count_max / 4 {
+            return Err(self.over_budget());
+        }
+        self.count += 1;
+        Ok(())
+    }
+
+    pub fn admitted(&mut self, batch: FirstBatch) {
+        self.count += 1;
+        self.refusals.remove(&(batch.key, batch.producer.id));
+    }
+
+    /// Remembers the batch if its producer will send it again.
+    pub fn refused(&mut self, batch: FirstBatch, error: &PartitionError, now: TimestampMs) {
+        use PartitionError::{Storage, Unverified};
+        let known = self.refusal_of(batch);
+        if !matches!(error, Storage(_) | Unverified(_))
+            || known.is_some_and(|known| precedes(known.sequence, batch.sequence))
+        {
+            return;
+        }
+        if known.is_none() && self.refusals.len() >= REFUSED_PRODUCERS_PER_CORE_MAX {
+            self.overflowed_at = Some(now);
+            return;
+        }
+        let refusal = Refusal {
+            epoch: batch.producer.epoch,
+            sequence: batch.sequence,
+            at: now,
+        };
+        self.refusals
+            .insert((batch.key, batch.producer.id), refusal);
+    }
+
+    fn refusal_of(&self, batch: FirstBatch) -> Option<&Refusal> {
+        let refusal = self.refusals.get(&(batch.key, batch.producer.id))?;
+        (refusal.epoch == batch.producer.epoch).then_some(refusal)
+    }
+
+    fn over_budget(&mut self) -> PartitionError {
+        self.refused_count += 1;
+        let reason = "no memory for another producer's state; reuse producers, or raise ringmain.producer.state.bytes";
+        PartitionError::Storage(reason.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::TopicId;
+
+    fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), PartitionError> {
+        let batch = FirstBatch {
+            key: PartitionKey {
+                topic_id: TopicId::ZERO,
+                partition: 0,
+            },
+            producer: ProducerSession {
+                id: ProducerId(id as i64),
+                epoch: ProducerEpoch(0),
+            },
+            sequence,
+        };
+        let checked = admission.check(batch);
+        match &checked {
+            Ok(()) => admission.admitted(batch),
+            Err(error) => admission.refused(batch, error, TimestampMs(0)),
+        }
+        checked
+    }
+
+    #[test]
+    fn no_batch_overtakes_a_refused_one_however_many_were_refused() {
+        let mut admission = Admission::default();
+        let unremembered = REFUSED_PRODUCERS_PER_CORE_MAX;
+        for id in 0..=unremembered {
+            send(&mut admission, id, 0).unwrap_err();
+        }
+        assert_eq!(admission.refusals.len(), REFUSED_PRODUCERS_PER_CORE_MAX);
+        admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS - 1));
+        for id in [unremembered, 0] {
+            send(&mut admission, id, 1).unwrap_err();
+            send(&mut admission, id, 0).unwrap();
+        }
+        admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS));
+        send(&mut admission, 1, 7).unwrap();
+    }
+
+    #[test]
+    fn markers_have_bounded_headroom() {
+        let mut admission = Admission::default();
+        admission.update(8, 8 * PRODUCER_STATE_BYTES, TimestampMs(0));
+        send(&mut admission, 1, 0).unwrap_err();
+        let admitted = [(); 3].map(|()| admission.admit_marker().is_ok());
+        assert_eq!(admitted, [true, true, false]);
+        assert_eq!(admission.take_refused_count(), 2);
+    }
+}
