@@ -571,6 +571,33 @@ fn delete_records(wire: &mut Wire, topic: &str, partition: i32, offset: i64) -> 
 }
 
 #[test]
+fn the_greatest_timestamp_is_among_the_records_that_are_left() {
+    let broker = crate::support::Settings::default().start();
+    let mut wire = broker.wire();
+    create_topic(&mut wire, "times", 1);
+    let base_ms = Batch::of(&[]).base_timestamp_ms;
+    let deltas = [900, 100, 700, 200, 800, 300, 650, 10, 500, 20, 20, 5];
+    for deltas in deltas.chunks(4) {
+        let mut batch = Batch::sized(4, 1).timestamp(base_ms);
+        for (record, delta) in batch.records.iter_mut().zip(deltas) {
+            record.timestamp_delta = *delta;
+        }
+        produce_ok(&mut wire, "times", 0, batch.build());
+    }
+    for (start, offset) in (0..).zip([0, 4, 4, 4, 4, 6, 6, 8, 8, 9, 10, 11]) {
+        assert_eq!(delete_records(&mut wire, "times", 0, start), (0, start));
+        let found = list_offsets(&mut wire, "times", 0, MAX_TIMESTAMP);
+        let expected = (offset, base_ms + deltas[offset as usize]);
+        assert_eq!((found.offset, found.timestamp), expected, "from {start}");
+    }
+    delete_records(&mut wire, "times", 0, 12);
+    assert_eq!(
+        list_offsets(&mut wire, "times", 0, MAX_TIMESTAMP).offset,
+        -1
+    );
+}
+
+#[test]
 fn nothing_is_deleted_of_a_topic_that_is_only_compacted() {
     let broker = Broker::start();
     let mut wire = broker.wire();

@@ -6,14 +6,18 @@ mod support;
 #[path = "../support/clients.rs"]
 mod clients;
 
+mod codecs;
 mod cold_reads;
+mod compacted_reads;
 mod compaction;
 mod consumer_groups;
 mod fetch_rules;
 mod groups;
 mod handshake;
+mod heavy_batches;
 mod markers;
 mod produce_rules;
+mod producer_budget;
 mod retention;
 mod topic_rules;
 mod transactions;

@@ -1,7 +1,7 @@
 //! Records that a topic need not keep go by themselves, and offsets go on.
 
 use std::fs;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::support::batch::Batch;
 use crate::support::calls::{
@@ -153,4 +153,47 @@ fn segments_of_many_partitions_do_not_roll_at_once() {
         (1..PARTITIONS as usize).contains(&rolled),
         "{rolled} rolled after half an hour"
     );
+}
+
+#[test]
+fn records_without_timestamps_age_from_the_last_write() {
+    const RETENTION: Duration = Duration::from_secs(2);
+    let mut broker = Settings::default().config(CONFIG).start();
+    create_topic_with(
+        &mut broker.wire(),
+        "untimed",
+        1,
+        &[("retention.ms", "2000")],
+    );
+    for restart in [
+        |_: &mut Broker| {},
+        Broker::restart,
+        Broker::kill_and_restart,
+    ] {
+        let mut wire = broker.wire();
+        let mut written = Vec::new();
+        let check_age = |wire: &mut Wire, written: &[(Instant, i64)]| {
+            let first = first_offset(wire, "untimed");
+            for (sent, offset) in written {
+                let age = sent.elapsed();
+                assert!(
+                    *offset >= first || age >= RETENTION,
+                    "{offset} deleted after {age:?}"
+                );
+            }
+            written.iter().all(|(_, offset)| *offset < first)
+        };
+        for _ in 0..15 {
+            let batch = Batch::of(&["a"]).timestamp(-1).build();
+            written.push((Instant::now(), produce_ok(&mut wire, "untimed", 0, batch)));
+            std::thread::sleep(Duration::from_millis(200));
+            check_age(&mut wire, &written);
+        }
+        // No run lasts as long as the retention time.
+        eventually("the records expire", PATIENCE, || {
+            restart(&mut broker);
+            std::thread::sleep(Duration::from_millis(900));
+            check_age(&mut broker.wire(), &written)
+        });
+    }
 }

@@ -77,6 +77,15 @@ impl Batch {
         Self::of(&vec![value.as_str(); count])
     }
 
+    /// One record; a tombstone without a value.
+    pub fn keyed(key: &str, value: Option<Vec<u8>>) -> Self {
+        Self::with_records(vec![Record {
+            key: Some(Bytes::from(key.to_owned())),
+            value: value.map(Bytes::from),
+            ..Record::default()
+        }])
+    }
+
     pub fn with_records(records: Vec<Record>) -> Self {
         Self {
             base_offset: 0,
@@ -121,11 +130,16 @@ impl Batch {
     }
 
     pub fn build(&self) -> Bytes {
+        self.build_with(|records| compress(self.attributes & 7, records))
+    }
+
+    /// `pack` makes the batch's body from the uncompressed records.
+    pub fn build_with(&self, pack: impl FnOnce(&[u8]) -> Vec<u8>) -> Bytes {
         let mut records = Vec::new();
         for record in &self.records {
             put_record(&mut records, record);
         }
-        let records = compress(self.attributes & 7, &records);
+        let records = pack(&records);
         let last = self.records.len() as i32 - 1;
         let newest = self.records.iter().map(|record| record.timestamp_delta);
         let mut bytes = BytesMut::new();
@@ -193,7 +207,7 @@ fn get_varint(bytes: &mut Bytes) -> i64 {
     }
 }
 
-fn compress(codec: i16, plain: &[u8]) -> Vec<u8> {
+pub fn compress(codec: i16, plain: &[u8]) -> Vec<u8> {
     match codec {
         NONE => plain.to_vec(),
         GZIP => {

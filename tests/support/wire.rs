@@ -38,6 +38,11 @@ impl Wire {
         })
     }
 
+    /// Waits until a response begins to arrive, and leaves it in the socket.
+    pub fn await_response(&self) {
+        self.stream.peek(&mut [0]).expect("a response");
+    }
+
     pub fn read_timeout(&self, timeout: Duration) {
         self.stream
             .set_read_timeout(Some(timeout))

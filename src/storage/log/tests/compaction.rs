@@ -460,3 +460,55 @@ fn only_what_is_due_is_compacted() {
     });
     assert!(finished.is_some());
 }
+
+/// Such a batch stays whole, so the tombstone is all that hides its keys.
+#[test]
+fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
+    let mut life = Life::new(SimDisk::new(5), 5);
+    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+    let left = executor.run(async {
+        life.make_dirs().await;
+        let log = life.open(small_segments()).await.unwrap().log;
+        let tombstone = |offset: i64, key: &[u8]| {
+            let mut builder = BatchBuilder::new(NOW);
+            builder.push(NOW, Some(key), None, &[]);
+            let mut bytes = builder.build(Compression::None).to_vec();
+            assign(&mut bytes, Offset(offset), LeaderEpoch(7));
+            AppendBatch {
+                bytes: bytes.into(),
+                ..batch_at(Offset(offset), 1, 0)
+            }
+        };
+        for batch in [
+            tombstone(0, b"before"),
+            batch_at(Offset(1), 1, 100),
+            tombstone(2, b"after"),
+        ] {
+            log.append(batch, NOW).unwrap();
+        }
+        let rules = CompactionRules {
+            delete_retention_ms: 0,
+            ..rules(1000)
+        };
+        for _ in 0..2 {
+            for _ in 0..STEPS {
+                log.append(keyed_batch(log.log_end_offset()), NOW).unwrap();
+            }
+            let end = log.log_end_offset();
+            log.wait_durable(end).await.unwrap();
+            settle().await;
+            log.compact(&rules, end, &HashSet::new(), NOW)
+                .await
+                .unwrap()
+                .unwrap();
+        }
+        let mut left = Vec::new();
+        for offset in [0, 2] {
+            let found = log.read_records(Offset(offset), 0, log.durable_offset(), true);
+            let bytes = bytes_of::<SimFile>(&found.await.unwrap()).await.unwrap();
+            left.push(BatchView::whole(&bytes).unwrap().base_offset().0);
+        }
+        left
+    });
+    assert_eq!(left, Some(vec![1, 2]));
+}

@@ -1,0 +1,124 @@
+//! A batch that takes seconds of codec work holds up neither its core nor the order of its partition.
+
+use kafka_protocol::messages::ProduceRequest;
+
+use crate::support::batch::{Batch, GZIP, ZSTD};
+use crate::support::calls::{
+    LATEST, PRODUCE_BY_NAME, create_topic_with, fetch_all, list_offsets, produce_request,
+};
+use crate::support::wire::Wire;
+use crate::support::{Broker, Settings, eventually, transactions, two_cores};
+
+const TOPIC: &str = "level-19";
+
+fn start() -> (Broker, Wire) {
+    let cores = two_cores().split(',').next().unwrap().to_owned();
+    let broker = Settings {
+        cores,
+        ..Settings::default()
+    }
+    .start();
+    let mut wire = broker.wire();
+    wire.read_timeout(std::time::Duration::from_secs(120));
+    let config = [
+        ("compression.type", "zstd"),
+        ("compression.zstd.level", "19"),
+    ];
+    create_topic_with(&mut wire, TOPIC, 2, &config);
+    (broker, wire)
+}
+
+fn json(lines: usize) -> String {
+    let line = |id: usize| {
+        format!(
+            r#"{{"id":{id},"user":"user-{}","status":"active"}}"#,
+            id * id % 997
+        )
+    };
+    (0..lines).map(line).collect()
+}
+
+fn base_offset(wire: &mut Wire, sent: i32) -> i64 {
+    let response = wire.receive::<ProduceRequest>(PRODUCE_BY_NAME, sent);
+    let answer = &response.responses[0].partition_responses[0];
+    assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+    answer.base_offset
+}
+
+/// Sends a heavy batch to partition 0 and a small one to partition 1, and returns once the small one is readable.
+fn overtake_heavy_batch(broker: &Broker, wire: &mut Wire) -> [i32; 2] {
+    let heavy = Batch::of(&[&json(80_000)]).compression(GZIP);
+    let sent = [(0, heavy), (1, Batch::of(&["small"]))].map(|(partition, batch)| {
+        wire.send(
+            PRODUCE_BY_NAME,
+            &produce_request(TOPIC, partition, -1, batch.build()),
+        )
+    });
+    let mut other = broker.wire();
+    eventually(
+        "the small batch",
+        std::time::Duration::from_secs(120),
+        || list_offsets(&mut other, TOPIC, 1, LATEST).offset == 1,
+    );
+    assert_eq!(
+        broker.metric("appended_batches_total"),
+        1,
+        "it waited for the heavy one"
+    );
+    sent
+}
+
+#[test]
+fn other_partitions_are_served_during_a_recompression() {
+    let (broker, mut wire) = start();
+    let sent = overtake_heavy_batch(&broker, &mut wire);
+    assert_eq!(sent.map(|sent| base_offset(&mut wire, sent)), [0, 0]);
+}
+
+#[test]
+fn the_broker_stops_cleanly_during_a_recompression() {
+    let (mut broker, mut wire) = start();
+    overtake_heavy_batch(&broker, &mut wire);
+    broker.restart();
+    assert_eq!(
+        fetch_all(&mut broker.wire(), TOPIC, 1, 0)[0].values(),
+        ["small"]
+    );
+}
+
+#[test]
+fn heavy_and_cheap_batches_keep_their_order() {
+    const TRANSACTIONAL: i16 = 1 << 4;
+    let (_broker, mut wire) = start();
+    let values: Vec<String> = (0..20)
+        .map(|nth| json(if nth % 3 == 0 { 500 } else { 1 } + nth))
+        .collect();
+    transactions::find_coordinator(&mut wire, "ordered");
+    let (id, epoch) = transactions::producer(&mut wire, "ordered");
+    for (partition, is_transactional) in [(0, false), (1, true)] {
+        let send = |(sequence, value): (i32, &String)| {
+            let mut batch = Batch::of(&[value]).compression(GZIP);
+            if is_transactional {
+                batch = batch.producer(id, epoch, sequence);
+                batch.attributes |= TRANSACTIONAL;
+            }
+            let request = produce_request(TOPIC, partition, -1, batch.build())
+                .with_transactional_id(
+                    is_transactional.then(|| transactions::transactional_id("ordered")),
+                );
+            wire.send(PRODUCE_BY_NAME, &request)
+        };
+        let sent: Vec<i32> = (0..).zip(&values).map(send).collect();
+        for (offset, sent) in (0..).zip(sent) {
+            assert_eq!(base_offset(&mut wire, sent), offset);
+        }
+        let stored = fetch_all(&mut wire, TOPIC, partition, 0);
+        assert!(stored.iter().all(|batch| batch.attributes & 7 == ZSTD));
+        assert!(
+            stored
+                .iter()
+                .flat_map(|batch| batch.values())
+                .eq(values.clone())
+        );
+    }
+}
