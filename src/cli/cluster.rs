@@ -21,7 +21,7 @@ const GUESS_PATIENCE: Duration = Duration::from_millis(500);
 /// How long the cores are watched to tell what they do in a second.
 const WATCHED: Duration = Duration::from_secs(1);
 
-/// Look at a cluster as a whole.
+/// Inspect a cluster.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
@@ -33,24 +33,23 @@ enum ClusterCommand {
     Status(StatusArgs),
 }
 
-/// Show brokers, partitions that are not served and why, and what each core does.
+/// Show brokers, unavailable partitions with the cause, and load per core.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain cluster status
   ringmain cluster status --bootstrap 10.0.0.5:9092 --admin 10.0.0.5:9644
-  ringmain cluster status --cores                         # where each core's time goes, too
-  ringmain cluster status --json | jq -e .is_healthy      # for scripts: exit code 0 if so
+  ringmain cluster status --cores                         # add a CPU time breakdown per core
+  ringmain cluster status --json | jq -e .is_healthy      # exit code 0 if healthy
 
-What the cores do and which partitions are damaged comes from the admin HTTP of a Ringmain broker.
-Without --admin it is looked for at port 9644 of the broker's host. If it is not there, is_healthy is
-null, or false where the cluster itself tells of trouble.")]
+Core statistics and damaged partitions come from Ringmain's admin HTTP server, by default on port
+9644 of the broker's host. If it is unreachable, is_healthy is null, or false if the cluster
+metadata shows a problem.")]
 struct StatusArgs {
-    /// The admin HTTP of a broker, for the view of its cores
+    /// Address of a broker's admin HTTP server, for core statistics
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// Show where each core's time goes, its queues and batches, where consumers' records came from, and which
-    /// partitions moved to another core
+    /// Show each core's CPU time, queues, batching, fetch sources and partition moves
     #[arg(long)]
     cores: bool,
     /// Print JSON

@@ -19,65 +19,65 @@ use crate::client::{Cluster, TopicInfo};
 /// Print the records of a topic.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Like cat it begins at the start and stops at the end; with --follow it waits for more, like tail -f.
-Records of one partition come in their order, those of several as they arrive.
+Reads from the start of the topic to its current end. With --follow, waits for new records like
+tail -f. Records are ordered within a partition; partitions are interleaved.
 
 Examples:
-  ringmain consume orders                          # all that is there
-  ringmain consume orders --follow --from end      # only what comes from now on
+  ringmain consume orders                          # all records
+  ringmain consume orders --follow --from end      # new records only
   ringmain consume orders --from -10               # the last ten of each partition
   ringmain consume orders --from -1h --until 10:30
   ringmain consume orders --partition 3 --from 1200 --count 1
   ringmain consume orders --format '{time} {key} {value}'
   ringmain consume orders --json | jq .value
-  ringmain consume orders --group billing          # what the group has not read yet
+  ringmain consume orders --group billing          # resume from the group's committed offsets
 
-WHERE is start, end, an offset, -10 (so many before the end), or a time: -1h, -90s, 10:30,
-2026-12-01, 2026-12-01T10:00 (of this machine's time zone), 2026-12-01T10:00:00Z, or @ and
-milliseconds since 1970.
+WHERE is start, end, an offset, -10 (10 records before the end), or a time: -1h, -90s, 10:30,
+2026-12-01, 2026-12-01T10:00 (local time), 2026-12-01T10:00:00Z, or @ followed by Unix time in
+milliseconds.
 
-TEMPLATE may name {topic} {partition} {offset} {timestamp} (milliseconds) {time} {key} {value}
-{headers} {size}, and use \\n, \\t and \\0. A line end follows each record.
+TEMPLATE can contain {topic} {partition} {offset} {timestamp} (milliseconds) {time} {key} {value}
+{headers} {size} and the escapes \\n, \\t and \\0. A newline follows each record.
 
-A group commits what was printed, at least every five seconds and at the end. --from is where it begins
-in partitions that it has never read.
+With --group, offsets of printed records are committed at least every five seconds and on exit.
+--from applies only to partitions without a committed offset.
 
-In JSON, bytes that are no text are {\"base64\":\"...\"} instead of a string.
-`ringmain produce --json` reads it back.")]
+In JSON, data that is not valid UTF-8 is printed as {\"base64\":\"...\"}. `ringmain produce --json`
+accepts the same format.")]
 pub struct ConsumeArgs {
     /// Topic to read
     topic: String,
-    /// Where to begin [default: start]
+    /// Start position [default: start]
     #[arg(long, value_name = "WHERE", value_parser = parse_when, allow_hyphen_values = true)]
     from: Option<When>,
-    /// Where to stop [default: the end as it is now]
+    /// Stop position [default: the current end]
     #[arg(
         long, value_name = "WHERE", value_parser = parse_when, allow_hyphen_values = true,
         conflicts_with = "follow"
     )]
     until: Option<When>,
-    /// Wait for more records at the end; `--from end` does so by itself
+    /// Wait for new records; implied by `--from end`
     #[arg(long, short)]
     follow: bool,
     /// Stop after this many records
     #[arg(long, short = 'n', value_name = "COUNT")]
     count: Option<u64>,
-    /// Read as a member of this consumer group: go on where it stopped, and share with others in it
+    /// Join this consumer group and resume from its committed offsets
     #[arg(long, short, conflicts_with_all = ["partition", "until"])]
     group: Option<String>,
     /// Only these partitions, such as 0 or 0,2-4
     #[arg(long, short, value_name = "LIST", value_parser = parse_partitions)]
     partition: Option<PartitionList>,
-    /// text (the value), json, or a template
+    /// Output format: text (value only), json, or a template
     #[arg(long, value_name = "TEMPLATE", value_parser = parse_format, conflicts_with = "json")]
     format: Option<RecordFormat>,
-    /// Print keys too, with this text between key and value
+    /// Print each key, followed by this separator and the value
     #[arg(long, short = 'K', value_name = "TEXT", conflicts_with_all = ["format", "json"])]
     key_separator: Option<String>,
-    /// Print one JSON object a record
+    /// Print one JSON object per record
     #[arg(long)]
     json: bool,
-    /// Leave out records of aborted and open transactions
+    /// Skip records of aborted and open transactions
     #[arg(long)]
     read_committed: bool,
     #[command(flatten)]

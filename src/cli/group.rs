@@ -46,13 +46,14 @@ struct ListArgs {
     connect: ConnectArgs,
 }
 
-/// Show a group's members, and how far it has read each partition.
+/// Show a group's members, committed offsets and lag.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain group describe billing
   ringmain group describe billing --json | jq .lag")]
 struct DescribeArgs {
+    /// Consumer group ID
     group: String,
     /// Print JSON
     #[arg(long)]
@@ -61,7 +62,7 @@ struct DescribeArgs {
     connect: ConnectArgs,
 }
 
-/// Set where a group goes on reading. Its consumers must be stopped.
+/// Reset a group's committed offsets. Stop its consumers first.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -69,23 +70,25 @@ Examples:
   ringmain group reset-offsets billing --to -1h --dry-run      # only show what would change
   ringmain group reset-offsets billing --topic orders --partition 3 --to 1200 --yes
 
-WHERE is what `ringmain consume --from` takes: start, end, an offset, -10 (so many before the end), or
-a time such as -1h or 2026-12-01T10:00. On a terminal it asks first, unless --yes is given.")]
+WHERE is start, end, an offset, -10 (10 records before the end), or a time such as -1h or
+2026-12-01T10:00, as for `ringmain consume --from`. On a terminal, asks for confirmation unless
+--yes is set.")]
 struct ResetArgs {
+    /// Consumer group ID
     group: String,
-    /// Where to go on
+    /// New position
     #[arg(long, value_name = "WHERE", value_parser = parse_when, allow_hyphen_values = true)]
     to: When,
-    /// Only this topic; may be given again for more [default: all that the group has read]
+    /// Only this topic; can be repeated [default: all topics with committed offsets]
     #[arg(long)]
     topic: Vec<String>,
     /// Only these partitions, such as 0 or 0,2-4
     #[arg(long, short, value_name = "LIST", value_parser = parse_partitions)]
     partition: Option<PartitionList>,
-    /// Show what would change, and change nothing
+    /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
     /// Print JSON
@@ -95,12 +98,13 @@ struct ResetArgs {
     connect: ConnectArgs,
 }
 
-/// Delete groups with what they know of their offsets. Their consumers must be stopped.
+/// Delete groups and their committed offsets. Stop their consumers first.
 #[derive(Debug, Args)]
 struct DeleteArgs {
+    /// Consumer group IDs
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

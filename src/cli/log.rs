@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 
 use super::Failure;
 
-/// Look into data files, and check them, without a broker.
+/// Inspect and verify log files offline.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

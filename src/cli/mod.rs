@@ -30,7 +30,7 @@ use clap::{Parser, Subcommand};
 
 use crate::client::ClientError;
 
-/// A Kafka-compatible broker for Linux: one core, one ring, one log.
+/// A Kafka-compatible, thread-per-core broker for Linux.
 #[derive(Debug, Parser)]
 #[command(
     name = "ringmain",
@@ -38,14 +38,14 @@ use crate::client::ClientError;
     max_term_width = 100,
     after_help = "\
 Examples:
-  ringmain serve                                   # a broker on this machine
+  ringmain serve                                   # start a local broker
   ringmain topic create orders --partitions 3
   echo hello | ringmain produce orders
   ringmain consume orders
   ringmain COMMAND --help                          # more examples, for each command
 
-Commands that talk to a cluster take --bootstrap HOST:PORT, or RINGMAIN_BOOTSTRAP from the
-environment. They work with Apache Kafka too."
+Client commands take --bootstrap HOST:PORT or the RINGMAIN_BOOTSTRAP environment variable. They
+also work with Apache Kafka."
 )]
 struct Cli {
     #[command(subcommand)]

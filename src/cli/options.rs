@@ -12,7 +12,7 @@ use crate::protocol::batch::Compression;
 /// Which cluster, and how patiently.
 #[derive(Debug, Args)]
 pub struct ConnectArgs {
-    /// A broker of the cluster, or several with commas between
+    /// Comma-separated broker addresses
     #[arg(
         long,
         short = 'b',
@@ -21,7 +21,7 @@ pub struct ConnectArgs {
         env = "RINGMAIN_BOOTSTRAP"
     )]
     pub bootstrap: String,
-    /// How long to wait for the cluster before giving up
+    /// Timeout for requests to the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_seconds)]
     pub timeout: Duration,
 }

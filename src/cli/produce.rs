@@ -29,8 +29,8 @@ const INPUT_BUFFER_BYTES: usize = 256 << 10;
 /// Send each line of standard input as a record.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It ends when the input does and all records are acknowledged, and says how many were. A record that is
-sent again after a lost answer is stored once (with --acks all).
+Exits when the input ends and all records are acknowledged, and prints the record count. With
+--acks all the producer is idempotent: retries create no duplicates.
 
 Examples:
   echo hello | ringmain produce orders
@@ -42,35 +42,35 @@ Examples:
 With --format json each line is an object with any of key, value, headers, partition and timestamp,
 as `ringmain consume --json` prints it:
   {\"key\":\"a\",\"value\":\"b\",\"headers\":[{\"key\":\"h\",\"value\":\"1\"}],\"timestamp\":1796119200000}
-Bytes that are no text are {\"base64\":\"/wA=\"} instead of a string.")]
+Write binary data as {\"base64\":\"/wA=\"} instead of a string.")]
 pub struct ProduceArgs {
-    /// Topic to send to; `ringmain topic create` makes one
+    /// Destination topic; create it with `ringmain topic create`
     topic: String,
-    /// What a line is: the value as it stands (text), or a JSON object
+    /// Input format: each line is a value (text) or a JSON object (json)
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<FormatArg>,
-    /// Cut each line into key and value at this text
+    /// Split each line into key and value at this separator
     #[arg(long, short = 'K', value_name = "TEXT")]
     key_separator: Option<String>,
-    /// Key of every record that brings none
+    /// Key for records that have none
     #[arg(long, short, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// A header for every record; may be given again for more
+    /// Header to add to every record; can be repeated
     #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_pair)]
     header: Vec<(String, String)>,
-    /// Send all to this partition [default: by key as Kafka's clients do, or spread]
+    /// Destination partition [default: by key hash as in Kafka; records without a key are spread]
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Time of the records, such as 2026-12-01T10:00 or -1h [default: now]
+    /// Record timestamp, such as 2026-12-01T10:00 or -1h [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     timestamp: Option<TimestampMs>,
-    /// Compress the batches
+    /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value = "none")]
     compression: CompressionArg,
-    /// Who has a record before it counts: all replicas in sync, the leader (1), or nobody (0)
+    /// Required acknowledgements: all (in-sync replicas), 1 (leader), 0 (none)
     #[arg(long, default_value = "all", value_parser = parse_acks, allow_hyphen_values = true)]
     acks: i16,
-    /// Read JSON (unless --format says otherwise), and print the report as JSON
+    /// Read JSON input (unless --format is set) and print the summary as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]

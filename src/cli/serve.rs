@@ -41,31 +41,31 @@ const MOVE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Run the broker.
 ///
-/// Prints one line to stdout when clients may connect; logs go to stderr (level in RINGMAIN_LOG:
-/// error, warn, info, debug). SIGTERM and SIGINT stop it cleanly.
+/// Prints one line to stdout when it is ready for connections. Logs go to stderr; set RINGMAIN_LOG
+/// to error, warn, info or debug. SIGTERM and SIGINT trigger a clean shutdown.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringmain serve
   ringmain serve --data-dir /var/lib/ringmain --listen 10.0.0.5:9092
   ringmain serve --config broker.toml --cores 0-3
-  ringmain serve --profile ringmain-profile.toml      # what `ringmain tune profile` measured")]
+  ringmain serve --profile ringmain-profile.toml      # settings from `ringmain tune profile`")]
 pub struct ServeArgs {
-    /// TOML file whose keys are Kafka's names, such as log.segment.bytes = 1073741824
+    /// TOML configuration file with Kafka's setting names, such as log.segment.bytes = 1073741824
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// TOML file of `ringmain tune profile`; what the command line and --config say goes before it
+    /// TOML file written by `ringmain tune profile`; --config and other options override it
     #[arg(long, value_name = "FILE")]
     profile: Option<PathBuf>,
-    /// Where all data is kept [default: ./ringmain-data]
+    /// Data directory; cannot be an Apache Kafka log directory [default: ./ringmain-data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Where clients connect; port 0 picks one [default: 127.0.0.1:9092]
+    /// Listen address for Kafka clients; port 0 picks a free port [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Where the admin HTTP listens (/metrics, /healthz, /readyz) [default: 127.0.0.1:9644]
+    /// Admin HTTP address (/metrics, /healthz, /readyz) [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// Cores to run on, one shard each: `all`, or a list such as 0,2-3 [default: all]
+    /// CPU cores to run on, one shard each: `all`, or a list such as 0,2-3 [default: all]
     #[arg(long, value_name = "LIST")]
     cores: Option<String>,
 }

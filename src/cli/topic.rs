@@ -49,20 +49,20 @@ Examples:
   ringmain topic create orders --partitions 12 --replicas 3
   ringmain topic create users --config cleanup.policy=compact --if-not-exists
 
-`ringmain topic describe TOPIC --all` lists the settings that there are.")]
+`ringmain topic describe TOPIC --all` lists the available settings.")]
 struct CreateArgs {
-    /// Letters, digits, dots, underscores and hyphens
+    /// Topic name: letters, digits, dots, underscores and hyphens
     topic: String,
-    /// How many partitions [default: the broker's num.partitions]
+    /// Number of partitions [default: the broker's num.partitions]
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// On how many brokers each partition is [default: the broker's default.replication.factor]
+    /// Replication factor [default: the broker's default.replication.factor]
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
-    /// A setting of the topic; may be given again for more
+    /// Topic setting; can be repeated
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_pair)]
     config: Vec<(String, String)>,
-    /// Leave a topic as it is if it exists already
+    /// Succeed without changes if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
     /// Print JSON
@@ -80,10 +80,10 @@ Examples:
   ringmain topic list --names | grep orders
   ringmain topic list --json | jq -r '.[] | select(.partition_count > 10) | .name'")]
 struct ListArgs {
-    /// Internal topics too, such as __consumer_offsets
+    /// Include internal topics, such as __consumer_offsets
     #[arg(long)]
     internal: bool,
-    /// Names only, one a line
+    /// Print names only, one per line
     #[arg(long, conflicts_with = "json")]
     names: bool,
     /// Print JSON
@@ -103,7 +103,7 @@ Examples:
 struct DescribeArgs {
     /// Name of the topic
     topic: String,
-    /// Every setting, not only those that were set for this topic
+    /// Show all settings, including defaults
     #[arg(long)]
     all: bool,
     /// Print JSON
@@ -113,7 +113,7 @@ struct DescribeArgs {
     connect: ConnectArgs,
 }
 
-/// Change a topic's settings, or give it more partitions.
+/// Change a topic's settings or add partitions.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -121,18 +121,18 @@ Examples:
   ringmain topic alter orders --unset retention.ms      # back to the default
   ringmain topic alter orders --partitions 24
 
-A topic cannot lose partitions. With more of them, new records of a key may go to another partition
-than its old ones.")]
+The partition count can only increase. Adding partitions can change which partition a key maps
+to.")]
 struct AlterArgs {
     /// Name of the topic
     topic: String,
-    /// How many partitions there shall be in all
+    /// New total number of partitions
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Set a setting; may be given again for more
+    /// Setting to change; can be repeated
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_pair)]
     config: Vec<(String, String)>,
-    /// Put a setting back to its default; may be given again for more
+    /// Setting to reset to its default; can be repeated
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
     #[command(flatten)]
@@ -146,15 +146,15 @@ Examples:
   ringmain topic delete orders
   ringmain topic delete orders users --yes --if-exists
 
-On a terminal it asks first, unless --yes is given.")]
+On a terminal, asks for confirmation unless --yes is set.")]
 struct DeleteArgs {
     /// Names of topics
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
-    /// Pass over topics that do not exist
+    /// Ignore topics that do not exist
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]

@@ -34,7 +34,7 @@ use check::Plan;
 use finding::{Finding, Level};
 use machine::{DataDir, Machine};
 
-/// Look at what this machine does for a broker, and what would help it.
+/// Check and tune this machine for running a broker.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -53,11 +53,11 @@ enum TuneCommand {
     Profile(profile::ProfileArgs),
 }
 
-/// Check kernel, limits, disks and network, and name the command that changes what is not well.
+/// Check the kernel, resource limits, disks and network, and print a fix for each problem.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It changes nothing and needs no rights; run it as the broker's user, since limits are a user's. Exit
-code 1 means that the broker would not start, or could lose records that it acknowledged.
+Changes nothing and needs no privileges. Run it as the broker's user, because resource limits are
+per user. Exit code 1 means that the broker would fail to start or could lose acknowledged records.
 
 Examples:
   ringmain tune check
@@ -72,12 +72,12 @@ struct CheckArgs {
     json: bool,
 }
 
-/// Change what `check` advises, as far as it can be changed while the machine runs.
+/// Apply the recommendations of `check` that can be applied at runtime.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It writes files below /proc/sys and /sys, which takes root, and keeps their former values in
-/run/ringmain/tune-former.json. A reboot takes all of it back; for good there are the files in the
-source's folder tuning/.
+Requires root. Writes to /proc/sys and /sys, and saves the previous values in
+/run/ringmain/tune-former.json. Changes last until reboot; to make them permanent, use the files in
+the source tree's tuning/ directory.
 
 Examples:
   ringmain tune apply --dry-run
@@ -96,7 +96,7 @@ struct ApplyArgs {
 
 #[derive(Debug, Args)]
 struct BrokerArgs {
-    /// The broker's configuration, for its cores, ports and budgets
+    /// Broker configuration file, for its cores, ports and memory limits
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The broker's data directory; it need not exist yet [default: ./ringmain-data]

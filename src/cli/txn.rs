@@ -20,7 +20,7 @@ use crate::client::{ClientError, Cluster, TopicInfo};
 Examples:
   ringmain txn list --state Ongoing
   ringmain txn describe billing-1
-  ringmain txn find-hanging                        # those that hold up readers, and nobody ends
+  ringmain txn find-hanging                        # transactions that block read_committed consumers
   ringmain txn abort billing-1")]
 pub struct TxnArgs {
     #[command(subcommand)]
@@ -53,10 +53,10 @@ enum State {
 /// List transactional ids with the state of their last transaction.
 #[derive(Debug, Args)]
 struct ListArgs {
-    /// Only those in this state; may be given again for more
+    /// Only transactions in this state; can be repeated
     #[arg(long, value_enum, ignore_case = true)]
     state: Vec<State>,
-    /// Only those that began before, such as -15m
+    /// Only transactions started before this time, such as -15m
     #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     before: Option<TimestampMs>,
     /// Print JSON
@@ -66,9 +66,10 @@ struct ListArgs {
     connect: ConnectArgs,
 }
 
-/// Show who writes under a transactional id, and the partitions of its open transaction.
+/// Show a transactional ID's producer and the partitions in its open transaction.
 #[derive(Debug, Args)]
 struct DescribeArgs {
+    /// Transactional ID to describe
     #[arg(value_name = "TRANSACTIONAL_ID")]
     id: String,
     /// Print JSON
@@ -78,18 +79,18 @@ struct DescribeArgs {
     connect: ConnectArgs,
 }
 
-/// Find transactions that are open in a partition although no coordinator knows of them: consumers with
-/// isolation.level=read_committed do not get past them.
+/// Find transactions that are open in a partition but unknown to the coordinator. They block
+/// consumers with isolation.level=read_committed.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain txn find-hanging --topic orders
   ringmain txn abort --topic orders --partition 3 --start-offset 1200")]
 struct HangingArgs {
-    /// Only this topic; may be given again for more [default: all topics]
+    /// Only this topic; can be repeated [default: all topics]
     #[arg(long)]
     topic: Vec<String>,
-    /// Only those in which nothing was written since
+    /// Only transactions with no writes since this time
     #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true, default_value = "-15m")]
     before: TimestampMs,
     /// Print JSON
@@ -99,30 +100,34 @@ struct HangingArgs {
     connect: ConnectArgs,
 }
 
-/// Abort the transaction of a transactional id, whose producer can write no more; or one that hangs in a
-/// partition.
+/// Abort a transactional ID's transaction and fence its producer, or abort a hanging transaction
+/// in one partition.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain txn abort billing-1
   ringmain txn abort --topic orders --partition 3 --start-offset 1200
 
-What hangs is shown by `ringmain txn find-hanging`. On a terminal it asks first, unless --yes is given.")]
+`ringmain txn find-hanging` lists hanging transactions. On a terminal, asks for confirmation unless
+--yes is set.")]
 struct AbortArgs {
+    /// Transactional ID whose transaction to abort
     #[arg(
         value_name = "TRANSACTIONAL_ID",
         required_unless_present = "topic",
         conflicts_with = "topic"
     )]
     id: Option<String>,
+    /// Topic of the hanging transaction
     #[arg(long, requires_all = ["partition", "start_offset"])]
     topic: Option<String>,
+    /// Partition of the hanging transaction
     #[arg(long, short, requires = "topic")]
     partition: Option<i32>,
     /// The first offset of the transaction in the partition
     #[arg(long, value_name = "OFFSET", requires = "topic")]
     start_offset: Option<i64>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

@@ -22,15 +22,15 @@ use crate::client::{ClientError, Cluster};
     mut_arg("connections", |arg| arg.default_value("4")),
     mut_arg("topic", |arg| arg
         .default_value("ringmain-bench-all")
-        .help("Topic to use. If it is missing, it is created with 8 partitions and deleted at the end")),
+        .help("Topic to use. A missing topic is created with 8 partitions and deleted afterwards")),
     after_help = "\
-The share of a throughput is that of the disk's sequential writes or of the network; the share of a
-latency is what a write and flush of 4 KiB and a round trip of 1 KiB take together, out of what was
-found. All are measured in the same run. What was the bottleneck is read from the kernel's counters:
-the load generator's threads, the broker's threads and their cores, the network, the disk.
+Throughput is compared with the disk's sequential write rate or with network throughput. Latency is
+compared with a 4 KiB write and fsync plus a 1 KiB network round trip. These hardware limits are
+measured in the same run. Kernel counters identify the bottleneck: load generator CPU, broker CPU,
+network or disk.
 
-For a broker on another host, run `ringmain bench net --serve` there and give --net; its disk can only
-be measured there, by `ringmain bench disk`.
+For a remote broker, run `ringmain bench net --serve` on its host and pass --net. Measure its disk
+on that host with `ringmain bench disk`.
 
 Examples:
   ringmain bench all
@@ -40,20 +40,20 @@ Examples:
 pub struct AllArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Directory on the broker's disk [default: the broker's own, if it runs here].
+    /// Directory on the broker's disk [default: the data directory of a local broker].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Where `ringmain bench net --serve` runs on the broker's host [default: loopback, if the
-    /// broker runs here].
+    /// Address of `ringmain bench net --serve` on the broker's host [default: loopback for a local
+    /// broker].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     net: Option<String>,
-    /// How much is written and read, by the disk and by the broker.
+    /// Bytes to write and read in the disk and broker throughput tests.
     #[arg(long, default_value = "2GiB", value_parser = parse_bytes)]
     bytes: u64,
-    /// Records per second of the end-to-end part.
+    /// Records per second in the end-to-end test.
     #[arg(long, value_name = "RECORDS", default_value_t = 1_000.0)]
     rate: f64,
-    /// How long the end-to-end part takes; each measurement of a limit by time takes a tenth of it.
+    /// Duration of the end-to-end test; each timed hardware test takes a tenth of it.
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     seconds: f64,
 }

@@ -29,28 +29,28 @@ const EMPTY_RESPONSES_MAX: u32 = 60;
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
-  ringmain bench consume                         # everything that is there, once
+  ringmain bench consume                         # read the whole topic once
   ringmain bench consume --loops 5 --json
   ringmain bench consume --bytes 10GiB --connections 2 --fetch-bytes 4MiB")]
 pub struct ConsumeArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Most bytes of a response, of all partitions together.
+    /// Maximum size of a fetch response, across all partitions.
     #[arg(long, value_name = "BYTES", default_value = "1MiB", value_parser = parse_bytes)]
     fetch_bytes: u64,
-    /// Unanswered fetches on each connection; no more than it has partitions.
+    /// In-flight fetch requests per connection, at most one per partition.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=1024))]
     in_flight: u16,
-    /// Read everything this many times [default: 1, or as often as another end needs].
+    /// Read the topic this many times [default: 1, or until --bytes or --seconds is reached].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     loops: Option<u32>,
-    /// End after this many bytes of batches, reading the same data again if need be.
+    /// Stop after this many bytes of record batches, rereading the topic if necessary.
     #[arg(long, value_parser = parse_bytes)]
     bytes: Option<u64>,
-    /// End after this time.
+    /// Stop after this many seconds.
     #[arg(long, value_name = "SECONDS")]
     seconds: Option<f64>,
-    /// Read for this time first, which does not count.
+    /// Warm-up time, excluded from the results.
     #[arg(long, value_name = "SECONDS", default_value_t = 0.0)]
     warm_up_seconds: f64,
 }

@@ -20,21 +20,21 @@ use crate::io::bench_disk::{
 
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-Writes a temporary file and removes it. The flushed writes overwrite blocks that were written
-before: a file that grows is slower, since its size is flushed too.
+Uses a temporary file. The fsync test overwrites existing blocks; appending would be slower,
+because the file size must be synced too.
 
 Examples:
   ringmain bench disk --data-dir /var/lib/ringmain
   ringmain bench disk --block-bytes 16KiB,128KiB --depth 1,4,16,64
   ringmain bench disk --data-dir . --bytes 8GiB --seconds 10 --json")]
 pub struct DiskArgs {
-    /// Existing directory on the device.
+    /// Existing directory on the disk to measure.
     #[arg(long, value_name = "DIR", default_value = ".")]
     data_dir: PathBuf,
-    /// Bytes of the sequential write, and of the read.
+    /// Bytes to write and read in the sequential test.
     #[arg(long, default_value = "2GiB", value_parser = parse_bytes)]
     bytes: u64,
-    /// Sizes of writes and reads that are tried with each depth, in blocks of 4 KiB.
+    /// I/O sizes to test at each queue depth: powers of two from 4KiB to 4MiB.
     #[arg(
         long,
         value_name = "BYTES",
@@ -43,7 +43,7 @@ pub struct DiskArgs {
     )]
     #[arg(value_parser = parse_block_bytes)]
     block_bytes: Vec<usize>,
-    /// How many writes or reads are in flight, for each size.
+    /// Queue depths to test with each I/O size.
     #[arg(
         long,
         value_name = "NUMBER",
@@ -52,10 +52,10 @@ pub struct DiskArgs {
     )]
     #[arg(value_parser = parse_depth)]
     depth: Vec<usize>,
-    /// How long each size of flushed writes, and each size with each depth, is tried.
+    /// Duration of each fsync test and of each combination of size and depth.
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0)]
     seconds: f64,
-    /// Core to run on [default: the first that this process may use].
+    /// CPU core to run on [default: the first available core].
     #[arg(long)]
     core: Option<usize>,
     #[command(flatten)]

@@ -39,18 +39,18 @@ const DELIVERY_WAIT_MAX: Duration = Duration::from_secs(30);
 #[command(
     mut_arg("connections", |arg| arg
         .visible_alias("producers")
-        .help("Producers, each a connection on a thread of its own")),
+        .help("Number of producers, each with its own connection and thread")),
     mut_arg("batch_bytes", |arg| arg.default_value("1")),
     mut_arg("in_flight", |arg| arg.default_value("100")),
     mut_arg("rate", |arg| arg
         .default_value("1000")
-        .help("Records per second of all producers together, sent by the clock whether or not answers come")),
-    mut_arg("seconds", |arg| arg.help("End after this time [default: 10, if no other end is given]")),
-    mut_arg("bytes", |arg| arg.help("End after this many bytes of batches")),
+        .help("Total records per second, sent on a fixed schedule without waiting for responses")),
+    mut_arg("seconds", |arg| arg.help("Stop after this many seconds [default: 10, unless --bytes or --records is set]")),
+    mut_arg("bytes", |arg| arg.help("Stop after this many bytes of record batches")),
     after_help = "\
-Latencies count from the moment at which a batch was due, whether or not it could be sent then:
-\"end to end\" until a consumer has it, \"acknowledged\" until the producer has the answer. Nobody
-else may write to the topic meanwhile. Works with any Kafka-compatible broker.
+Latency is measured from each batch's scheduled send time, even if it was sent late: \"end to end\"
+until a consumer receives it, \"acknowledged\" until the producer receives the response. No other
+client may write to the topic during the test. Works with any Kafka-compatible broker.
 
 With --json: end_to_end_ms, latency_ms (acknowledged) and send_lateness_ms, each with p50, p90, p99,
 p99_9, p99_99, max, mean and count (of batches), in milliseconds; records_per_second,
@@ -65,7 +65,7 @@ Examples:
 pub struct EndToEndArgs {
     #[command(flatten)]
     produce: ProduceArgs,
-    /// Consumers, each a connection on a thread of its own with its share of the partitions.
+    /// Number of consumers, each with its own connection, thread and share of the partitions.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     consumers: u16,
 }

@@ -41,17 +41,17 @@ pub use end_to_end::EndToEndArgs;
 pub use net::NetArgs;
 pub use produce::ProduceArgs;
 
-/// Measure a broker, or the limits of this machine.
+/// Benchmark a broker, or this machine's disk and network.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  ringmain bench produce --bytes 10GiB               # throughput, flushed before acknowledgement
+  ringmain bench produce --bytes 10GiB               # throughput, with fsync before acknowledgement
   ringmain bench produce --rate 5000 --seconds 60    # latency at a fixed rate
   ringmain bench consume --loops 3 --json
   ringmain bench end-to-end --rate 20000 --partitions 100 --histogram out.hgrm
-  ringmain bench disk --data-dir /var/lib/ringmain   # what the device can do
-  ringmain bench net                                 # what loopback can do
-  ringmain bench all                                 # each result beside its limit")]
+  ringmain bench disk --data-dir /var/lib/ringmain   # disk throughput and fsync latency
+  ringmain bench net                                 # loopback throughput and latency
+  ringmain bench all                                 # compare the broker with the hardware limits")]
 pub struct BenchArgs {
     #[command(subcommand)]
     command: BenchCommand,
@@ -59,24 +59,24 @@ pub struct BenchArgs {
 
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
-    /// Send the same record batches again and again.
+    /// Measure produce throughput and latency.
     Produce(ProduceArgs),
-    /// Read a topic and throw the records away.
+    /// Measure fetch throughput and latency.
     Consume(ConsumeArgs),
-    /// Send at a fixed rate and read at the same time: latency from the due time to the consumer.
+    /// Measure producer-to-consumer latency at a fixed rate.
     EndToEnd(EndToEndArgs),
-    /// Direct writes, flushes and reads in a data directory.
+    /// Measure direct I/O throughput and fsync latency.
     Disk(DiskArgs),
-    /// Throughput and round trips of TCP, over loopback or to another host.
+    /// Measure TCP throughput and round-trip time, over loopback or to another host.
     Net(NetArgs),
-    /// All of these in turn, each result beside its limit, and what was the bottleneck.
+    /// Run all benchmarks, compare them with the hardware limits and report the bottleneck.
     All(AllArgs),
 }
 
 /// Options of both halves of the load generator.
 #[derive(Debug, Clone, Args)]
 struct TargetArgs {
-    /// Broker to talk to.
+    /// Broker address.
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -87,10 +87,10 @@ struct TargetArgs {
     /// Topic to use; `produce` creates it if it is missing.
     #[arg(long, default_value = "ringmain-bench")]
     topic: String,
-    /// Connections, each on a thread of its own.
+    /// Number of connections, each on its own thread.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     connections: u16,
-    /// Process of the broker, to report its processor time. Found by its port if it runs here.
+    /// Broker process ID, for reporting CPU time [default: found by port for a local broker].
     #[arg(long, value_name = "PID")]
     broker_pid: Option<u32>,
     #[command(flatten)]
@@ -111,8 +111,8 @@ struct OutputArgs {
     /// Print one JSON object instead of a table.
     #[arg(long)]
     json: bool,
-    /// Write the latencies as text that HdrHistogram's plotter reads (.hgrm, milliseconds). Where a
-    /// run has several kinds, the others go beside it as NAME.KIND.hgrm.
+    /// Write latencies in HdrHistogram's .hgrm format, in milliseconds. Additional histograms are
+    /// written to NAME.KIND.hgrm.
     #[arg(long, value_name = "FILE")]
     histogram: Option<PathBuf>,
 }

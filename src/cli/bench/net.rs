@@ -39,23 +39,23 @@ Examples:
   ringmain bench net --serve                        # on one host
   ringmain bench net --connect 10.0.0.7:5210        # on the other")]
 pub struct NetArgs {
-    /// Be the other side for `--connect`, one client at a time, until Ctrl-C. Takes and sends back
-    /// whatever anyone sends: open the port only as long as needed.
+    /// Run the server for `--connect`, one client at a time, until Ctrl-C. It has no
+    /// authentication: keep the port open only during the test.
     #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "0.0.0.0:5210")]
     #[arg(value_parser = parse_address)]
     #[arg(conflicts_with_all = ["connect", "cores", "json", "histogram"])]
     serve: Option<String>,
-    /// Measure to the host that runs `ringmain bench net --serve` [default: loopback].
+    /// Address of a host running `ringmain bench net --serve` [default: loopback].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     connect: Option<String>,
-    /// Cores of receiver and sender [default: the first two that this process may use]. With
-    /// `--connect` the sender's only.
+    /// CPU cores for the receiver and sender; with `--connect`, for the sender only [default: the
+    /// first two available cores].
     #[arg(long, value_delimiter = ',', num_args = 1..=2)]
     cores: Vec<usize>,
-    /// Bytes of one write.
+    /// Size of each write.
     #[arg(long, default_value = "256KiB", value_parser = parse_bytes)]
     piece_bytes: u64,
-    /// How long each of the four parts is measured.
+    /// Duration of each of the four tests.
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     seconds: f64,
     #[command(flatten)]

@@ -23,54 +23,55 @@ use crate::protocol::builder::BatchBuilder;
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
-  ringmain bench produce                                         # 2 GiB, flushed before acknowledgement
+  ringmain bench produce                                         # 2 GiB, fsync before each ack
   ringmain bench produce --seconds 30 --warm-up-seconds 5 --connections 2
   ringmain bench produce --rate 5000 --batch-bytes 16KiB --seconds 60
   ringmain bench produce --batch-bytes 1 --in-flight 1 --records 10000   # one record at a time
-  ringmain bench produce --partitions 100 --skew 1               # popular keys
+  ringmain bench produce --partitions 100 --skew 1               # hot partitions
   ringmain bench produce --acks 0 --compression lz4 --json")]
 pub struct ProduceArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Partitions of the topic, if it has to be created.
+    /// Number of partitions, if the topic has to be created.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i32).range(1..))]
     pub(super) partitions: i32,
-    /// Value of each record.
+    /// Size of each record's value.
     #[arg(long, value_name = "BYTES", default_value = "1KiB", value_parser = parse_bytes)]
     record_size: u64,
-    /// Records are put into a batch up to this size before compression; at least one is.
+    /// Maximum batch size before compression; a batch holds at least one record.
     #[arg(long, value_name = "BYTES", default_value = "256KiB", value_parser = parse_bytes)]
     pub(super) batch_bytes: u64,
-    /// Batches in a request, each for another partition.
+    /// Batches per request, each for a different partition.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     batches_per_request: u16,
-    /// Unanswered requests on each connection.
+    /// In-flight requests per connection.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(super) in_flight: u16,
-    /// Who must have the records: -1 or all, 1 (the leader), 0 (no answer is asked for).
+    /// Required acknowledgements: -1 or all (in-sync replicas), 1 (leader), 0 (none).
     #[arg(long, default_value = "-1", allow_hyphen_values = true, value_parser = parse_acks)]
     pub(super) acks: i16,
-    /// How each batch is compressed.
+    /// Compression codec.
     #[arg(long, value_enum, default_value = "none")]
     compression: CompressionArg,
-    /// End after this many bytes of batches [default: 2GiB, if no other end is given].
+    /// Stop after this many bytes of record batches [default: 2GiB, unless --seconds or --records
+    /// is set].
     #[arg(long, value_parser = parse_bytes)]
     pub(super) bytes: Option<u64>,
-    /// End after this time.
+    /// Stop after this many seconds.
     #[arg(long, value_name = "SECONDS")]
     pub(super) seconds: Option<f64>,
-    /// End after this many records.
+    /// Stop after this many records.
     #[arg(long)]
     pub(super) records: Option<u64>,
-    /// Send for this time first, which does not count.
+    /// Warm-up time, excluded from the results.
     #[arg(long, value_name = "SECONDS", default_value_t = 0.0)]
     pub(super) warm_up_seconds: f64,
-    /// Records per second, sent by the clock whether or not answers come; latency then counts from
-    /// the moment at which a request was due.
+    /// Records per second, sent on a fixed schedule without waiting for responses. Latency is then
+    /// measured from the scheduled send time.
     #[arg(long, value_name = "RECORDS")]
     pub(super) rate: Option<f64>,
-    /// How uneven the partitions' shares are: the exponent of Zipf's law, by which partition N gets
-    /// 1/(N+1)^SKEW of what partition 0 gets. 0 is even, 1 is what popular keys bring about.
+    /// Zipf exponent of the load across partitions: partition N gets 1/(N+1)^SKEW of partition 0's
+    /// load. 0 is uniform; 1 models hot keys.
     #[arg(long, default_value_t = 0.0, value_parser = parse_skew)]
     skew: f64,
 }

@@ -26,11 +26,11 @@ use crate::storage::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, T
 use crate::storage::log::scan::{Found, Scanner};
 use crate::storage::names::{FileKind, parse_file_name};
 
-/// Print what is in a segment (.log), an index (.index, .timeindex), a list of aborted transactions
-/// (.txnindex) or a producer snapshot (.snapshot).
+/// Print a segment (.log), index (.index, .timeindex), aborted transaction index (.txnindex) or
+/// producer snapshot (.snapshot).
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It reads Kafka's files too. A file that a broker is writing may end in space that is reserved.
+Also reads Apache Kafka's files. An active segment may end in preallocated space.
 
 Examples:
   ringmain log dump orders-0/00000000000000000000.log
@@ -38,16 +38,16 @@ Examples:
   ringmain log dump orders-0/00000000000000000000.index
   ringmain log dump orders-0/*.log --json | jq -c .records[] | ringmain produce rescued --json")]
 pub struct DumpArgs {
-    /// Files of a partition's folder, such as 00000000000000000000.log
+    /// Files in a partition directory, such as 00000000000000000000.log
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Batches only, without their records
+    /// Print batch headers only
     #[arg(long)]
     batches: bool,
-    /// Begin with the batch that has this offset
+    /// Start at the batch containing this offset
     #[arg(long, value_name = "OFFSET")]
     from: Option<i64>,
-    /// Print one JSON object a batch, or a list of entries
+    /// Print JSON: one object per batch, or a list of entries
     #[arg(long)]
     json: bool,
 }

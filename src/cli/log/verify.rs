@@ -35,18 +35,18 @@ use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metad
 use promise::Promise;
 use report::Findings;
 
-/// Check every batch and index of a data directory, or of one partition's folder.
+/// Verify every batch and index in a data directory or partition directory.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It reads only, and refuses while a broker runs there. Exit code 1 means damage; what the next start
-mends by itself is a note.
+Changes nothing. The broker must be stopped. Exit code 1 means corruption; problems that startup
+recovery repairs are reported as notes.
 
 Examples:
   ringmain log verify ringmain-data
   ringmain log verify ringmain-data/orders-0
   ringmain log verify /var/lib/kafka --json | jq .damages")]
 pub struct VerifyArgs {
-    /// The broker's data directory, or a partition's folder in it
+    /// Data directory or partition directory
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// Print one JSON object

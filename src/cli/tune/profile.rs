@@ -34,13 +34,12 @@ const BENCH_BYTES: u64 = 1 << 30;
 /// What a fast disk may have written in a second of a trial.
 const TRIAL_BYTES_PER_S: f64 = 6e9;
 
-/// Measure this machine, and write the settings that make a broker better here.
+/// Benchmark this machine and write a profile of recommended broker settings.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It takes about a minute, in which nothing else should run here, and writes some gigabytes below the
-data directory, which it removes again; it says first where there is no room for that. A setting is in
-the file only where its value was better than the default by a tenth in each of five rounds; beside it
-stand the reason and the figures.
+Takes about a minute and needs an idle machine. Checks for free space, then writes several
+gigabytes of temporary files in the data directory. A benchmarked value is recommended only if it
+beats the default by 10% in each of five rounds. The profile includes the reasons and measurements.
 
 Examples:
   ringmain tune profile --data-dir /var/lib/ringmain --output profile.toml
@@ -48,10 +47,10 @@ Examples:
 pub struct ProfileArgs {
     #[command(flatten)]
     broker: BrokerArgs,
-    /// The file to write
+    /// Output file
     #[arg(long, value_name = "FILE", default_value = "ringmain-profile.toml")]
     output: PathBuf,
-    /// How long each value is tried in a round, after as long a warm-up
+    /// Test duration per value and round, after a warm-up of the same length
     #[arg(long, value_name = "SECONDS", default_value_t = 0.5)]
     seconds: f64,
 }
