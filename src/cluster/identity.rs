@@ -19,13 +19,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{NodeId, TopicId};
 
+use super::directory_check::check_directory;
 use super::store::files::{RealFiles, publish_file};
 
 /// The layout of the data directory that this version writes, and the only one that it reads.
 pub const DATA_FORMAT_VERSION: u32 = 1;
 
-const IDENTITY_FILE_NAME: &str = "ringmain.json";
-const LOCK_FILE_NAME: &str = ".lock";
+pub(super) const IDENTITY_FILE_NAME: &str = "ringmain.json";
+pub(super) const LOCK_FILE_NAME: &str = ".lock";
 
 /// A data directory that this process holds, until the value is dropped.
 #[derive(Debug)]
@@ -100,7 +101,14 @@ pub enum DataDirectoryError {
 impl DataDirectory {
     /// Creates the directory where it is missing, locks it, and reads who lives there; at the
     /// first start that is `node_id`, in a new cluster. Blocks.
+    ///
+    /// Another broker's directory, or one whose identity or metadata is lost, is refused unchanged.
     pub fn open(path: &Path, node_id: NodeId) -> Result<Self, DataDirectoryError> {
+        check_directory(path)?;
+        if path.is_dir() {
+            // An unreadable identity is refused before the lock file is written.
+            read_identity(path)?;
+        }
         create_directory(path)?;
         let lock = lock_directory(path)?;
         let identity = match read_identity(path)? {

@@ -13,6 +13,7 @@ pub mod balance;
 pub mod controller;
 pub mod placement;
 
+pub(crate) mod directory_check;
 pub mod identity;
 pub mod store;
 

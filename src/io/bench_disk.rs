@@ -199,20 +199,35 @@ struct Device {
     file: File,
 }
 
+/// A file on the file system of `dir` that never appears in `dir`.
+pub(crate) fn open_unnamed(dir: &Path) -> io::Result<File> {
+    File::options()
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_DIRECT | libc::O_TMPFILE)
+        .open(dir)
+}
+
+/// For file systems without O_TMPFILE.
+fn create_and_unlink(dir: &Path) -> io::Result<File> {
+    let path = dir.join(format!("ringmain-bench-{}.tmp", std::process::id()));
+    let file = File::options()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .custom_flags(libc::O_DIRECT)
+        .open(&path);
+    // A file system without direct I/O makes the file and refuses to open it.
+    let removed = fs::remove_file(&path);
+    let file = file?;
+    removed?;
+    Ok(file)
+}
+
 impl Device {
     /// On a new file, which has no name any more: it goes with the process, however that ends.
     fn create(dir: &Path) -> io::Result<Self> {
-        let path = dir.join(format!("ringmain-bench-{}.tmp", std::process::id()));
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .custom_flags(libc::O_DIRECT)
-            .open(&path);
-        // A file system without direct I/O makes the file and refuses to open it.
-        let removed = fs::remove_file(&path);
-        let file = file?;
-        removed?;
+        let file = open_unnamed(dir).or_else(|_| create_and_unlink(dir))?;
         let ring = IoUring::new(DEPTH_MAX as u32)?;
         Ok(Self { ring, file })
     }

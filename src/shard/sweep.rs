@@ -6,7 +6,8 @@ use std::path::Path;
 use tracing::{info, warn};
 
 use crate::cluster::MetadataImage;
-use crate::storage::names::folder_aside;
+use crate::storage::core_folders;
+use crate::storage::names::{folder_aside, is_folder_aside};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
 /// The name under which a folder is put aside whose topic does not exist.
@@ -20,6 +21,7 @@ pub fn stray_name(folder: &str) -> String {
 /// # Errors
 /// The data directory cannot be read.
 pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> {
+    core_folders::migrate_legacy(data_dir)?;
     for entry in std::fs::read_dir(data_dir)? {
         let path = entry?.path();
         let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
@@ -28,7 +30,7 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
         if !path.is_dir() {
             continue;
         }
-        if name.ends_with("-delete") && name.contains('.') {
+        if is_folder_aside(name, "-delete") || is_profile_folder(name) {
             info!(dir = %path.display(), "removing what a deletion left behind");
             if let Err(error) = std::fs::remove_dir_all(&path) {
                 warn!(dir = %path.display(), %error, "cannot remove a deleted partition");
@@ -50,4 +52,12 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
         std::fs::rename(&path, &aside)?;
     }
     Ok(())
+}
+
+/// `profile.PID-delete`, which a killed `ringmain tune profile` leaves behind.
+fn is_profile_folder(name: &str) -> bool {
+    let id = name
+        .strip_prefix("profile.")
+        .and_then(|it| it.strip_suffix("-delete"));
+    id.is_some_and(|id| id.parse::<u32>().is_ok())
 }

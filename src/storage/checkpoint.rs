@@ -18,7 +18,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::partition_files::{PARTITION_METADATA, replace_file};
+use super::core_folders::{self, Contents};
+use super::partition_files::replace_file;
 use crate::base::{FilePosition, Offset, PartitionIndex, ShardId, TopicId};
 use crate::io::disk::Disk;
 
@@ -104,9 +105,9 @@ pub enum CheckpointError {
     Io { dir: PathBuf, source: io::Error },
 }
 
-/// The folder of a core, `core-000` and so on.
+/// The folder of a core, `core-000` to `core-099`, then `core_100` and so on.
 pub fn core_dir(data_dir: &Path, shard: ShardId) -> PathBuf {
-    data_dir.join(format!("core-{:03}", shard.0))
+    data_dir.join(core_folders::folder_name(shard))
 }
 
 /// Replaces the core's checkpoint; durable when it resolves. The core's folder must exist.
@@ -206,7 +207,9 @@ pub async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> 
     // Under its own name a folder is whole: half of a commit log looks like a damaged one.
     let mut renamed = false;
     for dir in core_dirs(disk, data_dir).await? {
-        if !kept.contains(&dir) {
+        let holds_partition = core_folders::is_ambiguous(&dir)
+            && Contents::of(&disk.list_dir(&dir).await?) != Contents::Core;
+        if !kept.contains(&dir) && !holds_partition {
             let mut doomed = dir.clone().into_os_string();
             doomed.push(REMOVED_SUFFIX);
             let doomed = PathBuf::from(doomed);
@@ -221,7 +224,8 @@ pub async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> 
         disk.sync_dir(data_dir).await?;
     }
     for name in disk.list_dir(data_dir).await? {
-        if name.starts_with("core-") && name.ends_with(REMOVED_SUFFIX) {
+        let folder = name.strip_suffix(REMOVED_SUFFIX).map(Path::new);
+        if folder.and_then(core_folders::shard_of).is_some() {
             disk.remove_dir_all(&data_dir.join(name)).await?;
         }
     }
@@ -231,19 +235,22 @@ pub async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> 
 /// The folders of all cores that there ever were, in order. Partitions of a topic named `core` look alike.
 pub async fn core_dirs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut names = disk.list_dir(data_dir).await?;
-    names.retain(|name| {
-        name.strip_prefix("core-").is_some_and(|number| {
-            number.len() >= 3 && number.bytes().all(|byte| byte.is_ascii_digit())
-        })
-    });
+    names.retain(|name| core_folders::shard_of(Path::new(name)).is_some());
     names.sort();
     let mut dirs = Vec::new();
     for name in names {
         let dir = data_dir.join(name);
-        let files = disk.list_dir(&dir).await?;
-        if !files.iter().any(|file| file == PARTITION_METADATA) {
-            dirs.push(dir);
+        if core_folders::is_ambiguous(&dir) {
+            let files = match disk.list_dir(&dir).await {
+                // Another core has just deleted the partition.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                files => files?,
+            };
+            if Contents::of(&files) == Contents::Partition {
+                continue;
+            }
         }
+        dirs.push(dir);
     }
     Ok(dirs)
 }

@@ -14,6 +14,7 @@ pub mod batch_view;
 pub mod budget;
 pub mod checkpoint;
 pub mod commit;
+pub(crate) mod core_folders;
 pub mod derived;
 pub mod error;
 pub mod index;

@@ -1,6 +1,6 @@
 //! The names of a partition's files, as Kafka gives them: the base offset in 20 digits.
 
-use crate::base::Offset;
+use crate::base::{Offset, PartitionIndex};
 
 /// What a file of a partition's folder is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,19 @@ pub fn folder_aside(folder: &str, id: uuid::Uuid, suffix: &str) -> String {
         kept -= 1;
     }
     format!("{}{suffix}", &folder[..kept])
+}
+
+/// Whether [`folder_aside`] could have made this name with `suffix`.
+pub(crate) fn is_folder_aside(name: &str, suffix: &str) -> bool {
+    let parts = name.strip_suffix(suffix).and_then(|it| it.rsplit_once('.'));
+    parts.is_some_and(|(_, id)| uuid::Uuid::try_parse(id).is_ok())
+}
+
+/// The topic and partition of a folder named `TOPIC-PARTITION`.
+pub(crate) fn parse_partition_folder(name: &str) -> Option<(&str, PartitionIndex)> {
+    let (topic, digits) = name.rsplit_once('-')?;
+    let partition: PartitionIndex = digits.parse().ok()?;
+    (partition.to_string() == digits).then_some((topic, partition))
 }
 
 /// The name of the file of `kind` at `offset`.

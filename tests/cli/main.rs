@@ -8,4 +8,5 @@ mod confine;
 
 mod bench;
 mod commands;
+mod data_directory;
 mod serve;

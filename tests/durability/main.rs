@@ -10,5 +10,6 @@ mod power;
 
 mod crash;
 mod disk_full;
+mod folder_names;
 mod power_cut;
 mod verify;

@@ -14,8 +14,10 @@ use super::report::Report;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::cli::Failure;
 use crate::cli::units::{parse_bytes, show_bytes};
+use crate::cluster::directory_check::check_directory;
 use crate::io::bench_disk::{
     DEPTH_MAX, DiskFigures, DiskPlan, PIECE_BYTES_MAX, Pieces, Transfer, WHOLE_FILE, measure,
+    open_unnamed,
 };
 
 #[derive(Debug, Clone, Args)]
@@ -96,6 +98,10 @@ pub fn run(args: &DiskArgs) -> Result<Report, Failure> {
 pub(super) fn find_limits(args: &DiskArgs) -> Result<DiskFigures, Failure> {
     if args.bytes > 1 << 44 {
         return Err(Failure::usage("--bytes: give at most 16TiB"));
+    }
+    if open_unnamed(&args.data_dir).is_err() {
+        // The measurement will need a directory entry.
+        check_directory(&args.data_dir).map_err(Failure::run)?;
     }
     let pieces = args.block_bytes.iter().flat_map(|piece_bytes| {
         args.depth.iter().map(|depth| Pieces {

@@ -30,7 +30,8 @@ use crate::io::reading_disk::ReadingDisk;
 use crate::storage::checkpoint::{self, core_dir};
 use crate::storage::commit::files::file_paths;
 use crate::storage::commit::replay;
-use crate::storage::names::{FileKind, parse_file_name};
+use crate::storage::core_folders;
+use crate::storage::names::{FileKind, parse_file_name, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 use promise::Promise;
 use report::Findings;
@@ -187,7 +188,7 @@ impl Verification {
         let identity = match read_identity(dir) {
             Ok(Some(identity)) => identity,
             Ok(None) => {
-                let what = "it is missing: the next start would make another cluster of the directory and refuse its metadata; restore the file from a backup";
+                let what = "it is missing: the broker refuses to start without it; restore the file from a backup";
                 self.add(&path, None, what, true);
                 return None;
             }
@@ -198,7 +199,7 @@ impl Verification {
         };
         let path = dir.join("metadata");
         if !path.is_dir() {
-            let what = "it is missing: the next start would know no topic, and put their folders aside; restore it from a backup";
+            let what = "it is missing: the broker would know no topic, and refuses to start; restore it from a backup";
             self.add(&path, None, what, true);
             return None;
         }
@@ -265,10 +266,10 @@ impl Verification {
                 return promises;
             }
         };
-        let cores = block_on(checkpoint::core_dirs(&ReadingDisk, dir)).map_or(0, |dirs| dirs.len());
-        let cores = u16::try_from(cores).unwrap_or(u16::MAX);
-        self.missing_commit_files(dir, cores);
-        let missing = (0..cores).map(|core| core_dir(dir, ShardId(core)));
+        let core_dirs = expected_core_dirs(dir);
+        let cores = u16::try_from(core_dirs.len()).unwrap_or(u16::MAX);
+        self.missing_commit_files(&core_dirs);
+        let missing = core_dirs.into_iter();
         let missing = missing.filter(|core| !checkpoints.released_groups.contains_key(core));
         let missing = missing.map(|core| (core.join("checkpoint"), "it is missing".to_owned()));
         let mut unknown = checkpoints.damaged.clone();
@@ -309,9 +310,8 @@ impl Verification {
     }
 
     /// Of a start that finds one of them missing, only a checkpoint would tell what it held.
-    fn missing_commit_files(&mut self, dir: &Path, cores: u16) {
-        let cores = (0..cores).map(|core| core_dir(dir, ShardId(core)));
-        let files = cores.flat_map(|core| file_paths(&core).collect::<Vec<_>>());
+    fn missing_commit_files(&mut self, core_dirs: &[PathBuf]) {
+        let files = core_dirs.iter().flat_map(|core| file_paths(core));
         for file in files.filter(|file| !file.exists()) {
             let what = "it is missing, and may have been the only one with acknowledged records; restore it from a backup";
             self.add(&file, None, what, true);
@@ -341,23 +341,31 @@ fn partition_folders(dir: &Path) -> io::Result<Vec<(PathBuf, String, PartitionIn
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
-        let parts = name.and_then(|name| name.rsplit_once('-'));
-        let parts = parts.and_then(|(topic, index)| Some((topic.to_owned(), index.parse().ok()?)));
-        if let Some((topic, index)) = parts
+        if let Some((topic, index)) = name.and_then(parse_partition_folder)
             && path.is_dir()
-            && !is_core(&path)
+            && !core_folders::is_legacy_core(&path)?
         {
-            folders.push((path, topic, index));
+            folders.push((path.clone(), topic.to_owned(), index));
         }
     }
     folders.sort();
     Ok(folders)
 }
 
-/// `core-000` has no partition's files.
-fn is_core(folder: &Path) -> bool {
-    let files = ["commit-0.log", "checkpoint", "checkpoint-next"];
-    files.iter().any(|file| folder.join(file).exists())
+/// The folders of shards 0 to N-1, where N is the number of core folders found.
+fn expected_core_dirs(dir: &Path) -> Vec<PathBuf> {
+    let found = block_on(checkpoint::core_dirs(&ReadingDisk, dir)).unwrap_or_default();
+    let folder_of = |shard| {
+        let existing = found
+            .iter()
+            .find(|it| core_folders::shard_of(it) == Some(shard));
+        existing.cloned().unwrap_or_else(|| core_dir(dir, shard))
+    };
+    (0..=u16::MAX)
+        .take(found.len())
+        .map(ShardId)
+        .map(folder_of)
+        .collect()
 }
 
 /// What there is to be read.

@@ -24,6 +24,7 @@ use super::machine::Machine;
 use crate::cli::Failure;
 use crate::cli::output::{is_watched, print_line};
 use crate::cli::units::show_bytes;
+use crate::cluster::directory_check::check_directory;
 use crate::config::format_cores;
 use memory::Memory;
 use text::Profile;
@@ -119,6 +120,7 @@ fn save(path: &Path, profile: &Profile) -> Result<(), Failure> {
 
 /// The data directory, or the one that it will be made in.
 fn existing_dir(plan: &Plan, period: Duration) -> Result<PathBuf, Failure> {
+    check_directory(&plan.config.data_dir).map_err(Failure::run)?;
     let path = std::path::absolute(&plan.config.data_dir).map_err(Failure::run)?;
     let found = plan.data_dir.as_ref().map_err(Failure::run)?;
     // A warm-up is as long as what is measured.

@@ -176,6 +176,24 @@ pub fn read_image(data_dir: &Path, cluster_id: &str) -> Result<MetadataImage, St
     opened.map(|(_, image)| image)
 }
 
+/// Whether the store of a data directory has a log or snapshot that is longer than its header.
+pub(super) fn has_records(data_dir: &Path) -> io::Result<bool> {
+    let entries = match std::fs::read_dir(data_dir.join("metadata")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name();
+        if crate::storage::names::parse_file_name(&name.to_string_lossy()).is_some()
+            && entry.path().metadata()?.len() > FILE_HEADER_BYTES as u64
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 impl<F: MetadataFiles> LocalMetadataStore<F> {
     /// [`LocalMetadataStore::open`] on any file system.
     pub fn open_on(

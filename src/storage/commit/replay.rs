@@ -19,7 +19,8 @@ use super::kept::read_entries;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::base::{PartitionIndex, ShardId, TopicId};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::checkpoint::{MergedCheckpoint, core_dir, core_dirs};
+use crate::storage::checkpoint::{MergedCheckpoint, core_dirs};
+use crate::storage::core_folders;
 
 #[cfg(test)]
 mod tests;
@@ -98,7 +99,6 @@ pub async fn read_all<D: Disk>(
         .iter()
         .flat_map(|(_, headers)| headers)
         .any(|(_, header)| header.shard_count != shard_count);
-    let own = core_dir(data_dir, shard);
     let mut merged = LoggedEntries::default();
     for (dir, _) in &logs {
         // Of a start that was interrupted. Its commit logs have the same again, or nothing.
@@ -115,13 +115,11 @@ pub async fn read_all<D: Disk>(
             .guests_from
             .get(&dir)
             .is_none_or(|guests| guests.contains(&shard));
-        if !is_spread && dir != own && !is_host {
+        let owner = core_folders::shard_of(&dir);
+        if !is_spread && owner != Some(shard) && !is_host {
             continue;
         }
-        if let Some((file, header)) = headers
-            .iter()
-            .find(|(_, it)| core_dir(data_dir, it.shard) != dir)
-        {
+        if let Some((file, header)) = headers.iter().find(|(_, it)| Some(it.shard) != owner) {
             return Err(ReplayError::Damaged {
                 file: file.clone(),
                 position: 0,

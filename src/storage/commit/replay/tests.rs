@@ -8,6 +8,7 @@ use super::*;
 use crate::base::{LeaderEpoch, Offset};
 use crate::io::sim_disk::SimDisk;
 use crate::io::sim_executor::SimExecutor;
+use crate::storage::checkpoint::core_dir;
 use crate::storage::commit::files::file_path;
 
 const DATA_DIR: &str = "/data";

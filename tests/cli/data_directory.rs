@@ -1,0 +1,177 @@
+//! Another broker's directory, or one that lost its identity or metadata, stays unchanged.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::SystemTime;
+
+use rustix::fs::{FlockOperation, fcntl_lock};
+
+use crate::support::batch::Batch;
+use crate::support::calls::{create_topic, fetch_all, produce_ok};
+use crate::support::{RINGMAIN, Settings, run_to_end, temp_dir};
+
+const METADATA_LOG: &str = "metadata/00000000000000000000.log";
+
+/// A directory's modification time also reveals a file that was created and removed again.
+fn snapshot(path: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
+    let metadata = fs::metadata(path).unwrap();
+    let state = (metadata.len(), metadata.modified().unwrap());
+    let mut all = BTreeMap::from([(path.to_owned(), state)]);
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            all.extend(snapshot(&entry.unwrap().path()));
+        }
+    }
+    all
+}
+
+fn create(dir: &Path, file: &str) {
+    let path = dir.join(file);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, "").unwrap();
+}
+
+fn assert_refused(watched: &Path, data_dir: &Path, reason: &str) {
+    let before = snapshot(watched);
+    let serve = Settings::default().command_without_config(data_dir);
+    let mut profile = Command::new(RINGMAIN);
+    profile
+        .args(["tune", "profile", "--data-dir"])
+        .arg(data_dir);
+    for command in [serve, profile] {
+        let ended = run_to_end(command);
+        assert_eq!(ended.code, Some(1), "{reason}: {ended:?}");
+        assert!(ended.stderr.contains(reason), "{reason}: {ended:?}");
+        assert_eq!(snapshot(watched), before, "{reason}");
+    }
+}
+
+#[test]
+fn another_brokers_data_is_refused_unchanged() {
+    for (file, reason) in [
+        ("meta.properties", "Apache Kafka log directory"),
+        (
+            "orders-0/00000000000000000000.log",
+            "\"orders-0\" but no ringmain.json",
+        ),
+        (
+            "t-0.0123456789abcdef0123456789abcdef-delete/x",
+            "no ringmain.json",
+        ),
+        ("renamed/partition.metadata", "no ringmain.json"),
+        ("00000000000000000000.log", "no ringmain.json"),
+        ("core-000/checkpoint", "no ringmain.json"),
+        ("metadata/notes.tmp", "no ringmain.json"),
+    ] {
+        let home = temp_dir();
+        create(home.path(), file);
+        assert_refused(home.path(), home.path(), reason);
+    }
+}
+
+#[test]
+fn indirect_paths_into_a_kafka_directory_are_refused() {
+    let home = temp_dir();
+    let home = home.path();
+    create(home, "kafka/meta.properties");
+    std::os::unix::fs::symlink("kafka", home.join("link")).unwrap();
+    for path in ["kafka/new/deeper", "link", "link/new", "missing/../kafka"] {
+        assert_refused(home, &home.join(path), "Apache Kafka log directory");
+    }
+}
+
+#[test]
+fn a_directory_locked_with_fcntl_is_refused() {
+    let home = temp_dir();
+    let lock = File::create(home.path().join(".lock")).unwrap();
+    fcntl_lock(&lock, FlockOperation::LockExclusive).unwrap();
+    assert_refused(home.path(), home.path(), "held by another process");
+}
+
+#[test]
+fn a_lost_identity_or_metadata_is_refused_until_restored() {
+    let mut broker = Settings::default().start();
+    create_topic(&mut broker.wire(), "orders", 1);
+    produce_ok(&mut broker.wire(), "orders", 0, Batch::of(&["a"]).build());
+    broker.kill();
+    let dir = &broker.data_dir().to_owned();
+    let backup = dir.with_file_name("backup");
+    for (lost, reason) in [
+        ("ringmain.json", "restore ringmain.json"),
+        ("metadata", "restore metadata/"),
+        (METADATA_LOG, "restore metadata/"),
+    ] {
+        fs::rename(dir.join(lost), &backup).unwrap();
+        assert_refused(dir, dir, reason);
+        fs::rename(&backup, dir.join(lost)).unwrap();
+    }
+    create(dir, "meta.properties");
+    assert_refused(dir, dir, "remove meta.properties");
+    fs::remove_file(dir.join("meta.properties")).unwrap();
+    broker.start_again();
+    assert_eq!(
+        fetch_all(&mut broker.wire(), "orders", 0, 0)[0].values(),
+        ["a"]
+    );
+}
+
+#[test]
+fn an_interrupted_first_startup_can_be_repeated() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let failing = Settings::default().admin(&taken.local_addr().unwrap().to_string());
+    for steps_undone in 0..4 {
+        let home = temp_dir();
+        let dir = home.path().join("data");
+        assert_eq!(failing.run_to_end(&dir).code, Some(1));
+        let unpublish = |name: &str| fs::rename(dir.join(name), dir.join(format!("{name}.tmp")));
+        if steps_undone >= 1 {
+            unpublish(METADATA_LOG).unwrap();
+        }
+        if steps_undone >= 2 {
+            fs::remove_dir_all(dir.join("metadata")).unwrap();
+        }
+        if steps_undone >= 3 {
+            unpublish("ringmain.json").unwrap();
+        }
+        let broker = Settings::default().data_dir(&dir).start();
+        create_topic(&mut broker.wire(), "orders", 1);
+    }
+}
+
+#[test]
+fn startup_keeps_unrelated_files() {
+    let home = temp_dir();
+    let dir = home.path().join("data");
+    let unrelated = [
+        "lost+found/x",
+        "notes.do-not-delete/x",
+        "core-dumps-removed/x",
+    ];
+    for file in unrelated {
+        create(&dir, file);
+    }
+    create(&dir, "profile.123-delete/first");
+    Settings::default().data_dir(&dir).start().stop();
+    for file in unrelated {
+        assert!(dir.join(file).exists(), "{file}");
+    }
+    assert!(!dir.join("profile.123-delete").exists());
+}
+
+#[test]
+fn measuring_the_disk_leaves_a_kafka_directory_unchanged() {
+    let home = temp_dir();
+    create(home.path(), "meta.properties");
+    let before = snapshot(home.path());
+    for words in ["bench disk --bytes 4MiB --seconds 0.01", "tune check"] {
+        let mut command = Command::new(RINGMAIN);
+        command
+            .args(words.split(' '))
+            .args(["--json", "--data-dir"]);
+        let output = command.arg(home.path()).output().unwrap();
+        assert!(output.stdout.starts_with(b"{"), "{output:?}");
+        assert_eq!(snapshot(home.path()), before, "{words}");
+    }
+}
