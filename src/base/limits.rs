@@ -81,6 +81,10 @@ pub const FRAME_BUDGET_WAIT_MS_MAX: u64 = 10_000;
 /// Requests of one connection that may be unanswered; beyond it the broker stops reading from it.
 pub const IN_FLIGHT_REQUESTS_MAX: usize = 64;
 
+/// How long a request counts against `queued.max.requests`, in milliseconds. Beyond it the request
+/// continues uncounted: writes that wait for disk space must not block the request that frees it.
+pub(crate) const QUEUED_REQUEST_MS_MAX: u64 = 5_000;
+
 /// Bytes in memory of unsent replies of one connection, and those that its unanswered fetches ask
 /// for; beyond it the broker starts no further request of it. A single reply may be larger.
 pub const UNSENT_REPLY_BYTES_MAX: usize = 16 << 20;

@@ -95,7 +95,7 @@ pub async fn offset_commit(
             offsets,
             transaction: None,
         });
-        match broker.shard().coordinate(commit).await.await {
+        match broker.shard().commit_offsets(commit).await {
             // Before version 9 there was no code for it.
             Reply::CommitOffsets(Err(GroupError::UnknownGroup)) if version < 9 => {
                 Err(ResponseError::IllegalGeneration)

@@ -96,7 +96,7 @@ async fn commit(
     };
     loop {
         let asked = Request::CommitOffsets(commit.clone());
-        match broker.shard().coordinate(asked).await.await {
+        match broker.shard().commit_offsets(asked).await {
             Reply::CommitOffsets(outcome) => return outcome.map_err(group_code),
             Reply::VerifyTransaction(verification) => {
                 verify(broker, version, request, producer).await?;

@@ -19,18 +19,21 @@ use crate::broker::Broker;
 use crate::broker::dispatch::BrokerService;
 use crate::cluster::control::{self, ControlReceiver};
 use crate::cluster::identity::DataDirectory;
-use crate::cluster::store::LocalMetadataStore;
+use crate::cluster::store::{LocalMetadataStore, RealFiles, SnapshotPolicy};
 use crate::cluster::{
     BrokerImage, Command, ControlHandle, ControllerContext, Defaults, MetadataImage,
     control_channel,
 };
+use crate::config::network::{ConnectionLimits, NetworkLimits};
 use crate::config::{
-    BrokerConfig, ConfigError, Endpoint, Entries, Overrides, TopicDefaults, alter, format_cores,
+    BrokerConfig, BrokerSettings, ConfigError, Endpoint, Entries, Overrides, TopicDefaults, alter,
+    format_cores,
 };
 use crate::io::blocks;
 use crate::io::open_files::OpenFiles;
 use crate::io::probe;
 use crate::io::socket::{BoundListener, probe_address};
+use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{MetricsRegistry, logging};
 use crate::protocol::versions;
 use crate::shard::sweep::sweep_data_dir;
@@ -147,8 +150,13 @@ impl Node {
         let directory =
             DataDirectory::open(&config.data_dir, config.node_id).map_err(Failure::run)?;
         let cluster_id = &directory.identity().cluster_id;
+        let mut policy = SnapshotPolicy::default();
+        policy.log_bytes_max = policy
+            .log_bytes_max
+            .min(config.metadata_bytes_between_snapshots());
         let (store, image) =
-            LocalMetadataStore::open(&config.data_dir, cluster_id).map_err(Failure::run)?;
+            LocalMetadataStore::open_on(RealFiles, &config.data_dir, cluster_id, policy)
+                .map_err(Failure::run)?;
         if let Err(problems) = broker_config(&image, &config) {
             let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
             return Err(Failure::usage(format!(
@@ -170,9 +178,10 @@ impl Node {
         };
         let kafka =
             probe_address(listen).map_err(|error| cannot_listen(listen, "--listen", error))?;
+        let limits = NetworkLimits::from_settings(&config.settings);
         let listeners = cores
             .iter()
-            .map(|_| BoundListener::bind(kafka))
+            .map(|_| BoundListener::bind(kafka)?.limited(&limits, cores.len()))
             .collect::<Result<_, _>>()
             .map_err(|error| cannot_listen(kafka, "--listen", error))?;
         let admin = std::net::TcpListener::bind(admin)
@@ -225,6 +234,7 @@ impl Node {
             image: self.image,
             receiver,
             shards: shards.handle(),
+            connection_quotas: shards.connection_quotas(),
             admin: self.admin,
             state: state.clone(),
             config: Arc::clone(&self.config),
@@ -301,6 +311,7 @@ struct ControlThread {
     image: MetadataImage,
     receiver: ControlReceiver,
     shards: ShardsHandle,
+    connection_quotas: Arc<ConnectionQuotas>,
     admin: std::net::TcpListener,
     state: AdminState,
     config: Arc<BrokerConfig>,
@@ -346,7 +357,9 @@ impl ControlThread {
             let state = self.state;
             state.set_image(Arc::new(self.image.clone()));
             let publish = async |image: Arc<MetadataImage>| {
-                defaults.apply(&image);
+                if let Some(settings) = defaults.apply(&image) {
+                    update_connection_limits(&self.connection_quotas, &settings).await;
+                }
                 shards.publish(Arc::clone(&image)).await;
                 state.set_image(image);
             };
@@ -356,6 +369,16 @@ impl ControlThread {
                 std::process::exit(1);
             }
         });
+    }
+}
+
+async fn update_connection_limits(quotas: &Arc<ConnectionQuotas>, settings: &BrokerSettings) {
+    /// A slower lookup finishes in the background, so that it does not hold up metadata changes.
+    const DNS_WAIT_MAX: Duration = Duration::from_secs(2);
+    if quotas.set_limits(ConnectionLimits::from_settings(settings)) {
+        let quotas = Arc::clone(quotas);
+        let lookup = tokio::task::spawn_blocking(move || quotas.resolve_host_names());
+        let _ = tokio::time::timeout(DNS_WAIT_MAX, lookup).await;
     }
 }
 
@@ -395,11 +418,12 @@ impl InForce {
         this
     }
 
-    fn apply(&self, image: &MetadataImage) {
+    /// Returns the broker settings now in force.
+    fn apply(&self, image: &MetadataImage) -> Option<BrokerSettings> {
         // Settings that no longer fit each other are reported by the shards.
-        if let Ok(config) = broker_config(image, &self.config) {
-            *self.lock() = config.topic_defaults;
-        }
+        let config = broker_config(image, &self.config).ok()?;
+        *self.lock() = config.topic_defaults;
+        Some(config.settings)
     }
 
     fn lock(&self) -> MutexGuard<'_, TopicDefaults> {

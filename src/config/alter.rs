@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::broker::BrokerConfig;
 use super::layers::{BrokerSettings, Entries};
+use super::network::ConnectionLimits;
 use super::table::{self, Setting, Support, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{InvalidValue, Kind, Value};
@@ -406,9 +407,15 @@ fn accepted_broker(
         BrokerScope::ClusterDefault => (entries.clone(), settings.dynamic_broker_entries),
         BrokerScope::ThisBroker => (settings.dynamic_default_entries, entries.clone()),
     };
-    if let Err(problems) = broker.with_dynamic(for_all, for_this) {
+    let changed = broker.with_dynamic(for_all, for_this).map_err(|problems| {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
-        return invalid(problems.join("; "));
+        AlterError::InvalidRequest(problems.join("; "))
+    })?;
+    // A bad value that is already in force must not block unrelated changes.
+    let before = ConnectionLimits::from_settings(&broker.settings).ignored;
+    let after = ConnectionLimits::from_settings(&changed.settings).ignored;
+    if let Some((key, reason)) = after.iter().find(|it| !before.contains(it)) {
+        return invalid(format!("Invalid value for {key}: {reason}"));
     }
     Ok(Altered { entries, warnings })
 }

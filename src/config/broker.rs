@@ -173,6 +173,34 @@ impl BrokerConfig {
         changed.settings.static_entries.extend(directories);
         Ok(changed)
     }
+
+    pub(crate) fn offsets_commit_timeout(&self) -> Duration {
+        Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
+    }
+
+    pub(crate) fn offsets_load_buffer_bytes(&self) -> usize {
+        self.unsigned("offsets.load.buffer.size")
+    }
+
+    pub(crate) fn transactions_load_buffer_bytes(&self) -> usize {
+        self.unsigned("transaction.state.log.load.buffer.size")
+    }
+
+    pub(crate) fn metadata_bytes_between_snapshots(&self) -> u64 {
+        self.unsigned("metadata.log.max.record.bytes.between.snapshots")
+    }
+
+    /// The part of the deduplication buffer that keys may fill, across all cores.
+    pub(crate) fn cleaner_key_bytes(&self) -> usize {
+        let reader = Reader(|name: &str| self.settings.value(name));
+        let factor = reader.double("log.cleaner.io.buffer.load.factor");
+        let factor = if factor > 0.0 { factor.min(1.0) } else { 1.0 };
+        (self.cleaner_dedupe_buffer_bytes as f64 * factor) as usize
+    }
+
+    fn unsigned<T: TryFrom<i64>>(&self, name: &str) -> T {
+        Reader(|name: &str| self.settings.value(name)).unsigned(name)
+    }
 }
 
 struct Problems(Vec<Problem>);

@@ -19,6 +19,7 @@ mod file;
 mod groups;
 pub mod layers;
 pub mod load;
+pub(crate) mod network;
 mod pinned;
 pub mod table;
 pub mod topic;

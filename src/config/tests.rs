@@ -329,6 +329,16 @@ fn a_refused_setting_may_be_set_to_its_default() {
 }
 
 #[test]
+fn the_load_factor_limits_the_memory_for_compaction_keys() {
+    for (factor, bytes) in [("0.25", 250), ("7", 1000), ("0", 1000), ("-1", 1000)] {
+        let text = format!(
+            "log.cleaner.dedupe.buffer.size = 1000\nlog.cleaner.io.buffer.load.factor = {factor}"
+        );
+        assert_eq!(config(&text).cleaner_key_bytes(), bytes, "{factor}");
+    }
+}
+
+#[test]
 fn a_kraft_operators_file_works_as_it_is() {
     let text = r#"
         process.roles = "broker,controller"

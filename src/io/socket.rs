@@ -20,6 +20,7 @@ use rustix::pipe::{SpliceFlags, splice};
 
 use super::pipe::PipeReader;
 use super::ring::{self, Watch};
+use crate::config::network::NetworkLimits;
 
 /// Connections that the kernel may hold between two calls of `accept`.
 pub const LISTEN_BACKLOG: i32 = 1024;
@@ -62,6 +63,21 @@ impl BoundListener {
         net::bind(&socket, &address)?;
         net::listen(&socket, LISTEN_BACKLOG)?;
         Ok(Self(socket))
+    }
+
+    /// Sets the buffer sizes that connections inherit, and this listener's share of the backlog.
+    pub(crate) fn limited(self, limits: &NetworkLimits, listeners: usize) -> io::Result<Self> {
+        if let Some(bytes) = limits.send_buffer_bytes {
+            net::sockopt::set_socket_send_buffer_size(&self.0, bytes)?;
+        }
+        if let Some(bytes) = limits.receive_buffer_bytes {
+            net::sockopt::set_socket_recv_buffer_size(&self.0, bytes)?;
+        }
+        if let Some(backlog) = limits.listen_backlog {
+            let share = backlog.div_ceil(listeners);
+            net::listen(&self.0, share.try_into().unwrap_or(i32::MAX))?;
+        }
+        Ok(self)
     }
 
     /// Brings the listener to the executor that calls.
@@ -323,6 +339,23 @@ mod tests {
         assert!(cursor.advance(1));
         assert_eq!(&cursor.pieces[0][cursor.skip..], b"de");
         assert!(!cursor.advance(2));
+    }
+
+    #[test]
+    fn connections_inherit_the_configured_buffer_sizes() {
+        let limits = NetworkLimits {
+            send_buffer_bytes: Some(20_000),
+            receive_buffer_bytes: Some(30_000),
+            ..NetworkLimits::from_settings(&Default::default())
+        };
+        let bound = BoundListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = std::net::TcpListener::from(bound.limited(&limits, 1).unwrap().0);
+        listener.set_nonblocking(false).unwrap();
+        let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        // Linux doubles the values to allow for its bookkeeping.
+        assert_eq!(net::sockopt::socket_send_buffer_size(&accepted), Ok(40_000));
+        assert_eq!(net::sockopt::socket_recv_buffer_size(&accepted), Ok(60_000));
     }
 
     #[test]

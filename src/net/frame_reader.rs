@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use futures_lite::future::or;
 
+use super::request_quotas::RequestQuotas;
 use crate::base::limits::{
     FRAME_BUDGET_WAIT_MS_MAX, FRAME_CHARGE_BYTES, SMALL_FRAME_BYTES_MAX, SOCKET_READ_BYTES_MAX,
     SOCKET_READ_BYTES_MIN,
@@ -52,6 +53,7 @@ pub struct RequestBudget {
     /// One request that waits may come whole. Else those that have come in part could take all there is, and wait for
     /// each other.
     beyond: Semaphore,
+    node: RequestQuotas,
 }
 
 impl RequestBudget {
@@ -59,12 +61,21 @@ impl RequestBudget {
         Self {
             bytes: Semaphore::new(bytes),
             beyond: Semaphore::new(1),
+            node: RequestQuotas::default(),
+        }
+    }
+
+    /// The same budget, also subject to the node's quotas.
+    pub(crate) fn within(&self, node: RequestQuotas) -> Self {
+        Self {
+            node,
+            ..self.clone()
         }
     }
 
     /// Whether requests wait for memory.
     pub fn is_short(&self) -> bool {
-        self.bytes.waiters() > 0
+        self.bytes.waiters() > 0 || self.node.is_out_of_bytes()
     }
 }
 
@@ -94,11 +105,14 @@ impl FrameReader {
     /// The next frame, whole.
     pub async fn next(&mut self) -> Result<Frame, FrameError> {
         let len = self.read_length().await?;
-        if len <= SMALL_FRAME_BYTES_MAX {
-            self.read_small(len).await
+        let (mut frame, reserved) = if len <= SMALL_FRAME_BYTES_MAX {
+            (self.read_small(len).await?, None)
         } else {
-            self.read_large(len).await
-        }
+            let reserved = self.budget.node.reserve(len).await;
+            (self.read_large(len).await?, reserved)
+        };
+        self.budget.node.admit(&mut frame, reserved).await;
+        Ok(frame)
     }
 
     async fn read_length(&mut self) -> Result<usize, FrameError> {

@@ -72,7 +72,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 30] = [
+const COUNTERS: [(&str, &str, Read); 31] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -85,6 +85,11 @@ const COUNTERS: [(&str, &str, Read); 30] = [
     ("connections_closed", "Connections ended", |m| {
         m.connections_closed.get()
     }),
+    (
+        "connections_rejected",
+        "Connections rejected by max.connections.per.ip or its overrides",
+        |m| m.connections_rejected.get(),
+    ),
     (
         "appended_batches",
         "Record batches accepted from producers",

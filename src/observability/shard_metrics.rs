@@ -32,6 +32,7 @@ pub struct ShardMetrics {
     pub(super) sent_bytes: Count,
     pub(super) connections_opened: Count,
     pub(super) connections_closed: Count,
+    pub(super) connections_rejected: Count,
     pub(super) appended_batches: Count,
     pub(super) appended_records: Count,
     pub(super) appended_bytes: Count,
@@ -75,6 +76,7 @@ impl ShardMetrics {
             sent_bytes: Count::default(),
             connections_opened: Count::default(),
             connections_closed: Count::default(),
+            connections_rejected: Count::default(),
             appended_batches: Count::default(),
             appended_records: Count::default(),
             appended_bytes: Count::default(),
@@ -137,6 +139,10 @@ impl ShardMetrics {
 
     pub fn connection_opened(&self) {
         self.connections_opened.add(1);
+    }
+
+    pub(crate) fn connection_rejected(&self) {
+        self.connections_rejected.add(1);
     }
 
     pub fn connection_closed(&self) {

@@ -29,7 +29,7 @@ pub async fn keep_compact(partitions: Partitions, shard_count: usize, share: Arc
             continue;
         }
         let tables = shard_count * config.cleaner_threads;
-        let keys_max = (config.cleaner_dedupe_buffer_bytes / KEY_BYTES / tables).max(1);
+        let keys_max = (config.cleaner_key_bytes() / KEY_BYTES / tables).max(1);
         let has_ended = Rc::new(Cell::new(false));
         let pass = compact_all(partitions.clone(), keys_max, Rc::clone(&has_ended));
         passes.push(Pass {

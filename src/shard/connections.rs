@@ -13,11 +13,14 @@ use tracing::{debug, info, warn};
 use super::core::Shard;
 use super::messages::ShardDisk;
 use crate::base::limits::{FRAME_BUDGET_WAIT_MS_MAX, UNSENT_REPLY_BYTES_PER_CORE_END};
-use crate::config::BrokerConfig;
+use crate::config::network::{ConnectionLimits, NetworkLimits};
+use crate::config::{BrokerConfig, BrokerSettings};
 use crate::io::disk::Disk;
 use crate::io::executor;
 use crate::io::socket::{Listener, Socket, is_out_of_files};
-use crate::net::{ConnectionUnsent, FrameError, Service, serve_connection};
+use crate::net::connection_quotas::{ConnectionPermit, ConnectionQuotas};
+use crate::net::request_quotas::RequestQuotas;
+use crate::net::{ConnectionUnsent, FrameError, RequestBudget, Service, serve_connection};
 
 /// Where nobody can be connected for want of files, or somebody has to go for it, the log says so, but
 /// not more often than this.
@@ -28,13 +31,28 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Places {
     taken: Arc<AtomicUsize>,
     count: usize,
+    pub(super) connection_quotas: Arc<ConnectionQuotas>,
+    request_quotas: RequestQuotas,
 }
 
 impl Places {
     pub fn new(count: usize) -> Self {
+        Self::with_settings(count, &BrokerSettings::default())
+    }
+
+    /// Also enforces the configured limits. Blocks to resolve host names.
+    pub(super) fn with_settings(count: usize, settings: &BrokerSettings) -> Self {
+        let limits = ConnectionLimits::from_settings(settings);
+        for (key, reason) in &limits.ignored {
+            warn!("ignoring a value of `{key}`: {reason}");
+        }
+        let connection_quotas = Arc::new(ConnectionQuotas::new(limits));
+        connection_quotas.resolve_host_names();
         Self {
             taken: Arc::default(),
             count,
+            connection_quotas,
+            request_quotas: RequestQuotas::new(&NetworkLimits::from_settings(settings)),
         }
     }
 
@@ -61,6 +79,7 @@ struct Connection {
     socket: Rc<Socket>,
     unsent: Rc<ConnectionUnsent>,
     _place: Place,
+    _permit: ConnectionPermit,
 }
 
 /// The connections that this shard accepted.
@@ -68,6 +87,7 @@ pub struct Connections<S> {
     shard: Rc<Shard>,
     service: Rc<S>,
     frame_bytes_max: usize,
+    budget: RequestBudget,
     places: Places,
     /// Without those that were told to go.
     open: RefCell<BTreeMap<u64, Connection>>,
@@ -83,6 +103,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         places: Places,
     ) -> Rc<Self> {
         Rc::new(Self {
+            budget: shard.request_budget().within(places.request_quotas.clone()),
             shard,
             service,
             frame_bytes_max: config.socket_request_max_bytes,
@@ -94,7 +115,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     }
 
     /// Makes room for a new connection where there is none, and notes it.
-    fn admit(&self, socket: &Rc<Socket>) -> (u64, Rc<ConnectionUnsent>) {
+    fn admit(&self, socket: &Rc<Socket>, permit: ConnectionPermit) -> (u64, Rc<ConnectionUnsent>) {
         if self.places.are_taken() {
             self.warn_of_open_files("all places are taken");
             self.close_most_silent();
@@ -105,6 +126,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             socket: Rc::clone(socket),
             unsent: Rc::clone(&unsent),
             _place: self.places.take(),
+            _permit: permit,
         };
         self.open.borrow_mut().insert(id, connection);
         (id, unsent)
@@ -113,7 +135,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     async fn serve(self: Rc<Self>, id: u64, socket: Rc<Socket>, unsent: Rc<ConnectionUnsent>) {
         self.shard.metrics().connection_opened();
         let peer = socket.peer();
-        let budget = self.shard.request_budget().clone();
+        let budget = self.budget.clone();
         let service = Rc::clone(&self.service);
         let end = serve_connection(socket, service, self.frame_bytes_max, budget, unsent).await;
         match end {
@@ -175,7 +197,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         const LOOK_EVERY: Duration = Duration::from_secs(1);
         /// Whoever waits is to get the memory before its own time is over.
         const SILENCE_MAX: Duration = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX / 2);
-        let budget = self.shard.request_budget().clone();
+        let budget = self.budget.clone();
         loop {
             executor::sleep(LOOK_EVERY).await;
             if !budget.is_short() {
@@ -253,8 +275,15 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
     loop {
         match listener.accept().await {
             Ok(socket) => {
+                let quotas = &connections.places.connection_quotas;
+                let Some(permit) = quotas.admit(socket.peer().ip()).await else {
+                    connections.shard.metrics().connection_rejected();
+                    socket.shutdown();
+                    executor::yield_if_needed().await;
+                    continue;
+                };
                 let socket = Rc::new(socket);
-                let (id, unsent) = connections.admit(&socket);
+                let (id, unsent) = connections.admit(&socket, permit);
                 let serving = Rc::clone(&connections).serve(id, socket, unsent);
                 executor::spawn_local(serving).detach();
                 // Others have their turn while a thousand connect.

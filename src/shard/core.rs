@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::appends::AppendQueues;
 use super::coordinators::{
@@ -70,6 +71,7 @@ pub struct Shard {
     metrics: Arc<ShardMetrics>,
     request_budget: RequestBudget,
     unsent: Rc<CoreUnsent>,
+    offsets_commit_timeout: Duration,
 }
 
 impl Shard {
@@ -109,6 +111,7 @@ impl Shard {
             metrics,
             request_budget: RequestBudget::new(request_budget_bytes),
             unsent: Rc::default(),
+            offsets_commit_timeout: config.offsets_commit_timeout(),
         })
     }
 
@@ -209,6 +212,16 @@ impl Shard {
                 Err(Stopping) => refusal,
             }
         }
+    }
+
+    /// [`Self::coordinate`] within `offsets.commit.timeout.ms`. A commit that times out gets a
+    /// retriable error, and may still be written.
+    pub(crate) async fn commit_offsets(&self, request: Request) -> Reply {
+        let timed_out = request.refuse(GroupError::NotAvailable);
+        let reply = self.coordinate(request).await;
+        executor::timeout(self.offsets_commit_timeout, reply)
+            .await
+            .unwrap_or(timed_out)
     }
 
     /// Asks the coordinator of the transactional id that the request names.

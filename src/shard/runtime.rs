@@ -31,6 +31,7 @@ use crate::io::real_disk::RealDisk;
 use crate::io::ring::across_threads;
 use crate::io::socket::BoundListener;
 use crate::net::Service;
+use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::ShardMetrics;
 use crate::storage::CoreStorage;
 
@@ -59,6 +60,7 @@ pub struct Shards {
     addresses: Vec<Address>,
     handles: Vec<ExecutorHandle<Result<(), String>>>,
     ready: flume::Receiver<()>,
+    connection_quotas: Arc<ConnectionQuotas>,
 }
 
 /// Reaches all shards from another thread.
@@ -163,7 +165,9 @@ impl Shards {
         let cores = setup.cores;
         let (addresses, inboxes) = mailboxes(cores.len());
         let (ready_sender, ready) = flume::bounded(cores.len());
-        let places = Places::new(setup.open_files.connections_max);
+        let in_force = super::broker_config(&setup.image, &setup.config);
+        let settings = &in_force.as_ref().unwrap_or(&setup.config).settings;
+        let places = Places::with_settings(setup.open_files.connections_max, settings);
         let compaction_share = Arc::new(DiskShare::default());
         let mut handles = Vec::new();
         let parts = cores
@@ -208,7 +212,12 @@ impl Shards {
             addresses,
             handles,
             ready,
+            connection_quotas: places.connection_quotas,
         })
+    }
+
+    pub(crate) fn connection_quotas(&self) -> Arc<ConnectionQuotas> {
+        Arc::clone(&self.connection_quotas)
     }
 
     pub fn handle(&self) -> ShardsHandle {

@@ -16,6 +16,7 @@ mod groups;
 mod handshake;
 mod heavy_batches;
 mod markers;
+mod node_limits;
 mod produce_rules;
 mod producer_budget;
 mod retention;

@@ -6,7 +6,7 @@ use super::{Setting, settings};
 pub(super) const ROWS: &[Setting] = settings! {
     ["add.partitions.to.txn.retry.backoff.max.ms", Int, "100", AtLeast(0), High, ReadOnly,
       Effective,
-      "How long a producer's request waits for the end of its transaction before, in \
+      "How long a producer's request waits for its previous transaction to complete, in \
        milliseconds."],
     ["add.partitions.to.txn.retry.backoff.ms", Int, "20", AtLeast(1), High, ReadOnly,
       Inert(END_AWAITED),
@@ -36,12 +36,12 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["group.consumer.session.timeout.ms", Int, "45000", AtLeast(1), Medium, ReadOnly, Effective,
       "How long a silent member (KIP-848) is kept, in milliseconds."],
     ["group.coordinator.append.linger.ms", Int, "5", AtLeast(0), Medium, ReadOnly, Effective,
-      "The least time between two writes of a core's group coordinators, in milliseconds: what \
-       comes meanwhile is written together."],
+      "Minimum time between writes of a core's group coordinators, in milliseconds; changes in \
+       between are batched."],
     ["group.coordinator.rebalance.protocols", List, "classic,consumer,streams", EachOf(&["consumer",
       "classic", "share", "streams"]), Medium, ReadOnly, Effective,
-      "The kinds of groups that are served: `classic` always, `consumer` where it is named. The \
-       others are not there yet."],
+      "Enabled group protocols: `classic` always, `consumer` (KIP-848) if listed. The others are \
+       not supported yet."],
     ["group.coordinator.threads", Int, "4", AtLeast(1), High, ReadOnly, Inert(THREADS),
       "How many threads coordinate groups."],
     ["group.initial.rebalance.delay.ms", Int, "3000", Any, Medium, ReadOnly, Effective,
@@ -50,7 +50,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["group.max.session.timeout.ms", Int, "1800000", Any, Medium, ReadOnly, Effective,
       "The longest session timeout of a classic member, in milliseconds."],
     ["group.max.size", Int, "2147483647", AtLeast(1), Medium, ReadOnly, Effective,
-      "The most members of one classic group."],
+      "Maximum members of a classic group."],
     ["group.min.session.timeout.ms", Int, "6000", Any, Medium, ReadOnly, Effective,
       "The shortest session timeout of a classic member, in milliseconds."],
     ["group.share.assignors", List, "simple", Any, Medium, ReadOnly, Inert(SHARE),
@@ -111,14 +111,16 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["group.streams.session.timeout.ms", Int, "45000", AtLeast(1), Medium, ReadOnly, Inert(STREAMS),
       "How long a silent member of a streams group is kept, in milliseconds."],
     ["offset.metadata.max.bytes", Int, "4096", Any, High, ReadOnly, Effective,
-      "The longest text that may accompany a committed offset, in bytes."],
-    ["offsets.commit.timeout.ms", Int, "5000", AtLeast(1), High, ReadOnly, Inert(COMMIT_WAIT),
-      "How long an offset commit waits to be written, in milliseconds."],
-    ["offsets.load.buffer.size", Int, "5242880", AtLeast(1), High, ReadOnly, Inert(LOAD_BUFFER),
-      "How much is read at a time when offsets are loaded, in bytes."],
+      "Maximum size of the metadata in an offset commit, in bytes."],
+    ["offsets.commit.timeout.ms", Int, "5000", AtLeast(1), High, ReadOnly, Effective,
+      "How long an offset commit may wait to be written, in milliseconds. The client then gets \
+       the retriable COORDINATOR_NOT_AVAILABLE; the commit may still be written."],
+    ["offsets.load.buffer.size", Int, "5242880", AtLeast(1), High, ReadOnly, Effective,
+      "Maximum read size when loading groups and offsets, in bytes; capped at 1 MiB. A larger \
+       batch is still read."],
     ["offsets.retention.check.interval.ms", Long, "600000", AtLeast(1), High, ReadOnly,
       Effective,
-      "How often expired offsets are looked for, in milliseconds."],
+      "How often expired offsets are removed, in milliseconds."],
     ["offsets.retention.minutes", Int, "10080", AtLeast(1), High, ReadOnly, Effective,
       "How long the offsets of an empty group are kept, in minutes."],
     ["offsets.topic.compression.codec", Int, "0", Any, High, ReadOnly, Inert(OFFSETS_CODEC),
@@ -126,7 +128,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["offsets.topic.num.partitions", Int, "50", AtLeast(1), High, ReadOnly, Effective,
       "How many partitions the offsets topic has."],
     ["offsets.topic.replication.factor", Short, "3", AtLeast(1), High, ReadOnly, Effective,
-      "How many replicas the offsets topic has; as many as there are brokers where those are fewer."],
+      "Replication factor of the offsets topic, capped at the number of brokers."],
     ["offsets.topic.segment.bytes", Int, "104857600", AtLeast(1), High, ReadOnly, Effective,
       "The segment size of the offsets topic, in bytes."],
     ["share.coordinator.append.linger.ms", Int, "5", AtLeast(0), Medium, ReadOnly, Inert(SHARE),
@@ -160,7 +162,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       ReadOnly, Effective,
       "How often transactions are checked for their timeout, in milliseconds."],
     ["transaction.max.timeout.ms", Int, "900000", AtLeast(1), High, ReadOnly, Effective,
-      "The longest transaction a producer may ask for, in milliseconds."],
+      "Maximum transaction timeout that a producer may request, in milliseconds."],
     ["transaction.partition.verification.enable", Boolean, "true", Any, Low, ClusterWide,
       Effective,
       "Whether a transactional write is checked against its transaction."],
@@ -168,8 +170,9 @@ pub(super) const ROWS: &[Setting] = settings! {
       ReadOnly, Effective,
       "How often expired transactional ids are removed, in milliseconds."],
     ["transaction.state.log.load.buffer.size", Int, "5242880", AtLeast(1), High, ReadOnly,
-      Inert(LOAD_BUFFER),
-      "How much is read at a time when transactions are loaded, in bytes."],
+      Effective,
+      "Maximum read size when loading transactions, in bytes; capped at 1 MiB. A larger batch is \
+       still read."],
     ["transaction.state.log.min.isr", Int, "2", AtLeast(1), High, ReadOnly, Effective,
       "`min.insync.replicas` of the transaction topic."],
     ["transaction.state.log.num.partitions", Int, "50", AtLeast(1), High, ReadOnly,

@@ -5,7 +5,7 @@ use super::{Setting, settings};
 
 pub(super) const ROWS: &[Setting] = settings! {
     ["advertised.listeners", String, null, Any, High, ReadOnly, Effective,
-      "The address that clients are told to connect to, where it differs from `listeners`; \
+      "The address that clients are told to connect to, if it differs from `listeners`; \
        needed when those name a wildcard address."],
     ["alter.log.dirs.replication.quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly,
       Inert(ONE_DIRECTORY),
@@ -25,7 +25,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["controller.quota.window.size.seconds", Int, "1", AtLeast(1), Low, ReadOnly, Inert(QUOTAS),
       "The length of such a window, in seconds."],
     ["fetch.max.bytes", Int, "57671680", AtLeast(1024), Medium, ReadOnly, Effective,
-      "The most that one Fetch response carries, in bytes, whatever the client asks for."],
+      "Maximum size of the records in a Fetch response, in bytes, regardless of the client's \
+       limit."],
     ["fetch.purgatory.purge.interval.requests", Int, "1000", Any, Medium, ReadOnly,
       Inert(PURGATORY),
       "How many parked Fetch requests trigger a purge."],
@@ -41,20 +42,24 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The address that Kafka clients connect to, such as `PLAINTEXT://127.0.0.1:9092`; port 0 \
        picks a free one."],
     ["max.connection.creation.rate", Int, "2147483647", AtLeast(0), Medium, ClusterWide,
-      Inert(CONNECTIONS),
-      "The most new connections a second."],
-    ["max.connections", Int, "2147483647", AtLeast(0), Medium, ClusterWide, Inert(CONNECTIONS),
-      "The most connections that are open at one time."],
-    ["max.connections.per.ip", Int, "2147483647", AtLeast(0), Medium, ClusterWide, Inert(CONNECTIONS),
-      "The most connections that one address may have open."],
+      Effective,
+      "Maximum new connections per second on this node; further ones wait. Allows a burst of one \
+       second's worth. 0 acts as 1."],
+    ["max.connections", Int, "2147483647", AtLeast(0), Medium, ClusterWide, Effective,
+      "Maximum open client connections on this node; further ones wait until one closes. 0 is \
+       ignored in a file and rejected at runtime."],
+    ["max.connections.per.ip", Int, "2147483647", AtLeast(0), Medium, ClusterWide, Effective,
+      "Maximum open connections from one IP address to this node; further ones are closed. 0 \
+       requires `max.connections.per.ip.overrides`."],
     ["max.connections.per.ip.overrides", String, "", Any, Medium, ClusterWide,
-      Inert(CONNECTIONS),
-      "Other limits for single addresses, as `host:limit,host:limit`."],
+      Effective,
+      "Per-host replacements for `max.connections.per.ip`, such as `10.0.0.5:100,app-1:200`. \
+       Host names are resolved at startup and when their entries change."],
     ["max.incremental.fetch.session.cache.slots", Int, "1000", AtLeast(0), Medium, ReadOnly,
       Effective,
-      "How many incremental fetch sessions (KIP-227) are kept, shared out over the cores."],
+      "Maximum incremental fetch sessions (KIP-227), divided among the cores."],
     ["max.request.partition.size.limit", Int, "2000", AtLeast(1), Medium, ReadOnly, Effective,
-      "The most partitions that one DescribeTopicPartitions response carries."],
+      "Maximum partitions in a DescribeTopicPartitions response."],
     ["metric.reporters", List, "", Any, Low, ClusterWide, Inert(METRICS),
       "Java classes that report metrics."],
     ["metrics.num.samples", Int, "2", AtLeast(1), Low, ReadOnly, Inert(METRICS),
@@ -69,11 +74,14 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How many threads serve the sockets."],
     ["num.replica.alter.log.dirs.threads", Int, null, Any, High, ReadOnly, Inert(ONE_DIRECTORY),
       "How many threads move replicas between directories."],
-    ["queued.max.request.bytes", Long, "-1", Any, Medium, ReadOnly, Inert(NETWORK_BUDGET),
-      "The most bytes of requests that are queued; -1 is no limit."],
-    ["queued.max.requests", Int, "500", AtLeast(1), High, ReadOnly, Inert(IN_FLIGHT),
-      "The most requests of one core that are read and not yet answered; beyond it the sockets \
-       are not read."],
+    ["queued.max.request.bytes", Long, "-1", Any, Medium, ReadOnly, Effective,
+      "Maximum total bytes of requests over 32 KiB that this node is reading or processing; \
+       further ones wait. A request above the limit is processed alone. -1 leaves only \
+       `ringmain.network.in.bytes`."],
+    ["queued.max.requests", Int, "500", AtLeast(1), High, ReadOnly, Effective,
+      "Maximum requests in progress on this node; further ones wait. Waiting Fetch, JoinGroup \
+       and SyncGroup requests do not count, nor does any request after 5 seconds. Applies only \
+       when set."],
     ["quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly, Inert(QUOTAS),
       "How many windows a client quota remembers."],
     ["quota.window.size.seconds", Int, "1", AtLeast(1), Low, ReadOnly, Inert(QUOTAS),
@@ -85,14 +93,17 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The longest wait for a connection to another broker, in milliseconds."],
     ["socket.connection.setup.timeout.ms", Long, "10000", Any, Medium, ReadOnly, Inert(REPLICATION),
       "The first wait for a connection to another broker, in milliseconds."],
-    ["socket.listen.backlog.size", Int, "50", AtLeast(1), Medium, ReadOnly, Inert(BACKLOG),
-      "How many connections may wait to be accepted on each core."],
-    ["socket.receive.buffer.bytes", Int, "102400", Any, High, ReadOnly, Inert(SOCKET_BUFFERS),
-      "The receive buffer of each socket, in bytes; -1 leaves it to the system."],
+    ["socket.listen.backlog.size", Int, "50", AtLeast(1), Medium, ReadOnly, Effective,
+      "Maximum connections waiting to be accepted, divided among the cores. Applies only when \
+       set; otherwise each core allows 1024."],
+    ["socket.receive.buffer.bytes", Int, "102400", Any, High, ReadOnly, Effective,
+      "SO_RCVBUF of client connections, in bytes. Applies only when set; otherwise, and with -1, \
+       the kernel autotunes the buffer."],
     ["socket.request.max.bytes", Int, "104857600", AtLeast(1), High, ReadOnly, Effective,
       "The largest request accepted, in bytes; a larger one closes its connection."],
-    ["socket.send.buffer.bytes", Int, "102400", Any, High, ReadOnly, Inert(SOCKET_BUFFERS),
-      "The send buffer of each socket, in bytes; -1 leaves it to the system."],
+    ["socket.send.buffer.bytes", Int, "102400", Any, High, ReadOnly, Effective,
+      "SO_SNDBUF of client connections, in bytes. Applies only when set; otherwise, and with -1, \
+       the kernel autotunes the buffer."],
     ["telemetry.max.bytes", Int, "1048576", AtLeast(1), Low, ReadOnly, Inert(TELEMETRY),
       "The largest push of client metrics (KIP-714), in bytes."],
 };

@@ -9,32 +9,32 @@ pub(super) const ROWS: &[Setting] = settings! {
       "What happens to old segments: `delete` removes them by age and size, `compact` keeps the \
        last record of each key; both may be combined."],
     ["compression.gzip.level", Int, "-1", GzipLevel, Medium, ClusterWide, Effective,
-      "The gzip level used where the broker compresses; -1 is the library's own choice."],
+      "The gzip level used when the broker compresses; -1 is the library's own choice."],
     ["compression.lz4.level", Int, "9", Between(1, 17), Medium, ClusterWide, Inert(LZ4_LEVEL),
-      "The LZ4 level used where the broker compresses."],
+      "The LZ4 level used when the broker compresses."],
     ["compression.type", String, "producer", OneOf(&["uncompressed", "zstd", "lz4", "snappy",
       "gzip", "producer"]), Medium, ClusterWide, Effective,
       "The compression in which records are stored; `producer` keeps what the producer sent."],
     ["compression.zstd.level", Int, "3", Between(-131072, 22), Medium, ClusterWide,
       Effective,
-      "The Zstandard level used where the broker compresses."],
+      "The Zstandard level used when the broker compresses."],
     ["delete.retention.ms", Long, "86400000", AtLeast(0), Medium, ClusterWide, Effective,
-      "How long a delete marker of a compacted topic stays readable, in milliseconds."],
+      "How long a compacted topic keeps tombstones, in milliseconds."],
     ["file.delete.delay.ms", Long, "60000", AtLeast(0), Medium, ClusterWide, Effective,
-      "How long the file of a removed segment, or of a deleted topic, stays on the disk, in \
-       milliseconds. Where the disk fills up, it goes at once."],
+      "Delay before the files of a deleted segment or topic are removed, in milliseconds. \
+       Skipped when disk space is low."],
     ["flush.messages", Long, "1", AtLeast(1), Medium, ClusterWide, Effective,
-      "How many records may be acknowledged before they are flushed to stable media. 1, \
-       Ringmain's default, flushes before every acknowledgement; Kafka's default never does."],
+      "Number of records that triggers an fsync. Ringmain's default of 1 syncs before every \
+       acknowledgement; Kafka's default never does."],
     ["flush.ms", Long, "9223372036854775807", AtLeast(0), Medium, ClusterWide, Effective,
-      "The longest time a record waits for its flush where `flush.messages` allows it to wait, \
-       in milliseconds."],
+      "Maximum time until a record is synced to disk when `flush.messages` is above 1, in \
+       milliseconds."],
     ["follower.replication.throttled.replicas", List, "", ThrottledReplicas, Medium, ClusterWide,
       Inert(REPLICATION),
       "Replicas whose fetching is throttled on the follower: `*` or a list of partition:broker."],
     ["index.interval.bytes", Int, "4096", AtLeast(0), Medium, ClusterWide, Effective,
-      "How many bytes of log lie between two entries of the offset index; smaller finds faster \
-       and takes more memory."],
+      "Log bytes between offset index entries; smaller values speed up lookups and use more \
+       memory."],
     ["leader.replication.throttled.replicas", List, "", ThrottledReplicas, Medium, ClusterWide,
       Inert(REPLICATION),
       "Replicas whose fetching is throttled on the leader: `*` or a list of partition:broker."],
@@ -58,7 +58,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        it the record is refused."],
     ["message.timestamp.type", String, "CreateTime", OneOf(&["CreateTime", "LogAppendTime"]),
       Medium, ClusterWide, Effective,
-      "Whose clock dates the records: the producer's (`CreateTime`) or the broker's \
+      "Whether record timestamps come from the producer (`CreateTime`) or the broker \
        (`LogAppendTime`)."],
     ["min.cleanable.dirty.ratio", Double, "0.5", Between(0, 1), Medium, ClusterWide,
       Effective,
@@ -82,14 +82,14 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["retention.ms", Long, "604800000", AtLeast(-1), Medium, ClusterWide, Effective,
       "The age beyond which segments are removed, in milliseconds; -1 keeps them for ever."],
     ["segment.bytes", Int, "1073741824", AtLeast(1048576), Medium, ClusterWide, Effective,
-      "The size at which a segment is closed and the next one begun, in bytes."],
+      "The size at which a segment is rolled, in bytes."],
     ["segment.index.bytes", Int, "10485760", AtLeast(4), Medium, ClusterWide, Effective,
       "The largest size of a segment's offset index, in bytes; a full index closes the segment."],
     ["segment.jitter.ms", Long, "0", AtLeast(0), Medium, ClusterWide, Effective,
-      "The most that is taken at random from `segment.ms`, so that segments do not all roll at \
-       once, in milliseconds."],
+      "Maximum random time subtracted from `segment.ms` to stagger segment rolls, in \
+       milliseconds."],
     ["segment.ms", Long, "604800000", AtLeast(1), Medium, ClusterWide, Effective,
-      "The age at which a segment is closed even if it is not full, in milliseconds."],
+      "The age at which a segment is rolled even if it is not full, in milliseconds."],
     ["unclean.leader.election.enable", Boolean, "false", Any, Medium, ClusterWide,
       Inert(REPLICATION),
       "Whether a replica that is not in sync may lead when no other can, at the price of lost \

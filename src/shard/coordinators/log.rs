@@ -17,7 +17,7 @@ use bytes::{Buf, Bytes};
 use tracing::{info, warn};
 
 use super::outbox::BATCH_BYTES;
-use super::{Condition, Coordinators, Hosted, Kind};
+use super::{Condition, Coordinators, Hosted, Kind, OFFSETS_TOPIC};
 use crate::base::limits::OFFSETS_LOG_BYTES_MIN;
 use crate::base::{Offset, ProducerSession, TimestampMs};
 use crate::coordinator::Text;
@@ -25,7 +25,7 @@ use crate::io::executor;
 use crate::protocol::contents::BatchContents;
 use crate::protocol::marker::EndMarker;
 
-/// What is read at a time while a partition is loaded, in bytes.
+/// The largest read while a partition is loaded, in bytes, whatever the load buffer size.
 const LOAD_BYTES: usize = 1 << 20;
 
 /// A log is rewritten when it is so many times as long as after the last time.
@@ -65,8 +65,15 @@ impl<K: Kind> Coordinators<K> {
         committed.map_err(|error| error.to_string())?;
         let mut offset = partition.log_start();
         let mut record_count = 0;
+        let config = self.0.partitions.config();
+        let buffer_bytes = match K::TOPIC {
+            OFFSETS_TOPIC => config.offsets_load_buffer_bytes(),
+            _ => config.transactions_load_buffer_bytes(),
+        };
         loop {
-            let read = partition.read_bytes(offset, LOAD_BYTES).await;
+            let read = partition
+                .read_bytes(offset, buffer_bytes.min(LOAD_BYTES))
+                .await;
             let bytes = read.map_err(|error| error.to_string())?;
             if bytes.is_empty() || hosted.condition.get() != Condition::Loading {
                 return Ok(record_count);

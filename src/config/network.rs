@@ -1,0 +1,122 @@
+//! The node's limits on connections, sockets and queued requests.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::layers::{BrokerSettings, Reader};
+
+const MAX: &str = "max.connections";
+const PER_IP: &str = "max.connections.per.ip";
+const OVERRIDES: &str = "max.connections.per.ip.overrides";
+
+/// The limits that can change at runtime.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ConnectionLimits {
+    pub total: usize,
+    pub per_ip: usize,
+    pub by_address: BTreeMap<IpAddr, usize>,
+    pub by_host_name: BTreeMap<String, usize>,
+    /// At least 1.
+    pub per_second: u32,
+    /// Values that cannot be applied, as key and reason. In a file or in stored metadata they only
+    /// cause a warning, so that an upgrade never keeps a broker from starting.
+    pub ignored: Vec<(&'static str, String)>,
+}
+
+impl ConnectionLimits {
+    pub(crate) fn from_settings(settings: &BrokerSettings) -> Self {
+        let reader = Reader(|name: &str| settings.value(name));
+        let mut limits = Self {
+            total: reader.unsigned(MAX),
+            per_ip: reader.unsigned(PER_IP),
+            by_address: BTreeMap::new(),
+            by_host_name: BTreeMap::new(),
+            per_second: reader
+                .unsigned::<u32>("max.connection.creation.rate")
+                .max(1),
+            ignored: Vec::new(),
+        };
+        let overrides = reader.text(OVERRIDES).unwrap_or_default();
+        for entry in overrides.split(',').map(str::trim) {
+            if !entry.is_empty() && limits.add_override(entry).is_none() {
+                let reason =
+                    format!("the entry {entry:?} must be HOST:LIMIT, such as 10.0.0.5:100");
+                limits.ignored.push((OVERRIDES, reason));
+            }
+        }
+        if limits.total == 0 {
+            limits.total = usize::MAX;
+            let reason = "0 would lock out every client; use 1 or more";
+            limits.ignored.push((MAX, reason.to_owned()));
+        }
+        if limits.per_ip == 0 && limits.by_address.is_empty() && limits.by_host_name.is_empty() {
+            limits.per_ip = usize::MAX;
+            let reason =
+                format!("0 would lock out every client; list the allowed ones in {OVERRIDES}");
+            limits.ignored.push((PER_IP, reason));
+        }
+        limits
+    }
+
+    fn add_override(&mut self, entry: &str) -> Option<()> {
+        let (host, limit) = entry.rsplit_once(':')?;
+        let limit = usize::try_from(limit.trim().parse::<i32>().ok()?).unwrap_or(0);
+        let host = host.trim();
+        let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+        if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            self.by_address.insert(address.to_canonical(), limit);
+        } else if !host.is_empty() && host.bytes().all(is_name_byte) {
+            self.by_host_name.insert(host.to_owned(), limit);
+        } else {
+            return None;
+        }
+        Some(())
+    }
+}
+
+/// The limits that are fixed at startup. Each is `None` unless set to a positive value: Kafka's
+/// defaults would turn off TCP buffer autotuning and make the cores share a lock for each request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NetworkLimits {
+    pub queued_requests: Option<usize>,
+    pub queued_bytes: Option<usize>,
+    pub listen_backlog: Option<usize>,
+    pub send_buffer_bytes: Option<usize>,
+    pub receive_buffer_bytes: Option<usize>,
+}
+
+impl NetworkLimits {
+    pub(crate) fn from_settings(settings: &BrokerSettings) -> Self {
+        let reader = Reader(|name: &str| settings.value(name));
+        let explicit = |name| {
+            let value = usize::try_from(reader.integer(name)).ok()?;
+            (value > 0 && settings.is_explicit(name)).then_some(value)
+        };
+        Self {
+            queued_requests: explicit("queued.max.requests"),
+            queued_bytes: explicit("queued.max.request.bytes"),
+            listen_backlog: explicit("socket.listen.backlog.size"),
+            send_buffer_bytes: explicit("socket.send.buffer.bytes"),
+            receive_buffer_bytes: explicit("socket.receive.buffer.bytes"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overrides_take_ipv4_ipv6_and_host_names() {
+        let text = "10.0.0.5:1, [::1]:2,fd00::7:3,::ffff:10.0.0.6:4,app-1 : 5,,x,:6,a b:7,c:many";
+        let limits = ConnectionLimits::from_settings(&BrokerSettings {
+            static_entries: [(OVERRIDES.to_owned(), text.to_owned())].into(),
+            ..BrokerSettings::default()
+        });
+        let addresses = [("10.0.0.5", 1), ("::1", 2), ("fd00::7", 3), ("10.0.0.6", 4)];
+        let addresses = addresses.map(|(address, limit)| (address.parse().unwrap(), limit));
+        assert_eq!(limits.by_address, addresses.into());
+        assert_eq!(limits.by_host_name, [("app-1".to_owned(), 5)].into());
+        assert_eq!(limits.ignored.len(), 4);
+    }
+}
