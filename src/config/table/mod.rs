@@ -17,6 +17,8 @@ mod removed;
 mod topic;
 
 #[cfg(test)]
+mod reference_page;
+#[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
