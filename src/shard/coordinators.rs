@@ -157,6 +157,7 @@ struct Inner<K: Kind> {
     timers_changed: Notify,
     /// As of the last change that was followed; none before the start.
     image: RefCell<Option<Arc<MetadataImage>>>,
+    is_stopped: Cell<bool>,
 }
 
 /// A machine's timer, or the partition's tick.
@@ -233,6 +234,7 @@ impl<K: Kind> Coordinators<K> {
             timers: RefCell::default(),
             timers_changed: Notify::new(),
             image: RefCell::default(),
+            is_stopped: Cell::new(false),
         }))
     }
 
@@ -245,6 +247,18 @@ impl<K: Kind> Coordinators<K> {
         *self.0.image.borrow_mut() = Some(Arc::clone(&image));
         self.host(&image);
         executor::spawn_local(self.clone().run_timers()).detach();
+    }
+
+    /// Ends all coordinators before their partitions close. Pending records are appended, so the
+    /// close flushes them; pending requests get NOT_COORDINATOR.
+    pub(crate) fn stop(&self) {
+        self.0.is_stopped.set(true);
+        let hosted = self.0.hosted.borrow().clone();
+        for hosted in hosted.values() {
+            // These records are unacknowledged, so a log that refuses them loses nothing.
+            let _ = self.append_gathered(hosted);
+            self.abandon(hosted);
+        }
     }
 
     /// Acts on a new image, after its partitions were opened. Returns the one before; `None` before
@@ -294,6 +308,9 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn open(&self, key: PartitionKey) {
+        if self.0.is_stopped.get() {
+            return;
+        }
         let hosted = Rc::new(Hosted {
             key,
             condition: Cell::new(Condition::Loading),
@@ -336,6 +353,7 @@ impl<K: Kind> Coordinators<K> {
                     known = K::count(&hosted.machine.borrow()), elapsed = ?started.elapsed(),
                     "loaded a partition of {}", K::TOPIC);
             }
+            Err(_) if self.0.is_stopped.get() => {}
             Err(reason) => {
                 warn!(
                     partition = hosted.key.partition,
@@ -471,12 +489,15 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn note_growth(&self, hosted: &Rc<Hosted<K>>, bytes: usize) {
-        if hosted.length.grow(bytes) {
+        if hosted.length.grow(bytes) && !self.0.is_stopped.get() {
             executor::spawn_local(self.clone().rewrite(Rc::clone(hosted))).detach();
         }
     }
 
     fn give_up(&self, hosted: &Hosted<K>, error: &PartitionError) {
+        if self.0.is_stopped.get() {
+            return self.abandon(hosted);
+        }
         warn!(%error, partition = hosted.key.partition,
             "records of {} cannot be committed; the partition is loaded again", K::TOPIC);
         self.reload(hosted, RELOAD_PAUSE);

@@ -508,6 +508,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             task.cancel().await;
         }
         self.connections.close_all();
+        self.shard.coordinators().stop();
+        self.shard.transactions().stop();
         let partitions = self.shard.partitions();
         // A deletion may wait for the commit log, and that for space.
         let retries = async {

@@ -11,6 +11,7 @@ mod cold_reads;
 mod compacted_reads;
 mod compaction;
 mod consumer_groups;
+mod coordinator_stop;
 mod fetch_rules;
 mod groups;
 mod handshake;

@@ -357,6 +357,16 @@ impl Broker {
         assert_eq!(self.wait_end(), Some(0), "a clean stop; the log:\n{stderr}");
     }
 
+    /// A clean stop; returns the log to its last line.
+    pub fn stop_and_read_log(&mut self) -> String {
+        let log = Arc::clone(&self.process().stderr);
+        self.stop();
+        eventually("the end of the log", STOP_WAIT_MAX, || {
+            Arc::strong_count(&log) == 1
+        });
+        log.lock().unwrap().clone()
+    }
+
     /// SIGKILL.
     pub fn kill(&mut self) {
         let process = self.process.as_mut().expect("the broker runs");

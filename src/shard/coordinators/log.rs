@@ -106,6 +106,7 @@ impl<K: Kind> Coordinators<K> {
                     K::TOPIC
                 );
             }
+            Err(_) if self.0.is_stopped.get() => {}
             Err(reason) => {
                 length.bytes.set(length.bytes.get() + former_bytes);
                 warn!(
