@@ -119,6 +119,14 @@ pub const CALLS_IN_FLIGHT_MAX: usize = 1024;
 /// closed, as for any malformed request.
 pub const REQUEST_ELEMENTS_MAX: usize = 200_000;
 
+/// The longest string of the protocol and of coordinator records, in bytes: its length has 15 bits.
+/// A longer id is refused with INVALID_REQUEST, a longer error message is cut.
+pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
+
+/// Bytes of all strings of one request that are not UTF-8. Decoding copies them and can triple their
+/// size. Beyond it the connection is closed, as for any malformed request.
+pub(crate) const MALFORMED_STRINGS_BYTES_MAX: usize = 4 << 20;
+
 /// How often a request may name a thing whose description is long: a group, a resource, a partition's
 /// producers. Clients name each once; ten bytes that are repeated would cost 100 KB each time. Beyond it
 /// the connection is closed, as for any malformed request.

@@ -423,6 +423,10 @@ impl<'a> Request<'a> {
 
 fn encode(header: &RequestHeader, response: &impl Encodable) -> Result<Bytes, String> {
     encode_response(header, response).map_err(|reason| {
+        // `kafka-protocol` has no typed errors. Our own strings are cut to fit, so this is the client's.
+        if reason.starts_with("String is too long") {
+            return format!("a name in the request is not UTF-8, and too long for the response once decoded: {reason}");
+        }
         error!(
             api_key = header.api_key,
             version = header.api_version,

@@ -11,10 +11,11 @@ use crate::coordinator::GroupError;
 use crate::coordinator::transaction::TransactionError;
 use crate::partition::PartitionError;
 use crate::protocol::records::RecordsError;
+use crate::protocol::utf8;
 
 /// Text for a response.
 pub fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
+    StrBytes::from_string(utf8::truncate(text).to_owned())
 }
 
 pub fn partition_code(error: &PartitionError) -> ResponseError {

@@ -330,9 +330,9 @@ pub fn read_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, WireError> {
     }
     reader.read_i16()?;
     for _ in 0..reader.read_count(false, 6)? {
-        let topic = reader.read_string(false)?;
+        let topic = reader.read_string_lossy(false)?;
         for _ in 0..reader.read_count(false, 4)? {
-            partitions.push((topic.to_owned(), reader.read_i32()?));
+            partitions.push((topic.to_string(), reader.read_i32()?));
         }
     }
     Ok(partitions)

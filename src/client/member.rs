@@ -297,7 +297,7 @@ fn read_subscription(bytes: &[u8]) -> Result<Vec<String>, WireError> {
     reader.read_i16()?;
     let count = reader.read_count(false, 2)?;
     (0..count)
-        .map(|_| reader.read_string(false).map(str::to_owned))
+        .map(|_| reader.read_string_lossy(false).map(String::from))
         .collect()
 }
 

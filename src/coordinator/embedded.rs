@@ -1,10 +1,13 @@
 //! What consumers of the classic protocol say inside its requests (Kafka's ConsumerProtocolSubscription and
 //! ConsumerProtocolAssignment): the coordinator need not know, unless it takes over the assigning.
 
+use std::borrow::Cow;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Text;
 use crate::base::PartitionIndex;
+use crate::protocol::utf8;
 use crate::protocol::wire::{Reader, WireError, Writer};
 
 /// Topics by name, with some of their partitions.
@@ -24,7 +27,7 @@ impl EmbeddedSubscription {
         let mut reader = Reader::new(bytes);
         let version = reader.read_i16()?;
         let count = reader.read_count(false, 2)?;
-        let topics = (0..count).map(|_| reader.read_string(false).map(Text::from));
+        let topics = (0..count).map(|_| reader.read_string_lossy(false).map(storable));
         let topics = topics.collect::<Result<_, _>>()?;
         skip_user_data(&mut reader)?;
         let owned = match version {
@@ -35,7 +38,7 @@ impl EmbeddedSubscription {
             reader.read_i32()?; // the generation of what it owns
         }
         let rack = match version {
-            3.. => reader.read_nullable_string(false)?.map(Text::from),
+            3.. => reader.read_nullable_string_lossy(false)?.map(storable),
             _ => None,
         };
         Ok(Self {
@@ -78,12 +81,18 @@ pub fn decode_assignment(bytes: &[u8]) -> Result<Option<NamedPartitions>, WireEr
 fn read_partitions(reader: &mut Reader<'_>) -> Result<NamedPartitions, WireError> {
     let mut topics = Vec::new();
     for _ in 0..reader.read_count(false, 6)? {
-        let topic = reader.read_string(false)?.into();
+        let topic = storable(reader.read_string_lossy(false)?);
         let count = reader.read_count(false, 4)?;
         let partitions = (0..count).map(|_| reader.read_i32());
         topics.push((topic, partitions.collect::<Result<_, _>>()?));
     }
     Ok(topics)
+}
+
+/// Replacement characters can make a name longer than a record holds. No topic has such a name,
+/// cut or not.
+fn storable(text: Cow<'_, str>) -> Text {
+    utf8::truncate(&text).into()
 }
 
 /// True where there was any.

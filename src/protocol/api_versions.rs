@@ -26,10 +26,10 @@ impl ClientSoftware {
             return Ok(Self::default());
         }
         let mut reader = Reader::new(body);
-        let name = reader.read_string(true)?.to_owned();
+        let name = reader.read_string_lossy(true)?.into_owned();
         let software = Self {
             name,
-            version: reader.read_string(true)?.to_owned(),
+            version: reader.read_string_lossy(true)?.into_owned(),
         };
         reader.skip_tagged_fields(true)?;
         Ok(software)

@@ -101,7 +101,7 @@ impl FetchRequest {
             }
         }
         if version >= 11 {
-            request.rack_id = reader.read_string(flexible)?.to_owned();
+            request.rack_id = reader.read_string_lossy(flexible)?.into_owned();
         }
         let mut follower = None;
         reader.read_tagged_fields(flexible, |tag, mut field| {

@@ -25,7 +25,7 @@ impl RequestHeader {
         let api_key = reader.read_i16()?;
         let api_version = reader.read_i16()?;
         let correlation_id = reader.read_i32()?;
-        let client_id = reader.read_nullable_string(false)?.map(str::to_owned);
+        let client_id = reader.read_nullable_string_lossy(false)?.map(String::from);
         reader.skip_tagged_fields(versions::request_header_is_flexible(api_key, api_version))?;
         Ok(Self {
             api_key,

@@ -2,10 +2,14 @@
 //!
 //! The crate `kafka-protocol` reserves memory for an array by the count on the wire, so that a few
 //! bytes can ask for gigabytes. This walks the body by a table of the requests' shapes and demands
-//! that every length and count fits into the bytes behind it.
+//! that every length and count fits into the bytes behind it. The crate also refuses strings that
+//! are not UTF-8, so the walk notes them for replacement.
+
+use std::borrow::Cow;
 
 use kafka_protocol::messages::ApiKey;
 
+use super::utf8::Replacements;
 use super::wire::{Reader, WireError};
 
 /// A field's shape.
@@ -501,6 +505,15 @@ const SCHEMAS: &[Schema] = &[
 /// Checks the body of a request that the crate `kafka-protocol` is to decode. An API without a
 /// schema is refused: it would be decoded unguarded.
 pub fn check(api_key: i16, version: i16, body: &[u8]) -> Result<(), WireError> {
+    find_replacements(api_key, version, body).map(drop)
+}
+
+/// Like [`check`]; returns the strings that are not UTF-8, decoded.
+pub(super) fn find_replacements(
+    api_key: i16,
+    version: i16,
+    body: &[u8],
+) -> Result<Replacements, WireError> {
     let Some(schema) = SCHEMAS.iter().find(|schema| schema.key as i16 == api_key) else {
         return Err(WireError::Length {
             at: 0,
@@ -509,7 +522,9 @@ pub fn check(api_key: i16, version: i16, body: &[u8]) -> Result<(), WireError> {
     };
     let flexible = version >= schema.flexible_from;
     let mut reader = Reader::new(body);
-    walk(schema.fields, &mut reader, version, flexible)
+    let mut found = Replacements::new();
+    walk(schema.fields, &mut reader, version, flexible, &mut found)?;
+    Ok(found)
 }
 
 fn walk(
@@ -517,8 +532,9 @@ fn walk(
     reader: &mut Reader<'_>,
     version: i16,
     flexible: bool,
+    found: &mut Replacements,
 ) -> Result<(), WireError> {
-    walk_fields(fields, reader, version, flexible)?;
+    walk_fields(fields, reader, version, flexible, found)?;
     reader.skip_tagged_fields(flexible)
 }
 
@@ -527,6 +543,7 @@ fn walk_fields(
     reader: &mut Reader<'_>,
     version: i16,
     flexible: bool,
+    found: &mut Replacements,
 ) -> Result<(), WireError> {
     for field in fields
         .iter()
@@ -537,16 +554,18 @@ fn walk_fields(
                 reader.take(*len)?;
             }
             Shape::Text => {
-                reader.read_nullable_string(flexible)?;
+                if let Some(Cow::Owned(text)) = reader.read_nullable_string_lossy(flexible)? {
+                    found.insert(reader.remaining(), text);
+                }
             }
             Shape::Bytes => {
                 let length = reader.read_bytes_length(flexible)?;
                 reader.take(length.unwrap_or(0))?;
             }
-            Shape::Array(element) => walk_array(element, reader, version, flexible)?,
+            Shape::Array(element) => walk_array(element, reader, version, flexible, found)?,
             Shape::Optional(fields) => {
                 if reader.read_i8()? >= 0 {
-                    walk(fields, reader, version, flexible)?;
+                    walk(fields, reader, version, flexible, found)?;
                 }
             }
         }
@@ -559,14 +578,15 @@ fn walk_array(
     reader: &mut Reader<'_>,
     version: i16,
     flexible: bool,
+    found: &mut Replacements,
 ) -> Result<(), WireError> {
     let is_primitive = element.first().is_some_and(|field| field.from < 0);
     let count = reader.read_count(flexible, 1)?;
     for _ in 0..count {
         if is_primitive {
-            walk_fields(element, reader, version, flexible)?;
+            walk_fields(element, reader, version, flexible, found)?;
         } else {
-            walk(element, reader, version, flexible)?;
+            walk(element, reader, version, flexible, found)?;
         }
     }
     Ok(())

@@ -24,6 +24,7 @@ pub(crate) mod ingest;
 pub mod marker;
 pub mod produce;
 pub mod records;
+pub(crate) mod utf8;
 pub mod versions;
 pub mod wire;
 
@@ -40,7 +41,9 @@ pub enum DecodeError {
 }
 
 /// Decodes a message of the crate `kafka-protocol`, after [`guard::check`] found its counts honest.
-pub fn decode<T: Decodable>(api_key: i16, version: i16, mut body: Bytes) -> Result<T, DecodeError> {
-    guard::check(api_key, version, &body)?;
+/// Malformed UTF-8 in strings becomes U+FFFD, as in Kafka.
+pub fn decode<T: Decodable>(api_key: i16, version: i16, body: Bytes) -> Result<T, DecodeError> {
+    let replacements = guard::find_replacements(api_key, version, &body)?;
+    let mut body = utf8::LossyBody { body, replacements };
     T::decode(&mut body, version).map_err(|error| DecodeError::Malformed(error.to_string()))
 }

@@ -27,7 +27,7 @@ impl TopicRef {
         if by_id {
             Ok(Self::Id(TopicId(reader.read_uuid()?)))
         } else {
-            Ok(Self::Name(reader.read_string(flexible)?.to_owned()))
+            Ok(Self::Name(reader.read_string_lossy(flexible)?.into_owned()))
         }
     }
 
@@ -86,7 +86,9 @@ impl ProduceRequest {
         let mut reader = Reader::new(body);
         let mut ranges = Vec::new();
         let mut request = Self {
-            transactional_id: reader.read_nullable_string(flexible)?.map(str::to_owned),
+            transactional_id: reader
+                .read_nullable_string_lossy(flexible)?
+                .map(String::from),
             acks: reader.read_i16()?,
             timeout_ms: reader.read_i32()?,
             topics: Vec::new(),

@@ -1,10 +1,13 @@
 //! Primitive types of the protocol, read from foreign bytes and written to a buffer
 //! (Kafka protocol guide, "protocol primitive types"; big-endian throughout).
 
+use std::borrow::Cow;
+
 use bytes::{BufMut, BytesMut};
 use uuid::Uuid;
 
-use crate::base::limits::REQUEST_ELEMENTS_MAX;
+use super::utf8;
+use crate::base::limits::{MALFORMED_STRINGS_BYTES_MAX, REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
 
 /// Foreign bytes that do not form what they should.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +28,9 @@ pub enum WireError {
         "the arrays of one request have more than {REQUEST_ELEMENTS_MAX} elements; ask for less at a time"
     )]
     Elements,
-    #[error("text at byte {at} is not UTF-8")]
+    #[error(
+        "text at byte {at} is not UTF-8 (a request may have {STRING_BYTES_MAX} bytes of such text in a string, {MALFORMED_STRINGS_BYTES_MAX} in all)"
+    )]
     Text { at: usize },
     #[error("a variable-length number at byte {at} does not end")]
     Varint { at: usize },
@@ -37,6 +42,7 @@ pub struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
     elements_left: usize,
+    malformed_bytes: usize,
 }
 
 macro_rules! read_number {
@@ -56,6 +62,7 @@ impl<'a> Reader<'a> {
             bytes,
             at: 0,
             elements_left: REQUEST_ELEMENTS_MAX,
+            malformed_bytes: 0,
         }
     }
 
@@ -147,19 +154,52 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// NULLABLE_STRING, or COMPACT_NULLABLE_STRING where `flexible`.
-    pub fn read_nullable_string(&mut self, flexible: bool) -> Result<Option<&'a str>, WireError> {
+    fn read_string_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, WireError> {
         let form = if flexible {
             LengthForm::Compact
         } else {
             LengthForm::Short
         };
-        let Some(len) = self.read_length(form)? else {
+        self.read_length(form)?
+            .map(|len| self.take(len))
+            .transpose()
+    }
+
+    /// NULLABLE_STRING, or COMPACT_NULLABLE_STRING where `flexible`.
+    pub fn read_nullable_string(&mut self, flexible: bool) -> Result<Option<&'a str>, WireError> {
+        let Some(bytes) = self.read_string_bytes(flexible)? else {
             return Ok(None);
         };
-        let at = self.at;
-        let text = std::str::from_utf8(self.take(len)?).map_err(|_| WireError::Text { at })?;
+        let at = self.at - bytes.len();
+        let text = std::str::from_utf8(bytes).map_err(|_| WireError::Text { at })?;
         Ok(Some(text))
+    }
+
+    /// A nullable string that a client wrote. It is owned if, and only if, malformed UTF-8 was
+    /// replaced; it may then exceed [`STRING_BYTES_MAX`].
+    pub(crate) fn read_nullable_string_lossy(
+        &mut self,
+        flexible: bool,
+    ) -> Result<Option<Cow<'a, str>>, WireError> {
+        let Some(bytes) = self.read_string_bytes(flexible)? else {
+            return Ok(None);
+        };
+        if let Ok(text) = std::str::from_utf8(bytes) {
+            return Ok(Some(text.into()));
+        }
+        self.malformed_bytes += bytes.len();
+        if bytes.len() > STRING_BYTES_MAX || self.malformed_bytes > MALFORMED_STRINGS_BYTES_MAX {
+            let at = self.at - bytes.len();
+            return Err(WireError::Text { at });
+        }
+        Ok(Some(utf8::decode_lossy(bytes).into()))
+    }
+
+    /// Like [`Reader::read_nullable_string_lossy`]; null is an error.
+    pub(crate) fn read_string_lossy(&mut self, flexible: bool) -> Result<Cow<'a, str>, WireError> {
+        let at = self.at;
+        self.read_nullable_string_lossy(flexible)?
+            .ok_or(WireError::Length { at, value: -1 })
     }
 
     /// STRING, or COMPACT_STRING where `flexible`: null is an error.
@@ -305,7 +345,7 @@ impl Writer for BytesMut {
     }
 
     fn put_string(&mut self, text: &str, flexible: bool) {
-        let text = &text[..text.floor_char_boundary(i16::MAX as usize)];
+        let text = utf8::truncate(text);
         if flexible {
             self.put_unsigned_varint(text.len() as u32 + 1);
         } else {

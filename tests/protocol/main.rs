@@ -16,6 +16,7 @@ mod fetch_rules;
 mod groups;
 mod handshake;
 mod heavy_batches;
+mod malformed_strings;
 mod markers;
 mod node_limits;
 mod produce_rules;

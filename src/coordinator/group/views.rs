@@ -1,5 +1,6 @@
 //! What a group looks like: to operators, to the log, and to those who ask what it reads.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -92,5 +93,12 @@ fn subscription_topics(metadata: &[u8]) -> Result<Vec<&str>, WireError> {
     let mut reader = Reader::new(metadata);
     reader.read_i16()?;
     let count = reader.read_count(false, 2)?;
-    (0..count).map(|_| reader.read_string(false)).collect()
+    let mut topics = Vec::new();
+    for _ in 0..count {
+        // A name that is not UTF-8 belongs to no topic.
+        if let Cow::Borrowed(topic) = reader.read_string_lossy(false)? {
+            topics.push(topic);
+        }
+    }
+    Ok(topics)
 }

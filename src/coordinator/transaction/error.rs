@@ -13,7 +13,7 @@ pub enum TransactionError {
     #[error("this broker does not coordinate the transactional id")]
     NotCoordinator,
     /// INVALID_REQUEST (42)
-    #[error("the transactional id is empty")]
+    #[error("the transactional id is empty, or longer than 32767 bytes")]
     EmptyId,
     /// INVALID_TXN_STATE (48)
     #[error("the transaction is not in a state that allows this")]

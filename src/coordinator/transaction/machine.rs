@@ -9,6 +9,7 @@ use super::records::{Record, State, Stored};
 use super::rules::{Live, Turn};
 use super::{TransactionError, records};
 use crate::base::TimestampMs;
+use crate::base::limits::STRING_BYTES_MAX;
 use crate::coordinator::Text;
 use crate::coordinator::memory::{Charge, MemoryBudget};
 
@@ -95,7 +96,7 @@ impl TransactionCoordinator {
         match event {
             Event::Request { from, request } => {
                 let id = request.transactional_id().clone();
-                if id.is_empty() {
+                if id.is_empty() || id.len() > STRING_BYTES_MAX {
                     let refusal = request.refuse(TransactionError::EmptyId);
                     out.outputs.push(Output::Reply(from, refusal));
                 } else {
