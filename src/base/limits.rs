@@ -202,6 +202,26 @@ pub const GROUP_RECORD_BYTES_MAX: usize = 32 << 20;
 /// read with as many elements at most as a request. Beyond it: GROUP_MAX_SIZE_REACHED.
 pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 
+/// A compiled pattern of a client, and again its cache of DFA states, in bytes. Compiling does not
+/// yield, and takes time in proportion. Beyond it: INVALID_REGULAR_EXPRESSION, as for the next four.
+pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 20;
+
+/// Syntax nodes, character ranges and case-folded characters that parsing one pattern may handle.
+pub(crate) const PATTERN_PARSE_STEPS_MAX: usize = 300_000;
+
+/// Syntax nodes of a pattern with its repetitions written out. The compiler visits each, even those
+/// that add nothing to its output.
+pub(crate) const PATTERN_NODES_MAX: usize = 200_000;
+
+/// Depth of a pattern's syntax tree: the compiler recurses.
+pub(crate) const PATTERN_DEPTH_MAX: usize = 250;
+
+/// Processor time for matching one pattern against all names, in milliseconds. It is spent in slices.
+pub(crate) const PATTERN_MATCH_MS_MAX: u64 = 2_000;
+
+/// Patterns that a core matches at a time, which bounds their memory. More wait.
+pub(crate) const PATTERNS_MATCHED_AT_A_TIME: usize = 4;
+
 /// Transactions of one partition of `__consumer_offsets` whose coordinator is being asked. Beyond it the
 /// oldest is asked once more when it comes back.
 pub const TRANSACTIONS_VERIFYING_MAX: usize = 1024;

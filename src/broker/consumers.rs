@@ -23,6 +23,7 @@ use crate::coordinator::messages::{
 use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::net::ConnectionContext;
 use crate::protocol::frame::RequestHeader;
+use crate::protocol::pattern::{Pattern, PatternError, Subject};
 
 /// The epochs of a member that joins, leaves, and leaves for a while.
 const JOINS: i32 = 0;
@@ -56,6 +57,14 @@ pub async fn consumer_group_heartbeat(
     let reply = broker.shard().coordinate(beat).await.await;
     let beat = match reply {
         Reply::ConsumerHeartbeat(Ok(beat)) => beat,
+        Reply::ConsumerHeartbeat(Err(error @ GroupError::InvalidPattern)) => {
+            let pattern = request.subscribed_topic_regex.unwrap_or_default();
+            let reason = Pattern::parse_error(&pattern, Subject::TopicName);
+            return refuse(
+                group_code(error),
+                &reason.unwrap_or(PatternError::TooLarge).to_string(),
+            );
+        }
         Reply::ConsumerHeartbeat(Err(error)) => {
             return refuse(group_code(error), &error.to_string());
         }

@@ -16,7 +16,6 @@ use kafka_protocol::messages::{
     ListTransactionsResponse, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
-use regex::Regex;
 
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
@@ -31,8 +30,10 @@ use crate::coordinator::transaction::messages::{
 use crate::coordinator::transaction::records::STATES;
 use crate::coordinator::transaction::{Reply, Request, TransactionError};
 use crate::protocol::marker::TransactionResult;
+use crate::protocol::pattern::Subject;
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
 use crate::shard::messages::{Call, CallReply};
+use crate::shard::patterns;
 
 /// From here on clients know PRODUCER_FENCED, in InitProducerId and in the others.
 const INIT_FENCED_FROM: i16 = 4;
@@ -319,14 +320,6 @@ pub async fn list_transactions(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let response = ListTransactionsResponse::default();
-    let pattern = request.transactional_id_pattern.as_deref();
-    let pattern = match pattern.filter(|it| !it.is_empty()).map(whole).transpose() {
-        Ok(pattern) => pattern,
-        Err(_) => {
-            let error = ResponseError::InvalidRegularExpression;
-            return response.with_error_code(error.code());
-        }
-    };
     let shard = broker.shard();
     let mut transactions = Vec::new();
     for owner in 0..shard.shard_count() {
@@ -343,12 +336,18 @@ pub async fn list_transactions(
         }
     }
     let now = TimestampMs::now();
-    let listed = transactions.into_iter();
-    let listed = listed.filter(|transaction| {
-        let matches = |it: &Regex| it.is_match(&transaction.transactional_id);
-        is_wanted(&request, transaction, now) && pattern.as_ref().is_none_or(matches)
-    });
-    let listed = listed.map(|transaction| {
+    transactions.retain(|transaction| is_wanted(&request, transaction, now));
+    let pattern = request.transactional_id_pattern.as_deref();
+    if let Some(pattern) = pattern.filter(|it| !it.is_empty()) {
+        let matching = patterns::filter(pattern, Subject::AnyString, transactions, |it| {
+            &it.transactional_id
+        });
+        let Ok(matching) = matching.await else {
+            return response.with_error_code(ResponseError::InvalidRegularExpression.code());
+        };
+        transactions = matching;
+    }
+    let listed = transactions.into_iter().map(|transaction| {
         list_transactions_response::TransactionState::default()
             .with_transactional_id(TransactionalId(text(&transaction.transactional_id)))
             .with_producer_id(transaction.producer_id.0.into())
@@ -362,12 +361,6 @@ pub async fn list_transactions(
     response
         .with_unknown_state_filters(unknown.collect())
         .with_transaction_states(states)
-}
-
-/// A pattern that all of a text has to match.
-fn whole(pattern: &str) -> Result<Regex, regex::Error> {
-    Regex::new(pattern)?;
-    Regex::new(&format!("^(?:{pattern})$"))
 }
 
 fn is_wanted(

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::consumer::records::Matches;
 use super::consumer::{Assignor, ConsumerGroup, ConsumerRecord, NoTopics, Topics};
 use super::group::members::protocols_bytes;
 use super::group::views::CONSUMER;
@@ -66,6 +67,8 @@ pub struct GroupCoordinator {
     topics: Arc<dyn Topics>,
     groups: BTreeMap<Text, Group>,
     transactions: Transactions,
+    /// The topics of the next heartbeat's new pattern; its group may not exist yet.
+    new_matches: Option<Matches>,
 }
 
 /// One group: what the log says of it, and what its members are doing.
@@ -123,6 +126,7 @@ impl GroupCoordinator {
             topics: Arc::new(NoTopics),
             groups: BTreeMap::new(),
             transactions: Transactions::default(),
+            new_matches: None,
         }
     }
 

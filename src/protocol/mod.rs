@@ -22,6 +22,7 @@ pub mod frame;
 pub mod guard;
 pub(crate) mod ingest;
 pub mod marker;
+pub(crate) mod pattern;
 pub mod produce;
 pub mod records;
 pub(crate) mod utf8;

@@ -21,6 +21,7 @@ mod ends;
 pub mod groups;
 mod log;
 mod outbox;
+mod subscriptions;
 pub mod transactions;
 
 use std::cell::{Cell, RefCell};

@@ -25,6 +25,7 @@ pub mod messages;
 pub mod moves;
 pub mod openings;
 pub mod partitions;
+pub(crate) mod patterns;
 pub mod removal;
 pub mod routes;
 pub mod runtime;

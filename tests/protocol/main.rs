@@ -19,6 +19,7 @@ mod heavy_batches;
 mod malformed_strings;
 mod markers;
 mod node_limits;
+mod patterns;
 mod produce_rules;
 mod producer_budget;
 mod retention;

@@ -3,28 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use regex::{Regex, RegexBuilder};
-
 use super::assignors::{Assignor, Subscriber, assign};
 use super::reconcile::{Current, Phase};
-use super::records::{ConsumerRecord, GroupEpoch, Matches, Subscription};
+use super::records::{ConsumerRecord, GroupEpoch, Subscription};
 use super::state::{ConsumerGroup, Member, forgotten};
 use super::{Partitions, Topics};
 use crate::coordinator::group::Turn;
 use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, Membership};
 use crate::coordinator::{ConsumerSettings, GroupError, Text};
+use crate::protocol::pattern::{Pattern, Subject};
 
 /// Epochs with a meaning of their own.
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
 /// A static member that will be back within its session.
 const IS_AWAY: i32 = -2;
-
-/// Patterns are matched with all topics when topics have changed, but not more often than this.
-const MATCHING_INTERVAL_MS: i64 = 1000;
-
-/// What a pattern may take when it is compiled, in bytes. Beyond it: INVALID_REGULAR_EXPRESSION.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// What a member says, and what is known of it.
 pub(super) struct Update<'a> {
@@ -61,11 +54,7 @@ impl ConsumerGroup {
             known.current = Rc::default();
         }
         let subscription = request.applied_to(&known.subscription);
-        if let Some(pattern) = wanted(&subscription)
-            && !self.patterns.contains_key(pattern)
-        {
-            compile(pattern)?;
-        }
+        self.resolve_patterns(turn.now, topics, request)?;
         let current = Rc::clone(&known.current);
         let update = Update {
             id,
@@ -291,11 +280,11 @@ impl ConsumerGroup {
             return;
         }
         self.forget_patterns(turn);
-        let is_settled = self.match_patterns(turn, topics);
-        if has_changed || self.topics_hash(topics) != self.epoch.topics_hash {
+        let has_new_matches = self.store_matches(turn);
+        if has_changed || has_new_matches || self.topics_hash(topics) != self.epoch.topics_hash {
             self.next_epoch(turn, topics);
         }
-        self.topics_version = is_settled.then(|| topics.version());
+        self.topics_version = Some(topics.version());
     }
 
     fn next_epoch(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) {
@@ -321,42 +310,6 @@ impl ConsumerGroup {
             }
         }
         hash.cast_signed()
-    }
-
-    /// Matches the patterns that members subscribe to with the topics; false where that has to wait.
-    fn match_patterns(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) -> bool {
-        let members = self.members.values();
-        let patterns = members.filter_map(|member| wanted(&member.subscription).cloned());
-        let patterns: BTreeSet<Text> = patterns.collect();
-        let is_early = self
-            .matched_at
-            .is_some_and(|at| turn.now.0.saturating_sub(at.0) < MATCHING_INTERVAL_MS);
-        for pattern in &patterns {
-            let known = self.patterns.get(pattern);
-            if is_early && known.is_some() {
-                continue;
-            }
-            // Checked when it came.
-            let Ok(regex) = compile(pattern) else {
-                continue;
-            };
-            let found = topics.names().filter(|name| regex.is_match(name));
-            let mut found: Vec<Text> = found.cloned().collect();
-            found.sort_unstable();
-            if known.is_none_or(|known| known.topics != found) {
-                let matches = Matches {
-                    topics: found,
-                    version: topics.version(),
-                    matched_at: turn.now,
-                };
-                let matches = Some(Rc::new(matches));
-                self.store(turn, ConsumerRecord::Pattern(pattern.clone(), matches));
-            }
-        }
-        if !patterns.is_empty() && !is_early {
-            self.matched_at = Some(turn.now);
-        }
-        patterns.is_empty() || !is_early
     }
 
     /// Forgets the patterns that nobody subscribes to any more.
@@ -428,47 +381,14 @@ pub(super) fn wanted(subscription: &Subscription) -> Option<&Text> {
     pattern.filter(|pattern| !pattern.is_empty())
 }
 
-/// Escapes what is between `\Q` and `\E`, or the end. Kafka's RE2 takes that literally, and so
-/// `Pattern.quote` of Java writes it.
-fn without_quotes(pattern: &str) -> String {
-    let mut plain = String::with_capacity(pattern.len());
-    let mut rest = pattern;
-    while let Some((before, escaped)) = rest.split_once('\\') {
-        plain.push_str(before);
-        if let Some(quoted) = escaped.strip_prefix('Q') {
-            let (literal, after) = quoted.split_once("\\E").unwrap_or((quoted, ""));
-            plain.push_str(&regex::escape(literal));
-            rest = after;
-        } else {
-            let end = escaped.chars().next().map_or(0, char::len_utf8);
-            plain.push('\\');
-            plain.push_str(&escaped[..end]);
-            rest = &escaped[end..];
-        }
-    }
-    plain.push_str(rest);
-    plain
-}
-
-/// A pattern that matches whole names.
-fn compile(pattern: &str) -> Result<Regex, GroupError> {
-    let pattern = &without_quotes(pattern);
-    // Alone first: what is no pattern must not become one by the parentheses.
-    let compile = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        let built = builder.size_limit(PATTERN_BYTES_MAX).build();
-        built.map_err(|_| GroupError::InvalidPattern)
-    };
-    compile(pattern)?;
-    compile(&format!("^(?:{pattern})$"))
-}
-
 impl ConsumerHeartbeat {
     /// Whether a pattern that it brings is one.
     pub fn check_pattern(&self) -> Result<(), GroupError> {
         match self.pattern.as_deref() {
             None | Some("") => Ok(()),
-            Some(pattern) => compile(pattern).map(drop),
+            Some(pattern) => Pattern::compile(pattern, Subject::TopicName)
+                .map(drop)
+                .map_err(|_| GroupError::InvalidPattern),
         }
     }
 

@@ -16,6 +16,7 @@ pub mod assignors;
 pub mod classic;
 pub mod heartbeat;
 pub mod partitions;
+mod patterns;
 pub mod reconcile;
 pub mod records;
 pub mod state;
@@ -37,6 +38,11 @@ pub trait Topics {
     fn find(&self, name: &str) -> Option<Topic>;
     fn names(&self) -> Box<dyn Iterator<Item = &Text> + '_>;
     fn name_of(&self, id: TopicId) -> Option<Text>;
+    /// True for the broker's own host, which matches patterns between events so that it can yield.
+    /// Otherwise a heartbeat matches them itself.
+    fn host_matches_patterns(&self) -> bool {
+        false
+    }
 }
 
 /// Partitions with the names of their topics; what is deleted is left out.

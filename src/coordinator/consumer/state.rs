@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use super::partitions::Partitions;
+use super::patterns::Resolution;
 use super::reconcile::Current;
 use super::records::{ConsumerRecord, GroupEpoch, Matches, Subscription};
-use crate::base::{PartitionIndex, TimestampMs, TopicId};
+use crate::base::{PartitionIndex, TopicId};
 use crate::coordinator::Text;
 use crate::coordinator::group::Turn;
 
@@ -41,8 +42,8 @@ pub struct ConsumerGroup {
     pub(super) topics_version: Option<i64>,
     /// Members of the classic protocol that were told to join again; not in the log.
     pub(super) called: BTreeSet<Text>,
-    /// When its patterns were last compared; not in the log.
-    pub(super) matched_at: Option<TimestampMs>,
+    /// How current the matches of its patterns are; not in the log.
+    pub(super) resolution: Resolution,
 }
 
 #[derive(Debug, Clone, Default)]

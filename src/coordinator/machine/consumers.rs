@@ -1,21 +1,39 @@
 //! Heartbeats of the newer protocol.
 
+use std::sync::Arc;
+
 use super::{Group, GroupCoordinator};
 use crate::base::TimestampMs;
 use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
+use crate::coordinator::consumer::records::Matches;
 use crate::coordinator::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
-use crate::coordinator::consumer::{Assignor, ConsumerGroup, ConsumerRecord};
+use crate::coordinator::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
 use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, Decision};
 use crate::coordinator::records::Record;
 use crate::coordinator::{GroupError, Text};
 
 impl GroupCoordinator {
+    pub(crate) fn known_topics(&self) -> Arc<dyn Topics> {
+        Arc::clone(&self.topics)
+    }
+
+    /// For a host that matches the group's patterns.
+    pub(crate) fn consumer_group(&mut self, id: &Text) -> Option<&mut ConsumerGroup> {
+        self.groups.get_mut(id)?.consumer.as_mut()
+    }
+
+    /// Such a host calls this before each heartbeat with a new pattern; `None` refuses the pattern.
+    pub(crate) fn set_new_matches(&mut self, matches: Option<Matches>) {
+        self.new_matches = matches;
+    }
+
     pub(super) fn consumer_heartbeat(
         &mut self,
         now: TimestampMs,
         request: &ConsumerHeartbeat,
         out: &mut Decision,
     ) -> Result<ConsumerBeat, GroupError> {
+        let new_matches = self.new_matches.take();
         self.check_heartbeat(request)?;
         let id = &request.membership.group;
         let joins = request.membership.generation == 0;
@@ -25,11 +43,20 @@ impl GroupCoordinator {
                 return Err(GroupError::UnknownGroup);
             }
             // A classic group whose newcomer is refused afterwards would have to join again.
-            request.check_pattern()?;
+            if !self.topics.host_matches_patterns() {
+                request.check_pattern()?;
+            } else if request.new_pattern(None).is_some() && new_matches.is_none() {
+                return Err(GroupError::InvalidPattern);
+            }
             self.become_consumer(now, &request.membership, out)?;
         }
         let beat = self.consumer_turn(now, id, out, |group, turn, topics| {
-            group.heartbeat(turn, topics, request)
+            let Some((pattern, matches)) = request.new_pattern(Some(group)).zip(new_matches) else {
+                return group.heartbeat(turn, topics, request);
+            };
+            group.offer_matches(pattern, matches);
+            let beat = group.heartbeat(turn, topics, request);
+            beat.inspect_err(|_| group.withdraw_matches(pattern))
         });
         // A refused member leaves no group behind.
         self.on_group(id, |group| {

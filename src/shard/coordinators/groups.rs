@@ -244,6 +244,16 @@ impl Coordinators<Groups> {
     /// Takes a request for a group of the partition. The reply goes to the caller, however long it
     /// takes.
     pub fn take(&self, key: PartitionKey, from: Caller, request: Request) {
+        match (request, self.hosted(key).filter(|it| it.is_active())) {
+            (Request::ConsumerHeartbeat(heartbeat), Some(hosted)) => {
+                self.take_heartbeat(hosted, from, heartbeat)
+            }
+            (request, _) => self.take_resolved(key, from, request),
+        }
+    }
+
+    /// Takes a request that waits for no pattern.
+    pub(super) fn take_resolved(&self, key: PartitionKey, from: Caller, request: Request) {
         let hosted = self.hosted(key);
         let refusal = match hosted.as_ref().map(|hosted| hosted.condition.get()) {
             None | Some(Condition::Gone) => request.refuse(GroupError::NotCoordinator),
@@ -317,6 +327,10 @@ fn only_asks(request: &Request) -> bool {
 struct KnownTopics(Arc<MetadataImage>);
 
 impl Topics for KnownTopics {
+    fn host_matches_patterns(&self) -> bool {
+        true
+    }
+
     fn version(&self) -> i64 {
         self.0.version()
     }

@@ -389,6 +389,30 @@ fn topics_by_name_and_by_pattern_are_followed() {
 }
 
 #[test]
+fn a_stored_pattern_outside_of_the_dialect_keeps_its_topics() {
+    use crate::coordinator::consumer::records::Matches;
+    let mut scene = scene(&[("logs", 1), ("other", 1)]);
+    scene.told(joining_one("a", &[]));
+    let pattern = Text::from("(?x) logs");
+    let matches = Matches::new([&Text::from("logs")], 0, scene.now);
+    let stored = Record::Consumer {
+        group: GROUP.into(),
+        record: ConsumerRecord::Pattern(pattern.clone(), Some(matches.into())),
+    };
+    scene.machine.replay(&stored);
+    scene.log.push(Logged::Record(stored));
+    let subscribing = ConsumerHeartbeat {
+        pattern: Some(pattern),
+        ..beat("a", 1)
+    };
+    assert_eq!(scene.told(subscribing), (2, Some(partitions("logs", [0]))));
+    let mut known = Known::of(&[("logs", 1), ("other", 2)]);
+    known.version = 9;
+    scene.machine.set_topics(Arc::new(known));
+    assert_eq!(scene.told(beat("a", 2)), (2, None));
+}
+
+#[test]
 fn what_a_pattern_quotes_is_literal() {
     let rows = [
         (r"\Qa.b\E", "a.b"),

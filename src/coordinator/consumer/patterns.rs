@@ -1,0 +1,153 @@
+//! Keeps the topics of a group's subscription patterns current. Matches are offered to the group,
+//! and its next heartbeat stores them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::heartbeat::wanted;
+use super::records::{ConsumerRecord, Matches};
+use super::{ConsumerGroup, Topics};
+use crate::base::TimestampMs;
+use crate::coordinator::group::Turn;
+use crate::coordinator::messages::ConsumerHeartbeat;
+use crate::coordinator::{GroupError, Text};
+use crate::protocol::pattern::{Pattern, Subject};
+
+/// Patterns are matched again when topics have changed, but not more often than this.
+const REFRESH_INTERVAL_MS: u64 = 1000;
+
+#[derive(Debug, Default)]
+pub(super) struct Resolution {
+    offered: BTreeMap<Text, Matches>,
+    /// The oldest version of the topics that a pattern was matched against; none after a load.
+    version: Option<i64>,
+    is_refreshing: bool,
+    refreshed_at: Option<TimestampMs>,
+}
+
+impl ConsumerHeartbeat {
+    /// The pattern that it subscribes to, unless the group has it already.
+    pub(crate) fn new_pattern(&self, group: Option<&ConsumerGroup>) -> Option<&Text> {
+        let pattern = self.pattern.as_ref().filter(|it| !it.is_empty())?;
+        let is_known = group.is_some_and(|group| group.patterns.contains_key(pattern));
+        (self.membership.generation >= 0 && !is_known).then_some(pattern)
+    }
+}
+
+impl Matches {
+    pub(crate) fn new<'a>(
+        names: impl IntoIterator<Item = &'a Text>,
+        version: i64,
+        matched_at: TimestampMs,
+    ) -> Self {
+        let mut topics: Vec<Text> = names.into_iter().cloned().collect();
+        topics.sort_unstable();
+        Self {
+            topics,
+            version,
+            matched_at,
+        }
+    }
+}
+
+impl ConsumerGroup {
+    /// The patterns to match again, if that is due; [`Self::end_refresh`] must follow then.
+    pub(crate) fn begin_refresh(
+        &mut self,
+        now: TimestampMs,
+        version: i64,
+    ) -> Option<BTreeSet<Text>> {
+        let state = &self.resolution;
+        let is_early = state
+            .refreshed_at
+            .is_some_and(|at| now.0.abs_diff(at.0) < REFRESH_INTERVAL_MS);
+        if state.version == Some(version) || state.is_refreshing || is_early {
+            return None;
+        }
+        let patterns = self.wanted_patterns();
+        self.resolution.version = Some(version);
+        self.resolution.is_refreshing = !patterns.is_empty();
+        self.resolution.is_refreshing.then_some(patterns)
+    }
+
+    pub(crate) fn end_refresh(&mut self, now: TimestampMs) {
+        self.resolution.is_refreshing = false;
+        self.resolution.refreshed_at = Some(now);
+    }
+
+    pub(crate) fn offer_matches(&mut self, pattern: &Text, matches: Matches) {
+        let state = &mut self.resolution;
+        let version = Some(matches.version);
+        state.version = if self.members.is_empty() {
+            version
+        } else {
+            state.version.min(version)
+        };
+        if self
+            .patterns
+            .get(pattern)
+            .is_some_and(|known| known.topics == matches.topics)
+        {
+            state.offered.remove(pattern);
+        } else {
+            state.offered.insert(pattern.clone(), matches);
+            self.topics_version = None;
+        }
+    }
+
+    pub(crate) fn withdraw_matches(&mut self, pattern: &Text) {
+        self.resolution.offered.remove(pattern);
+    }
+
+    /// Refuses a new pattern that could not be matched.
+    pub(super) fn resolve_patterns(
+        &mut self,
+        now: TimestampMs,
+        topics: &dyn Topics,
+        request: &ConsumerHeartbeat,
+    ) -> Result<(), GroupError> {
+        let new = request.new_pattern(Some(self));
+        if !topics.host_matches_patterns() {
+            let stale = self.begin_refresh(now, topics.version());
+            for pattern in stale.iter().flatten().chain(new) {
+                if let Ok(mut compiled) = Pattern::compile(pattern, Subject::TopicName) {
+                    let names = topics
+                        .names()
+                        .filter(|name| compiled.is_match(name) == Ok(true));
+                    self.offer_matches(pattern, Matches::new(names, topics.version(), now));
+                }
+            }
+            if stale.is_some() {
+                self.end_refresh(now);
+            }
+        }
+        match new {
+            Some(new) if !self.resolution.offered.contains_key(new) => {
+                Err(GroupError::InvalidPattern)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Stores the offered matches that members still want; true if there were any.
+    pub(super) fn store_matches(&mut self, turn: &mut Turn<'_>) -> bool {
+        let mut offered = std::mem::take(&mut self.resolution.offered);
+        let wanted = self.wanted_patterns();
+        offered.retain(|pattern, _| wanted.contains(pattern));
+        let has_any = !offered.is_empty();
+        for (pattern, matches) in offered {
+            self.store(
+                turn,
+                ConsumerRecord::Pattern(pattern, Some(Rc::new(matches))),
+            );
+        }
+        has_any
+    }
+
+    fn wanted_patterns(&self) -> BTreeSet<Text> {
+        let members = self.members.values();
+        members
+            .filter_map(|member| wanted(&member.subscription).cloned())
+            .collect()
+    }
+}
