@@ -202,6 +202,10 @@ pub const GROUP_RECORD_BYTES_MAX: usize = 32 << 20;
 /// read with as many elements at most as a request. Beyond it: GROUP_MAX_SIZE_REACHED.
 pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 
+/// Memory for the configs of all groups, in bytes: they stay until they are deleted, with or without
+/// their group. Beyond it a change that adds to them gets POLICY_VIOLATION.
+pub(crate) const GROUP_CONFIGS_BYTES_MAX: usize = 64 << 20;
+
 /// A compiled pattern of a client, and again its cache of DFA states, in bytes. Compiling does not
 /// yield, and takes time in proportion. Beyond it: INVALID_REGULAR_EXPRESSION, as for the next four.
 pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 20;

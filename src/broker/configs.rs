@@ -1,5 +1,7 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
 
+mod group;
+
 use std::sync::Arc;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -15,13 +17,14 @@ use tracing::warn;
 
 use super::errors::{ResponseError, alter_code, controller_code, text};
 use super::{Broker, repeated};
+use crate::cluster::controller::group_configs::{GroupEdits, GroupRefusals};
 use crate::cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
 use crate::cluster::{Command, ConfigResource, ControllerError, ControllerErrorKind, Reply};
 use crate::config::alter::{self, Altered, BrokerScope, Change};
 use crate::config::describe::{
     DescribedSetting, describe_broker, describe_cluster_default, describe_topic,
 };
-use crate::config::{AlterError, BrokerConfig, Entries};
+use crate::config::{AlterError, BrokerConfig, Entries, group_overrides};
 use crate::io::executor;
 
 /// Resource types of the protocol.
@@ -55,22 +58,29 @@ pub async fn describe_configs(
     let mut results = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let described = describe_resource(broker, &resource);
+        let image = broker.image();
+        let group = (resource.resource_type == GROUP)
+            .then(|| image.group_overrides(&resource.resource_name));
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name);
         results.push(match described {
-            Ok(settings) => result.with_configs(
-                settings
-                    .into_iter()
-                    .map(|one| {
-                        described_setting(
-                            one,
-                            request.include_synonyms,
-                            request.include_documentation,
-                        )
-                    })
-                    .collect(),
-            ),
+            Ok(settings) => {
+                let configs = settings.into_iter().map(|one| {
+                    let is_override = group.is_some_and(|it| it.contains_key(one.name));
+                    let config = described_setting(
+                        one,
+                        request.include_synonyms,
+                        request.include_documentation,
+                    );
+                    if is_override {
+                        group::mark_override(config)
+                    } else {
+                        config
+                    }
+                });
+                result.with_configs(configs.collect())
+            }
             Err((code, message)) => result
                 .with_error_code(code.code())
                 .with_error_message(Some(text(&message))),
@@ -97,6 +107,14 @@ fn describe_resource(
             let image = broker.image();
             let topic = image.topic(name).ok_or_else(|| unknown_topic(name))?;
             Ok(describe_topic(settings, &topic.overrides, wanted))
+        }
+        GROUP => {
+            group::check_id(name)?;
+            Ok(group_overrides::describe(
+                settings,
+                broker.image().group_overrides(name),
+                wanted,
+            ))
         }
         BROKER if name.is_empty() => Ok(describe_cluster_default(settings, wanted)),
         BROKER => match name.parse::<i32>() {
@@ -141,7 +159,12 @@ fn described_setting(
 struct Alteration {
     kind: i8,
     name: String,
-    change: Result<ConfigChange, Refusal>,
+    change: Result<Edit, Refusal>,
+}
+
+enum Edit {
+    TopicOrBroker(ConfigChange),
+    Group(ConfigEdit),
 }
 
 /// What a request asks for one resource.
@@ -153,10 +176,17 @@ enum Wish {
 
 impl Alteration {
     fn new(broker: &Broker, kind: i8, name: &str, wish: Wish) -> Self {
-        let change = resource_of(broker, kind, name).map(|resource| ConfigChange {
-            edit: edit(broker.config(), &resource, wish),
-            resource,
-        });
+        let change = match kind {
+            GROUP => {
+                group::check_id(name).map(|()| Edit::Group(group::edit(broker.config(), wish)))
+            }
+            _ => resource_of(broker, kind, name).map(|resource| {
+                Edit::TopicOrBroker(ConfigChange {
+                    edit: edit(broker.config(), &resource, wish),
+                    resource,
+                })
+            }),
+        };
         Self {
             kind,
             name: name.to_owned(),
@@ -326,10 +356,22 @@ async fn alter_all(
     validate_only: bool,
 ) -> Vec<(i8, String, Option<Refusal>)> {
     refuse_repeated(&mut alterations);
-    let changes: Vec<ConfigChange> = alterations
-        .iter()
-        .filter_map(|one| one.change.as_ref().ok().cloned())
-        .collect();
+    let (mut changes, mut group_edits) = (Vec::new(), GroupEdits::new());
+    for one in &alterations {
+        match &one.change {
+            Ok(Edit::TopicOrBroker(change)) => changes.push(change.clone()),
+            Ok(Edit::Group(edit)) => drop(group_edits.insert(one.name.clone(), edit.clone())),
+            Err(_) => {}
+        }
+    }
+    let group_refusals = if group_edits.is_empty() {
+        Ok(GroupRefusals::new())
+    } else {
+        broker
+            .control
+            .alter_group_configs(group_edits, validate_only)
+            .await
+    };
     let reply = if changes.is_empty() {
         Ok(Reply::ConfigsAltered(Vec::new()))
     } else {
@@ -347,8 +389,12 @@ async fn alter_all(
         .map(|one| {
             let refused = match (&one.change, &reply) {
                 (Err(refusal), _) => Some(refusal.clone()),
+                (Ok(Edit::Group(_)), _) => match &group_refusals {
+                    Ok(refusals) => refusals.get(&one.name).map(as_refusal),
+                    Err(error) => Some(as_refusal(error)),
+                },
                 (Ok(_), Err(error)) => Some(as_refusal(error)),
-                (Ok(change), Ok(Reply::ConfigsAltered(results))) => {
+                (Ok(Edit::TopicOrBroker(change)), Ok(Reply::ConfigsAltered(results))) => {
                     let result = results
                         .iter()
                         .find(|result| result.resource == change.resource);
@@ -361,7 +407,7 @@ async fn alter_all(
         .collect()
 }
 
-/// The resources that have settings. Loggers, client metrics and groups have none here.
+/// The resources that have settings. Loggers and client metrics have none here.
 pub fn list_config_resources(
     broker: &Broker,
     version: i16,
@@ -371,7 +417,7 @@ pub fn list_config_resources(
     // Version 0 could ask for client metrics only.
     let wanted = match version {
         0 => vec![CLIENT_METRICS],
-        _ if request.resource_types.is_empty() => vec![TOPIC, BROKER],
+        _ if request.resource_types.is_empty() => vec![TOPIC, BROKER, GROUP],
         _ => request.resource_types,
     };
     let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
@@ -392,6 +438,9 @@ pub fn list_config_resources(
     if wanted.contains(&BROKER) {
         let brokers = image.brokers();
         resources.extend(brokers.map(|node| resource(BROKER, &node.id.to_string())));
+    }
+    if wanted.contains(&GROUP) {
+        resources.extend(image.configured_groups().map(|(id, _)| resource(GROUP, id)));
     }
     ListConfigResourcesResponse::default().with_config_resources(resources)
 }

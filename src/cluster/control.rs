@@ -12,13 +12,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::controller::group_configs::{self, GroupEdits, GroupRefusals};
 use super::controller::{
     Command, ConfigChange, ConfigResult, ControllerContext, ControllerError, ControllerErrorKind,
     Decision, DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
     PartitionGrowthResult, ProducerIdBlock, Reply, TopicSelector, decide,
 };
+use super::entries::{MetadataEntry, encode_entries};
 use super::image::{BrokerImage, MetadataImage};
-use super::records::{MetadataRecord, encode_records};
+use super::records::MetadataRecord;
 use super::store::{BATCH_BYTES_MAX, MetadataStore, StoreError};
 use crate::io::ring::across_threads;
 
@@ -29,11 +31,25 @@ const QUEUED_COMMANDS_MAX: usize = 1024;
 const GROUP_COMMANDS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
-type Answer = Result<Reply, ControllerError>;
+type Answer<T = Reply> = Result<T, ControllerError>;
 
-struct Request {
-    command: Command,
-    reply: flume::Sender<Answer>,
+enum Request {
+    Command(Command, flume::Sender<Answer>),
+    AlterGroupConfigs {
+        edits: GroupEdits,
+        validate_only: bool,
+        reply: flume::Sender<Answer<GroupRefusals>>,
+    },
+}
+
+/// Sends a request's answer, or instead the error of its append.
+type Respond = Box<dyn FnOnce(Option<&ControllerError>) + Send>;
+
+fn respond<T: Send + 'static>(reply: flume::Sender<Answer<T>>, answer: Answer<T>) -> Respond {
+    Box::new(move |error| {
+        // Nobody may be waiting any more.
+        let _ = reply.send(error.cloned().map_or(answer, Err));
+    })
 }
 
 /// The receiving end, for [`run`].
@@ -53,9 +69,30 @@ impl ControlHandle {
     /// Resolves when the command's records are durable and all shards know them. Once accepted, a
     /// command is carried out even if the future is dropped.
     pub async fn submit(&self, command: Command) -> Answer {
+        self.call(|reply| Request::Command(command, reply)).await
+    }
+
+    /// Resolves as [`ControlHandle::submit`] does.
+    pub(crate) async fn alter_group_configs(
+        &self,
+        edits: GroupEdits,
+        validate_only: bool,
+    ) -> Answer<GroupRefusals> {
+        self.call(|reply| Request::AlterGroupConfigs {
+            edits,
+            validate_only,
+            reply,
+        })
+        .await
+    }
+
+    async fn call<T>(
+        &self,
+        request: impl FnOnce(flume::Sender<Answer<T>>) -> Request,
+    ) -> Answer<T> {
         let (reply, answer) = flume::bounded(1);
         self.0
-            .send_async(Request { command, reply })
+            .send_async(request(reply))
             .await
             .map_err(|_| stopping())?;
         across_threads(answer.recv_async())
@@ -180,9 +217,18 @@ where
 {
     let mut image = Arc::new(image);
     while let Ok(first) = receiver.0.recv_async().await {
-        let group = Group::collect(&image, first, &receiver.0, &mut context);
+        let group = Group::collect(
+            &image,
+            first,
+            &receiver.0,
+            &mut context,
+            store.supports_entries(),
+        );
+        // A snapshot drops the log's frames of format 2, so that earlier releases can start again.
+        let ends_group_configs = image.configured_groups().next().is_some()
+            && group.image.configured_groups().next().is_none();
         if !group.records.is_empty() {
-            if let Err(error) = store.append(&group.records) {
+            if let Err(error) = store.append_entries(&group.records) {
                 let kind = ControllerErrorKind::StorageError;
                 group.refuse(&kind.with(error.to_string()));
                 if error.is_refusal() {
@@ -194,11 +240,10 @@ where
             image = Arc::new(group.image);
             publish(image.clone()).await;
         }
-        for (reply, answer) in group.answers {
-            // Nobody may be waiting any more.
-            let _ = reply.send(answer);
+        for respond in group.answers {
+            respond(None);
         }
-        if store.is_snapshot_due() {
+        if store.is_snapshot_due() || ends_group_configs {
             match store.snapshot(&image) {
                 Ok(()) => tracing::debug!(version = image.version(), "metadata snapshot written"),
                 Err(error) if error.is_refusal() => {
@@ -215,8 +260,8 @@ where
 struct Group {
     /// The image after the records.
     image: MetadataImage,
-    records: Vec<MetadataRecord>,
-    answers: Vec<(flume::Sender<Answer>, Answer)>,
+    records: Vec<MetadataEntry>,
+    answers: Vec<Respond>,
 }
 
 impl Group {
@@ -225,6 +270,7 @@ impl Group {
         first: Request,
         receiver: &flume::Receiver<Request>,
         context: &mut ControllerContext,
+        supports_entries: bool,
     ) -> Self {
         let mut group = Self {
             image: image.clone(),
@@ -234,12 +280,32 @@ impl Group {
         let mut bytes = 0;
         let mut next = Some(first);
         while let Some(request) = next {
-            let answer = group.decide(request.command, context, &mut bytes);
-            group.answers.push((request.reply, answer));
+            let answer = match request {
+                Request::Command(command, reply) => {
+                    respond(reply, group.decide(command, context, &mut bytes))
+                }
+                Request::AlterGroupConfigs { reply, .. } if !supports_entries => {
+                    let message = "This metadata store cannot hold group configs.";
+                    respond(
+                        reply,
+                        Err(ControllerErrorKind::InvalidRequest.with(message)),
+                    )
+                }
+                Request::AlterGroupConfigs {
+                    edits,
+                    validate_only,
+                    reply,
+                } => {
+                    let (entries, refusals) = group_configs::decide(&group.image, edits);
+                    let entries = if validate_only { Vec::new() } else { entries };
+                    respond(reply, group.add(entries, &mut bytes).map(|()| refusals))
+                }
+            };
+            group.answers.push(answer);
             // A topic that is made anew is to find its former partitions gone.
             let ends = matches!(
                 group.records.last(),
-                Some(MetadataRecord::TopicDeleted { .. })
+                Some(MetadataEntry::Record(MetadataRecord::TopicDeleted { .. }))
             );
             let has_room = group.answers.len() < GROUP_COMMANDS_MAX && bytes < GROUP_BYTES_MAX;
             let has_room = has_room && !ends;
@@ -256,29 +322,34 @@ impl Group {
         bytes: &mut usize,
     ) -> Answer {
         let Decision { records, reply } = decide(&self.image, command, context)?;
+        self.add(MetadataEntry::from_records(&records), bytes)?;
+        Ok(reply)
+    }
+
+    fn add(&mut self, records: Vec<MetadataEntry>, bytes: &mut usize) -> Answer<()> {
         if records.is_empty() {
-            return Ok(reply);
+            return Ok(());
         }
-        let len = encode_records(&records).len();
+        let len = encode_entries(&records).len();
         // Together with those before it, which are below GROUP_BYTES_MAX, it must fit a batch.
         if len > BATCH_BYTES_MAX - 2 * GROUP_BYTES_MAX {
             return Err(ControllerErrorKind::PolicyViolation.with(format!(
                 "The change takes {len} bytes of metadata, which is too many for one request."
             )));
         }
-        self.image = self.image.with(&records).map_err(|error| {
+        self.image = self.image.with_entries(&records).map_err(|error| {
             tracing::error!(%error, "the controller decided records that do not fit");
             ControllerErrorKind::UnknownServerError.with(error.to_string())
         })?;
         *bytes += len;
         self.records.extend(records);
-        Ok(reply)
+        Ok(())
     }
 
     /// Answers all with the error: who had no records of its own may have seen those of others.
     fn refuse(self, error: &ControllerError) {
-        for (reply, _) in self.answers {
-            let _ = reply.send(Err(error.clone()));
+        for respond in self.answers {
+            respond(Some(error));
         }
     }
 }

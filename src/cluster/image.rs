@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
 
+use super::entries::MetadataEntry;
 use super::records::MetadataRecord;
 
 /// Settings that somebody set, by Kafka's name. Defaults are not among them.
@@ -31,6 +32,7 @@ pub struct MetadataImage {
     broker_default_overrides: Arc<Overrides>,
     next_producer_id: ProducerId,
     feature_levels: Arc<BTreeMap<String, i16>>,
+    group_overrides: Arc<BTreeMap<Arc<str>, Arc<Overrides>>>,
 }
 
 /// A broker as clients reach it.
@@ -154,6 +156,7 @@ impl MetadataImage {
             broker_default_overrides: Arc::default(),
             next_producer_id: ProducerId(0),
             feature_levels: Arc::default(),
+            group_overrides: Arc::default(),
         }
     }
 
@@ -240,6 +243,18 @@ impl MetadataImage {
         &self.broker_default_overrides
     }
 
+    /// The configs that were set for a group; empty where none were.
+    pub(crate) fn group_overrides(&self, group: &str) -> &Overrides {
+        static NONE: Overrides = Overrides::new();
+        self.group_overrides.get(group).map_or(&NONE, |it| it)
+    }
+
+    /// The groups that have configs, by id.
+    pub(crate) fn configured_groups(&self) -> impl Iterator<Item = (&str, &Overrides)> {
+        let groups = self.group_overrides.iter();
+        groups.map(|(group, overrides)| (&**group, &**overrides))
+    }
+
     /// The first producer id that no block holds yet.
     pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
@@ -268,7 +283,33 @@ impl MetadataImage {
         Ok(next)
     }
 
-    /// Moves to the next version. The only way an image changes; on an error it has not changed.
+    /// Like [`MetadataImage::with`], for entries of any kind.
+    pub fn with_entries(&self, entries: &[MetadataEntry]) -> Result<Self, ApplyError> {
+        let mut next = self.clone();
+        next.apply_entries(entries)?;
+        Ok(next)
+    }
+
+    /// In place, without copying the tables; an error leaves the entries before it applied.
+    pub(super) fn apply_entries(&mut self, entries: &[MetadataEntry]) -> Result<(), ApplyError> {
+        for entry in entries {
+            match entry {
+                MetadataEntry::Record(record) => self.apply(record)?,
+                MetadataEntry::GroupConfigsReplaced { group, overrides } => {
+                    let groups = Arc::make_mut(&mut self.group_overrides);
+                    if overrides.is_empty() {
+                        groups.remove(group.as_str());
+                    } else {
+                        groups.insert(group.as_str().into(), Arc::new(overrides.clone()));
+                    }
+                    self.version += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves to the next version. On an error the image has not changed.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         match record {
             MetadataRecord::BrokerRegistered(broker) => {
@@ -335,7 +376,19 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Records that lead from the empty image to this one's contents (its version aside).
+    /// Entries that lead from the empty image to this one's contents (its version aside).
+    pub fn to_entries(&self) -> Vec<MetadataEntry> {
+        let groups = self.configured_groups().map(|(group, overrides)| {
+            MetadataEntry::GroupConfigsReplaced {
+                group: group.to_owned(),
+                overrides: overrides.clone(),
+            }
+        });
+        let records = self.to_records().into_iter().map(MetadataEntry::Record);
+        records.chain(groups).collect()
+    }
+
+    /// The plain records among [`MetadataImage::to_entries`]: all but the configs of groups.
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let brokers = self
             .brokers

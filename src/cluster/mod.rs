@@ -4,8 +4,9 @@
 //! the store, which makes decisions durable; the control loop, which ties them together.
 //!
 //! Deliberately absent: record bytes, sockets, and any other way to change an image than
-//! [`MetadataImage::apply`](image::MetadataImage::apply).
+//! [`MetadataImage::apply`](image::MetadataImage::apply) and its counterpart for [`entries`].
 
+pub mod entries;
 pub mod image;
 pub mod records;
 

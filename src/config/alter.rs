@@ -189,7 +189,7 @@ pub fn alter_broker(
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Operation<'a> {
+pub(super) enum Operation<'a> {
     Set(&'a str),
     Delete,
     Append(&'a str),
@@ -197,7 +197,9 @@ enum Operation<'a> {
 }
 
 /// The checks that Kafka makes before it looks at single settings.
-fn checked_operations(changes: &[Change]) -> Result<Vec<(&str, Operation<'_>)>, AlterError> {
+pub(super) fn checked_operations(
+    changes: &[Change],
+) -> Result<Vec<(&str, Operation<'_>)>, AlterError> {
     check_duplicates(changes.iter().map(|change| change.name.as_str()))?;
     let deletes = |change: &&Change| change.operation == 1;
     check_nulls(
@@ -225,7 +227,7 @@ fn checked_operations(changes: &[Change]) -> Result<Vec<(&str, Operation<'_>)>, 
         .collect()
 }
 
-fn check_replacement(given: &[(String, Option<String>)]) -> Result<(), AlterError> {
+pub(super) fn check_replacement(given: &[(String, Option<String>)]) -> Result<(), AlterError> {
     check_duplicates(given.iter().map(|(name, _)| name.as_str()))?;
     check_nulls(
         given
@@ -255,7 +257,7 @@ fn check_nulls<'a>(nulls: impl Iterator<Item = &'a str>) -> Result<(), AlterErro
     Err(AlterError::InvalidRequest(message))
 }
 
-fn present(given: &[(String, Option<String>)]) -> Entries {
+pub(super) fn present(given: &[(String, Option<String>)]) -> Entries {
     given
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
@@ -295,7 +297,7 @@ fn edited_list(
     items.join(",")
 }
 
-fn check_lengths(entries: &Entries) -> Result<(), AlterError> {
+pub(super) fn check_lengths(entries: &Entries) -> Result<(), AlterError> {
     if entries.values().all(|text| text.len() <= VALUE_BYTES_MAX) {
         return Ok(());
     }

@@ -93,14 +93,14 @@ pub fn describe_cluster_default(
         .collect()
 }
 
-fn is_wanted(name: &str, names: Option<&[String]>) -> bool {
+pub(super) fn is_wanted(name: &str, names: Option<&[String]>) -> bool {
     match names {
         None | Some([]) => true,
         Some(names) => names.iter().any(|wanted| wanted == name),
     }
 }
 
-fn described(
+pub(super) fn described(
     setting: &'static Setting,
     value: Option<&Value>,
     synonyms: Vec<DescribedSynonym>,

@@ -16,6 +16,7 @@ pub mod describe;
 pub mod endpoint;
 mod error;
 mod file;
+pub(crate) mod group_overrides;
 mod groups;
 pub mod layers;
 pub mod load;

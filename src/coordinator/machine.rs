@@ -60,9 +60,13 @@ pub struct ConsumerSettings {
     pub assignors: Vec<Assignor>,
 }
 
+/// The settings of a group that has configs of its own, by its id.
+pub(crate) type SettingsLookup = Box<dyn Fn(&str) -> Option<GroupSettings>>;
+
 /// The state machine. What the log says changes in [`GroupCoordinator::replay`] only.
 pub struct GroupCoordinator {
     settings: Rc<GroupSettings>,
+    group_settings: SettingsLookup,
     budget: Rc<MemoryBudget>,
     topics: Arc<dyn Topics>,
     groups: BTreeMap<Text, Group>,
@@ -122,6 +126,7 @@ impl GroupCoordinator {
     pub fn new(settings: Rc<GroupSettings>, budget: Rc<MemoryBudget>) -> Self {
         Self {
             settings,
+            group_settings: Box::new(|_| None),
             budget,
             topics: Arc::new(NoTopics),
             groups: BTreeMap::new(),
@@ -133,6 +138,15 @@ impl GroupCoordinator {
     /// The topics from now on. Groups look at them with their next heartbeats.
     pub fn set_topics(&mut self, topics: Arc<dyn Topics>) {
         self.topics = topics;
+    }
+
+    /// Group configs from now on. They apply to a member from its next heartbeat.
+    pub(crate) fn set_group_settings(&mut self, lookup: SettingsLookup) {
+        self.group_settings = lookup;
+    }
+
+    pub(crate) fn settings_of(&self, group: &str) -> Rc<GroupSettings> {
+        (self.group_settings)(group).map_or_else(|| Rc::clone(&self.settings), Rc::new)
     }
 
     pub fn group_count(&self) -> usize {
@@ -244,7 +258,7 @@ impl GroupCoordinator {
         decision: &mut Decision,
         act: impl FnOnce(&mut ConsumerGroup, &mut Turn<'_>, &dyn Topics) -> T,
     ) -> Option<T> {
-        let settings = Rc::clone(&self.settings);
+        let settings = self.settings_of(id);
         let topics = Arc::clone(&self.topics);
         let outcome = self.on_group(id, |group| {
             let mut turn = Turn {

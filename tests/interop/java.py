@@ -178,6 +178,11 @@ def admin_tools(broker, kafka):
     text = kafka.tool(configs, *bootstrap, "--describe", "--entity-type", "brokers",
                       "--entity-name", "1", "--all")
     assert "num.partitions=" in text, text
+    of_group = ["--entity-type", "groups", "--entity-name", topic]
+    entry = "consumer.session.timeout.ms=55000"
+    kafka.tool(configs, *bootstrap, "--alter", *of_group, "--add-config", entry)
+    text = kafka.tool(configs, *bootstrap, "--describe", *of_group)
+    assert f"DYNAMIC_GROUP_CONFIG:{entry}" in text, text
 
     sent = kafka.tool("org.apache.kafka.tools.ProducerPerformance", "--topic", topic,
                       "--num-records", "100000", "--record-size", "200", "--throughput", "-1",

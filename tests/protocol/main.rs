@@ -13,6 +13,7 @@ mod compaction;
 mod consumer_groups;
 mod coordinator_stop;
 mod fetch_rules;
+mod group_configs;
 mod groups;
 mod handshake;
 mod heavy_batches;

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -14,9 +18,10 @@ use kafka_protocol::messages::offset_fetch_request::{
 };
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest, GroupId,
-    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, OffsetFetchRequest,
-    SyncGroupRequest, SyncGroupResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DescribeConfigsRequest,
+    FindCoordinatorRequest, GroupId, HeartbeatRequest, IncrementalAlterConfigsRequest,
+    JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
+    SyncGroupResponse,
 };
 
 use super::calls::{name, text};
@@ -58,6 +63,53 @@ pub fn find_coordinator(wire: &mut Wire, group: &str) {
     eventually("a loaded coordinator", Duration::from_secs(30), || {
         committed(wire, group, "none", 0) == (0, -1)
     });
+}
+
+/// The config resource type of groups.
+pub const GROUP_RESOURCE: i8 = 32;
+
+/// Sets the configs that have a value, and deletes the others.
+pub fn alter_configs_request(
+    group: &str,
+    configs: &[(&str, Option<&str>)],
+) -> IncrementalAlterConfigsRequest {
+    let configs = configs.iter().map(|(key, value)| {
+        AlterableConfig::default()
+            .with_name(text(key))
+            .with_config_operation(value.is_none().into())
+            .with_value(value.map(text))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(GROUP_RESOURCE)
+        .with_resource_name(text(group))
+        .with_configs(configs.collect());
+    IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
+}
+
+pub fn describe_configs_request(group: &str) -> DescribeConfigsRequest {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(GROUP_RESOURCE)
+        .with_resource_name(text(group))
+        .with_configuration_keys(None);
+    DescribeConfigsRequest::default().with_resources(vec![resource])
+}
+
+/// The group's own configs as `name=value`, sorted.
+pub fn own_configs(wire: &mut Wire, group: &str) -> Vec<String> {
+    let result = wire
+        .call(4, &describe_configs_request(group))
+        .results
+        .remove(0);
+    assert_eq!(result.error_code, 0);
+    let own = result
+        .configs
+        .into_iter()
+        .filter(|it| it.config_source == 8);
+    let mut own: Vec<_> = own
+        .map(|it| format!("{}={}", it.name, it.value.unwrap()))
+        .collect();
+    own.sort();
+    own
 }
 
 /// A consumer's subscription to one topic.

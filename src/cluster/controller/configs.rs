@@ -23,7 +23,7 @@ pub enum ConfigResource {
 /// How the overrides change: from what they are when the controller comes to the command, so that
 /// two clients who alter different keys at the same time both succeed.
 #[derive(Clone)]
-pub struct ConfigEdit(Arc<EditOverrides>);
+pub struct ConfigEdit(pub(super) Arc<EditOverrides>);
 
 type EditOverrides = dyn Fn(&Overrides) -> Result<Overrides, ControllerError> + Send + Sync;
 

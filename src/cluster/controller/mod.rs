@@ -21,6 +21,7 @@ mod assign;
 mod configs;
 mod error;
 mod features;
+pub(crate) mod group_configs;
 mod partitions;
 mod topics;
 

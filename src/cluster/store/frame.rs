@@ -15,10 +15,13 @@
 //! A log's base offset is that of its first record; a snapshot's is the offset of the first
 //! record that it does *not* hold. In a snapshot, frames count their records from 0.
 
-use super::super::records::{MetadataRecord, decode_records, encode_records};
+use super::super::entries::{MetadataEntry, encode_entries};
+use super::super::records::{decode_records, encode_records};
 
-/// The format that this version writes, and the only one that it reads.
+/// The format of file headers, and of frames of plain records.
 pub const FORMAT_VERSION: u16 = 1;
+/// The format of frames with other entries. A release that lacks them reports a newer version, not damage.
+const ENTRIES_FORMAT_VERSION: u16 = 2;
 pub const FILE_HEADER_BYTES: usize = 64;
 pub const FRAME_HEADER_BYTES: usize = 22;
 /// The largest frame in a file; a length beyond it is damage.
@@ -60,7 +63,7 @@ pub enum Damage {
     TruncatedHeader,
     #[error("the file does not begin as a metadata file does")]
     WrongMagic,
-    #[error("it was written in format {0}, and this version reads format {FORMAT_VERSION} only")]
+    #[error("it was written in format {0}, which this version cannot read")]
     UnknownVersion(u16),
     #[error("the length {0} is impossible")]
     ImpossibleLength(u32),
@@ -116,7 +119,7 @@ impl FileHeader {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Frame {
     pub base_offset: i64,
-    pub records: Vec<MetadataRecord>,
+    pub records: Vec<MetadataEntry>,
     /// Its length in the file.
     pub len: usize,
 }
@@ -132,10 +135,13 @@ pub struct FrameTooLarge {
 /// A frame of at most `len_max` bytes, itself at most [`FRAME_BYTES_MAX`].
 pub fn encode_frame(
     base_offset: i64,
-    records: &[MetadataRecord],
+    records: &[MetadataEntry],
     len_max: usize,
 ) -> Result<Vec<u8>, FrameTooLarge> {
-    let payload = encode_records(records);
+    let (version, payload) = match MetadataEntry::as_records(records) {
+        Some(plain) => (FORMAT_VERSION, encode_records(&plain)),
+        None => (ENTRIES_FORMAT_VERSION, encode_entries(records)),
+    };
     let len = FRAME_HEADER_BYTES + payload.len();
     let (Ok(body_len), Ok(count), true) = (
         u32::try_from(len - 4),
@@ -147,7 +153,7 @@ pub fn encode_frame(
     let mut frame = Vec::with_capacity(len);
     frame.extend_from_slice(&body_len.to_be_bytes());
     frame.extend_from_slice(&[0; 4]);
-    frame.extend_from_slice(&FORMAT_VERSION.to_be_bytes());
+    frame.extend_from_slice(&version.to_be_bytes());
     frame.extend_from_slice(&base_offset.to_be_bytes());
     frame.extend_from_slice(&count.to_be_bytes());
     frame.extend_from_slice(&payload);
@@ -166,8 +172,12 @@ pub fn decode_frame(bytes: &[u8], expected_offset: i64) -> Result<Frame, Damage>
         });
     }
     let announced = u32::from_be_bytes(field(frame, 18)?);
-    let records = decode_records(&frame[FRAME_HEADER_BYTES..])
-        .map_err(|error| Damage::UnreadableRecords(error.to_string()))?;
+    let payload = &frame[FRAME_HEADER_BYTES..];
+    let records = match u16::from_be_bytes(field(frame, 8)?) {
+        FORMAT_VERSION => decode_records(payload).map(|it| MetadataEntry::from_records(&it)),
+        _ => serde_json::from_slice(payload).map_err(Into::into),
+    };
+    let records = records.map_err(|error| Damage::UnreadableRecords(error.to_string()))?;
     if usize::try_from(announced) != Ok(records.len()) {
         return Err(Damage::WrongRecordCount {
             announced,
@@ -205,7 +215,7 @@ fn checked_frame(bytes: &[u8]) -> Result<(&[u8], i64), Damage> {
         return Err(Damage::WrongChecksum);
     }
     let version = u16::from_be_bytes(field(frame, 8)?);
-    if version != FORMAT_VERSION {
+    if !matches!(version, FORMAT_VERSION | ENTRIES_FORMAT_VERSION) {
         return Err(Damage::UnknownVersion(version));
     }
     Ok((frame, i64::from_be_bytes(field(frame, 10)?)))

@@ -22,6 +22,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::entries::MetadataEntry;
 use super::image::MetadataImage;
 use super::records::MetadataRecord;
 
@@ -42,6 +43,22 @@ pub trait MetadataStore {
     /// Makes a batch durable, all of it or nothing, and returns the offset after it. Records must
     /// not be applied before this has returned.
     fn append(&mut self, records: &[MetadataRecord]) -> Result<i64, StoreError>;
+    /// Whether the store implements [`MetadataStore::append_entries`], and its snapshots hold
+    /// [`MetadataImage::to_entries`]. If not, changes that need them are refused.
+    fn supports_entries(&self) -> bool {
+        false
+    }
+    /// Like [`MetadataStore::append`], for entries of any kind.
+    fn append_entries(&mut self, entries: &[MetadataEntry]) -> Result<i64, StoreError> {
+        let unsupported = || {
+            io_error(
+                "append to",
+                Path::new("metadata"),
+                io::ErrorKind::Unsupported.into(),
+            )
+        };
+        self.append(&MetadataEntry::as_records(entries).ok_or_else(unsupported)?)
+    }
     /// Whether enough was appended that a snapshot is worth its cost.
     fn is_snapshot_due(&self) -> bool;
     /// Lets the store forget the records up to the image's version; the image must hold all that
@@ -276,6 +293,14 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
 
 impl<F: MetadataFiles> MetadataStore for LocalMetadataStore<F> {
     fn append(&mut self, records: &[MetadataRecord]) -> Result<i64, StoreError> {
+        self.append_entries(&MetadataEntry::from_records(records))
+    }
+
+    fn supports_entries(&self) -> bool {
+        true
+    }
+
+    fn append_entries(&mut self, records: &[MetadataEntry]) -> Result<i64, StoreError> {
         if self.is_stopped {
             return Err(StoreError::Stopped);
         }
@@ -313,7 +338,7 @@ impl<F: MetadataFiles> MetadataStore for LocalMetadataStore<F> {
 
 /// A snapshot's whole file.
 fn encode_snapshot(image: &MetadataImage) -> Result<Vec<u8>, StoreError> {
-    let records = image.to_records();
+    let records = image.to_entries();
     let header = FileHeader {
         kind: FileKind::Snapshot,
         base_offset: image.version(),
@@ -332,7 +357,7 @@ fn encode_snapshot(image: &MetadataImage) -> Result<Vec<u8>, StoreError> {
 fn append_snapshot_frames(
     bytes: &mut Vec<u8>,
     base_offset: i64,
-    records: &[MetadataRecord],
+    records: &[MetadataEntry],
 ) -> Result<(), StoreError> {
     match encode_frame(base_offset, records, FRAME_BYTES_MAX) {
         Ok(frame) => bytes.extend_from_slice(&frame),

@@ -167,8 +167,8 @@ fn load_snapshot<F: MetadataFiles>(
     while position < bytes.len() {
         let frame = decode_frame(&bytes[position..], image.version())
             .map_err(|damage| damaged(&path, position, damage))?;
-        image = image
-            .with(&frame.records)
+        image
+            .apply_entries(&frame.records)
             .map_err(|error| inconsistent(&path, error.to_string()))?;
         position += frame.len;
     }
@@ -236,9 +236,8 @@ impl<F: MetadataFiles> LogReader<'_, F> {
                 let reason = format!("the snapshot at {snapshot_offset} cuts a batch in two");
                 return Err(inconsistent(path, reason));
             }
-            *self.image = self
-                .image
-                .with(&frame.records)
+            self.image
+                .apply_entries(&frame.records)
                 .map_err(|error| inconsistent(path, error.to_string()))?;
         }
         self.next_offset = end;

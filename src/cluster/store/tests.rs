@@ -282,18 +282,20 @@ fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
             "a frame of a later format",
             |files, at| {
                 files.with_contents(&path_of(FileKind::Log, 2), |bytes| {
-                    bytes[at[2] + 9] = 2;
+                    bytes[at[2] + 9] = 3;
                     let crc = crc32c::crc32c(&bytes[at[2] + 8..]);
                     bytes[at[2] + 4..at[2] + 8].copy_from_slice(&crc.to_be_bytes());
                 });
             },
-            "was written by a newer version of Ringmain (format 2)",
+            "was written by a newer version of Ringmain (format 3)",
         ),
         (
             "a record that does not fit",
             |files, at| {
                 files.with_contents(&path_of(FileKind::Log, 2), |bytes| {
-                    let frame = encode_frame(6, &[created(2, 1)], BATCH_BYTES_MAX).unwrap();
+                    let frame =
+                        encode_frame(6, &[MetadataEntry::Record(created(2, 1))], BATCH_BYTES_MAX)
+                            .unwrap();
                     bytes.truncate(at[2]);
                     bytes.extend(frame);
                 });
@@ -523,7 +525,7 @@ fn headers_and_frames_have_their_known_bytes() {
     let records = [MetadataRecord::ProducerIdsAllocated {
         next_producer_id: ProducerId(7),
     }];
-    let frame = encode_frame(258, &records, BATCH_BYTES_MAX).unwrap();
+    let frame = encode_frame(258, &MetadataEntry::from_records(&records), BATCH_BYTES_MAX).unwrap();
     let payload = br#"[{"producer-ids-allocated":{"next_producer_id":7}}]"#;
     assert_eq!(frame[..4], (18 + payload.len() as u32).to_be_bytes());
     assert_eq!(frame[4..8], 0xbb8e_9d4c_u32.to_be_bytes());
@@ -541,7 +543,7 @@ proptest! {
 
     #[test]
     fn a_frame_with_any_changed_byte_is_not_read(at in 0..200_usize, change in 1..=255_u8) {
-        let mut frame = encode_frame(5, &[created(1, 20)], BATCH_BYTES_MAX).unwrap();
+        let mut frame = encode_frame(5, &[MetadataEntry::Record(created(1, 20))], BATCH_BYTES_MAX).unwrap();
         let at = at % frame.len();
         frame[at] ^= change;
         prop_assert!(decode_frame(&frame, 5).is_err());
@@ -566,4 +568,24 @@ proptest! {
         });
         let _ = open(&files);
     }
+}
+
+#[test]
+fn group_configs_survive_in_the_log_and_in_a_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || LocalMetadataStore::open(dir.path(), "cluster").unwrap();
+    let (mut store, empty) = open();
+    let entries = [
+        MetadataEntry::Record(created(1, 1)),
+        MetadataEntry::GroupConfigsReplaced {
+            group: "g".to_owned(),
+            overrides: [("consumer.session.timeout.ms".to_owned(), "55000".to_owned())].into(),
+        },
+    ];
+    assert_eq!(store.append_entries(&entries).unwrap(), 2);
+    let image = empty.with_entries(&entries).unwrap();
+    assert_eq!(image.group_overrides("g").len(), 1);
+    assert_eq!(open().1, image);
+    store.snapshot(&image).unwrap();
+    assert_eq!(open().1, image);
 }

@@ -11,6 +11,7 @@ mod broker_log;
 mod broker_network;
 mod broker_security;
 mod broker_tiered;
+pub(super) mod group;
 mod own;
 mod reasons;
 mod removed;

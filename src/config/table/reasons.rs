@@ -6,7 +6,6 @@ pub(super) const CHECKPOINT: &str = "one checkpoint per core holds this state; `
 pub(super) const COMPACTION_PACE: &str = "compaction uses its own fixed I/O sizes";
 pub(super) const END_AWAITED: &str =
     "a waiting request resumes as soon as the previous transaction completes";
-pub(super) const GROUPS: &str = "groups have no settings of their own yet";
 pub(super) const JAVA: &str = "Java classes cannot be loaded; remove the key";
 pub(super) const LZ4_LEVEL: &str = "the broker's LZ4 compressor has only one level";
 pub(super) const METADATA: &str = "Ringmain keeps its metadata in `metadata/` of the data directory \

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use super::{Condition, Coordinators, Decided, Hosted, Kind};
 use crate::base::{PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use crate::cluster::MetadataImage;
-use crate::config::GroupsConfig;
+use crate::config::{GroupsConfig, group_overrides};
 use crate::coordinator::consumer::{Assignor, Topic, Topics};
+use crate::coordinator::machine::SettingsLookup;
 use crate::coordinator::messages::{ListedGroup, Membership};
 use crate::coordinator::{
     Caller, ConsumerSettings, Event, GroupCoordinator, GroupError, GroupSettings, MemoryBudget,
@@ -42,6 +43,30 @@ pub struct Groups {
     deleted_topics: RefCell<BTreeMap<PartitionKey, Vec<Text>>>,
 }
 
+impl Groups {
+    fn settings_lookup(&self, image: &Arc<MetadataImage>) -> SettingsLookup {
+        let (defaults, image) = (Rc::clone(&self.settings), Arc::clone(image));
+        Box::new(move |group| {
+            let overrides = Some(image.group_overrides(group)).filter(|it| !it.is_empty())?;
+            let mut settings = GroupSettings::clone(&defaults);
+            let consumer = &mut settings.consumer;
+            for (name, value) in [
+                (
+                    "consumer.session.timeout.ms",
+                    &mut consumer.session_timeout_ms,
+                ),
+                (
+                    "consumer.heartbeat.interval.ms",
+                    &mut consumer.heartbeat_interval_ms,
+                ),
+            ] {
+                *value = group_overrides::integer(overrides, name).unwrap_or(*value);
+            }
+            Some(settings)
+        })
+    }
+}
+
 impl Kind for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
     type Machine = GroupCoordinator;
@@ -55,6 +80,7 @@ impl Kind for Groups {
         let mut machine = GroupCoordinator::new(settings, budget);
         if let Some(image) = image {
             machine.set_topics(Arc::new(KnownTopics(Arc::clone(image))));
+            machine.set_group_settings(self.settings_lookup(image));
         }
         machine
     }
@@ -173,6 +199,10 @@ impl Coordinators<Groups> {
         if self.0.hosted.borrow().is_empty() {
             return;
         }
+        for hosted in self.0.hosted.borrow().values() {
+            let mut machine = hosted.machine.borrow_mut();
+            machine.set_group_settings(self.kind().settings_lookup(image));
+        }
         let gone = former.topics_gone_in(image);
         let gone: Vec<Text> = gone.map(|topic| topic.name.clone()).collect();
         if !gone.is_empty() || image.topics_changed_since(&former).next().is_some() {
@@ -226,8 +256,11 @@ impl Coordinators<Groups> {
             member: membership.member.clone(),
         };
         let timer = (key, Some(timer));
-        if self.0.timers.borrow().runs(&timer) {
-            let timeout_ms = self.kind().settings.consumer.session_timeout_ms;
+        if self.0.timers.borrow().runs(&timer)
+            && let Some(hosted) = self.hosted(key)
+        {
+            let settings = hosted.machine.borrow().settings_of(&membership.group);
+            let timeout_ms = settings.consumer.session_timeout_ms;
             let timeout_ms = u64::try_from(timeout_ms).unwrap_or_default();
             self.set_timer(timer, Some(Duration::from_millis(timeout_ms)));
         }

@@ -1,0 +1,46 @@
+//! What is particular to groups in the config requests.
+
+use std::sync::Arc;
+
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use tracing::warn;
+
+use super::{Refusal, Wish, invalid_request, refused};
+use crate::base::limits::GROUP_TEXT_BYTES_MAX;
+use crate::cluster::controller::ConfigEdit;
+use crate::config::{BrokerConfig, group_overrides};
+
+/// The config source of a group's own value.
+const DYNAMIC_GROUP_CONFIG: i8 = 8;
+
+pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
+    match id.len() {
+        1..=GROUP_TEXT_BYTES_MAX => Ok(()),
+        _ => invalid_request(format!(
+            "A group id must have 1 to {GROUP_TEXT_BYTES_MAX} bytes."
+        )),
+    }
+}
+
+pub(super) fn edit(config: Arc<BrokerConfig>, wish: Wish) -> ConfigEdit {
+    ConfigEdit::from_fn(move |present| {
+        let altered = match &wish {
+            Wish::Replace(given) => group_overrides::replace(&config.settings, given),
+            Wish::Change(changes) => group_overrides::alter(&config.settings, present, changes),
+        };
+        let altered = altered.map_err(refused)?;
+        for warning in altered.warnings {
+            warn!("{warning}");
+        }
+        Ok(altered.entries)
+    })
+}
+
+pub(super) fn mark_override(
+    mut config: DescribeConfigsResourceResult,
+) -> DescribeConfigsResourceResult {
+    for synonym in &mut config.synonyms {
+        synonym.source = DYNAMIC_GROUP_CONFIG;
+    }
+    config.with_config_source(DYNAMIC_GROUP_CONFIG)
+}
