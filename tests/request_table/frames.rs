@@ -25,6 +25,12 @@ pub fn ask(table: &mut Table) {
             table.answers.add(&api, row, version, answer);
         }
     }
+    for (key, version) in table.samples.clone().into_keys() {
+        let answer = table.outcome_not_utf8(key, version);
+        table
+            .answers
+            .add(&served(key).0, "frame: not UTF-8", version, answer);
+    }
     for api in versions::APIS {
         let mut frame = header(api.key as i16, api.max).to_vec();
         let too_new = api.max + 1;

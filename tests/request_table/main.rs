@@ -20,7 +20,9 @@ mod configs;
 mod consumers;
 mod differences;
 mod frames;
+mod group_configs;
 mod groups;
+mod patterns;
 mod records;
 mod table;
 mod topics;
@@ -47,6 +49,8 @@ fn requests_are_answered_as_by_kafka() {
     groups::ask(&mut table);
     consumers::ask(&mut table);
     transactions::ask(&mut table);
+    group_configs::ask(&mut table);
+    patterns::ask(&mut table);
     frames::ask(&mut table);
     let recorded = file("kafka.json");
     if std::env::var_os("RINGMAIN_RECORD_ANSWERS").is_some() {

@@ -31,7 +31,11 @@ pub struct Table {
     pub answers: Answers,
     /// A well-formed request of each API and version.
     pub samples: BTreeMap<(i16, i16), Bytes>,
+    /// The response decoder of each API.
+    decoders: BTreeMap<i16, Decoder>,
 }
+
+type Decoder = fn(i16, Bytes, &Names) -> Value;
 
 impl Table {
     pub fn start(config: &Path) -> Self {
@@ -54,6 +58,7 @@ impl Table {
             topic_ids: HashMap::new(),
             answers: Answers::default(),
             samples: BTreeMap::new(),
+            decoders: BTreeMap::new(),
         }
     }
 
@@ -109,14 +114,15 @@ impl Table {
         R::Response: Debug,
     {
         let (api, served) = served(R::KEY);
+        let decode: Decoder =
+            |version, frame, names| prune(names.tree(&decode_response::<R>(version, 1, frame)));
+        self.decoders.insert(R::KEY, decode);
         let mut asked = 0;
         for version in served.filter(|it| range.contains(it)) {
             let request = build(self, version);
             let frame = encode_request(version, 1, &request);
             let started = Instant::now();
-            let mut answer = self.outcome(&frame, |frame, names| {
-                prune(names.tree(&decode_response::<R>(version, 1, frame)))
-            });
+            let mut answer = self.outcome(&frame, |frame, names| decode(version, frame, names));
             if started.elapsed() > SLOW {
                 eprintln!("{api} v{version}, {row}: took {:?}", started.elapsed());
             }
@@ -126,6 +132,28 @@ impl Table {
             asked += 1;
         }
         assert!(asked > 0, "{api}, {row}: no version");
+    }
+
+    /// Sends a sample with a byte 0xff in its client id and in each name from [`Table::name`].
+    pub fn outcome_not_utf8(&mut self, key: i16, version: i16) -> Value {
+        const CLIENT_ID_AT: usize = 10;
+        let mut frame = self.samples[&(key, version)].to_vec();
+        frame[CLIENT_ID_AT] = 0xff;
+        let mut has_names = false;
+        for at in 1..frame.len() {
+            if frame[at..].starts_with(self.names.mark.as_bytes()) {
+                frame[at - 1] = 0xff;
+                has_names = true;
+            }
+        }
+        let decode = self.decoders[&key];
+        self.outcome(&frame, |frame, names| {
+            if has_names {
+                decode(version, frame, names)
+            } else {
+                "answered".into()
+            }
+        })
     }
 
     /// What a frame leads to. The connection is a new one afterwards if it has to be.
