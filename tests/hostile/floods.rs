@@ -2,22 +2,21 @@
 //! times as large.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DeleteTopicsRequest, DescribeConfigsRequest, DescribeGroupsRequest,
-    JoinGroupRequest, MetadataRequest,
+    DeleteGroupsRequest, DescribeConfigsRequest, DescribeGroupsRequest, JoinGroupRequest,
 };
 
-use super::support::batch::Batch;
-use super::support::calls::{create_topic, create_topics, name, produce_ok, text};
-use super::support::groups::{code, commit, find_coordinator, group_id, join, join_request, sync};
+use super::support::calls::{create_topic, text};
+use super::support::floods::{
+    ask, ask_for_member_ids, come_and_go_with_topics, commit_for_many_groups, join_again_and_again,
+};
+use super::support::groups::{commit, find_coordinator, group_id, join, join_request, sync};
 use super::support::wire::{Outcome, Wire};
 use super::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 use super::{beside_a_good_client, beside_a_good_client_of};
@@ -30,11 +29,6 @@ const GROUPS: &str = "group.initial.rebalance.delay.ms = 0\n\
 fn flood(count: usize) -> usize {
     let factor = std::env::var("RINGMAIN_FLOOD").map_or(1, |text| text.parse().expect("a number"));
     count * factor
-}
-
-/// Makes sure that a connection is served.
-fn ask(wire: &mut Wire) {
-    wire.call(9, &MetadataRequest::default().with_topics(Some(vec![])));
 }
 
 /// A group of one member that begins generation after generation, assigns and commits, beside the attack.
@@ -139,35 +133,6 @@ fn a_name_that_is_repeated_is_not_described_each_time() {
 
 // --- groups ----------------------------------------------------------------------------------
 
-/// Asks for ids that nobody will join with: half of them in one group.
-fn ask_for_member_ids(broker: &Broker, count: usize) {
-    let crowd = unique_topic("crowd");
-    let mut wire = broker.wire();
-    for number in 0..count {
-        let group = match number % 2 {
-            0 => crowd.clone(),
-            _ => format!("{crowd}-{number}"),
-        };
-        let answer = wire.call(4, &join_request(&group, "", "none")).error_code;
-        let is_expected = [code::MEMBER_ID_REQUIRED, code::COORDINATOR_NOT_AVAILABLE];
-        assert!(is_expected.contains(&answer), "{answer}");
-    }
-}
-
-/// The only member of a group wants a new generation again and again, and never asks for its assignment.
-fn join_again_and_again(broker: &Broker, count: usize) {
-    let group = unique_topic("restless");
-    let mut wire = broker.wire();
-    let mut member = String::new();
-    for number in 0..count {
-        let request = join_request(&group, &member, &format!("topic-{number}"));
-        let joined = join(&mut wire, 9, request);
-        if joined.error_code == 0 {
-            member = joined.member_id.to_string();
-        }
-    }
-}
-
 #[test]
 fn floods_of_joins_leave_other_groups_alone() {
     let broker = Settings::default().config(GROUPS).start();
@@ -227,21 +192,6 @@ fn members_that_never_ask_for_their_assignment_are_put_out() {
     });
 }
 
-/// Commits an offset for each of so many groups; returns those that had room.
-fn commit_for_many_groups(broker: &Broker, topic: &str, count: usize) -> Vec<String> {
-    let prefix = unique_topic("many");
-    let mut wire = broker.wire();
-    let mut taken = Vec::new();
-    for number in 0..count {
-        let group = format!("{prefix}-{number}");
-        match commit(&mut wire, &group, (-1, ""), topic, (0, 1)) {
-            0 => taken.push(group),
-            refusal => assert_eq!(refusal, code::COORDINATOR_NOT_AVAILABLE),
-        }
-    }
-    taken
-}
-
 #[test]
 fn groups_beyond_the_memory_for_them_are_refused_and_the_others_go_on() {
     if lacks_own_process("groups_beyond_the_memory_for_them_are_refused_and_the_others_go_on") {
@@ -268,119 +218,7 @@ fn groups_beyond_the_memory_for_them_are_refused_and_the_others_go_on() {
 
 // --- topics ----------------------------------------------------------------------------------
 
-/// Makes so many topics, a hundred at a time, and deletes them.
-fn come_and_go_with_topics(broker: &Broker, count: usize) {
-    let prefix = unique_topic("flood");
-    let mut wire = broker.wire();
-    wire.read_timeout(Duration::from_secs(120));
-    let names: Vec<String> = (0..count)
-        .map(|number| format!("{prefix}-{number}"))
-        .collect();
-    for names in names.chunks(100) {
-        let mut request = create_topics(&names[0], 1, &[]);
-        let topics = names.iter().map(|topic| {
-            let like_the_first = request.topics[0].clone();
-            like_the_first.with_name(name(topic))
-        });
-        request.topics = topics.collect();
-        let created = wire.call(7, &request);
-        assert!(created.topics.iter().all(|one| one.error_code == 0));
-    }
-    for names in names.chunks(100) {
-        let topics = names
-            .iter()
-            .map(|topic| DeleteTopicState::default().with_name(Some(name(topic))));
-        let request = DeleteTopicsRequest::default()
-            .with_topics(topics.collect())
-            .with_timeout_ms(60_000);
-        let deleted = wire.call(6, &request);
-        assert!(deleted.responses.iter().all(|one| one.error_code == 0));
-    }
-}
-
 #[test]
 fn thousands_of_topics_come_and_go() {
     beside_a_good_client(|broker| come_and_go_with_topics(broker, flood(2000)));
-}
-
-// --- figures ---------------------------------------------------------------------------------
-
-/// How long single records take, alone and beside each flood:
-/// `cargo test --release --test hostile -- --ignored --nocapture good_client`
-#[test]
-#[ignore = "a measurement"]
-fn what_floods_cost_a_good_client() {
-    type Flood = fn(&Broker, &AtomicBool);
-    fn again_and_again(stop: &AtomicBool, mut attack: impl FnMut()) {
-        while !stop.load(Ordering::Relaxed) {
-            attack();
-        }
-    }
-    let floods: [(&str, Flood); 7] = [
-        ("alone", |_, _| ()),
-        ("5,000 idle connections", |broker, stop| {
-            let mut open: Vec<Wire> = (0..5000).map(|_| broker.wire()).collect();
-            open.iter_mut().for_each(ask);
-            again_and_again(stop, || thread::sleep(Duration::from_millis(10)));
-        }),
-        ("connections that come and go", |broker, stop| {
-            again_and_again(stop, || ask(&mut broker.wire()));
-        }),
-        ("joins without a member id", |broker, stop| {
-            again_and_again(stop, || ask_for_member_ids(broker, 1000));
-        }),
-        ("a member that joins again and again", |broker, stop| {
-            again_and_again(stop, || join_again_and_again(broker, 1000));
-        }),
-        ("offsets of new groups", |broker, stop| {
-            let topic = unique_topic("offsets");
-            create_topic(&mut broker.wire(), &topic, 1);
-            again_and_again(stop, || {
-                commit_for_many_groups(broker, &topic, 1000);
-            });
-        }),
-        ("topics that come and go", |broker, stop| {
-            again_and_again(stop, || come_and_go_with_topics(broker, 1000));
-        }),
-    ];
-    ringmain::io::probe::raise_open_files_limit();
-    for (what, attack) in floods {
-        let config = "group.initial.rebalance.delay.ms = 0\n";
-        let broker = Settings::default().config(config).start();
-        find_coordinator(&mut broker.wire(), "any");
-        let (address, stop) = (broker.address(), AtomicBool::new(false));
-        thread::scope(|scope| {
-            scope.spawn(|| {
-                thread::sleep(Duration::from_secs(3));
-                println!("{what}: {}", delays(address, Duration::from_secs(15)));
-                stop.store(true, Ordering::Relaxed);
-            });
-            attack(&broker, &stop);
-        });
-    }
-}
-
-/// Sends a record every 5 ms or so, to two partitions in turn.
-fn delays(address: SocketAddr, length: Duration) -> String {
-    let topic = unique_topic("good");
-    let mut wire = Wire::connect(address);
-    create_topic(&mut wire, &topic, 2);
-    let started = Instant::now();
-    let mut delays = Vec::new();
-    while started.elapsed() < length {
-        let sent = Instant::now();
-        let partition = delays.len() as i32 % 2;
-        produce_ok(&mut wire, &topic, partition, Batch::of(&["a"]).build());
-        delays.push(sent.elapsed());
-        thread::sleep(Duration::from_millis(5));
-    }
-    delays.sort_unstable();
-    let at = |share: usize| delays[(delays.len() - 1) * share / 1000];
-    format!(
-        "{} records, p50 {:?}, p99 {:?}, p99.9 {:?}",
-        delays.len(),
-        at(500),
-        at(990),
-        at(999)
-    )
 }

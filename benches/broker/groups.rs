@@ -1,10 +1,4 @@
-//! Figures of groups, measured on demand with a release build:
-//!
-//! ```text
-//! cargo test --release --test group_speed -- --ignored --nocapture --test-threads 1
-//! ```
-
-mod support;
+//! Rebalance times, and the CPU cost of offset commits and heartbeats.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -18,12 +12,12 @@ use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, JoinGroupResponse};
 
-use support::calls::{create_topic, name, text};
-use support::groups::{
+use crate::support::calls::{create_topic, name, text};
+use crate::support::groups::{
     code, commit_request, find_coordinator, group_id, heartbeat, join, join_request, sync_request,
 };
-use support::wire::Wire;
-use support::{Settings, unique_topic};
+use crate::support::wire::Wire;
+use crate::support::{Settings, unique_topic};
 
 const MEMBERS: usize = 100;
 const PARTITIONS: usize = 1000;
@@ -48,9 +42,7 @@ fn sync(wire: &mut Wire, joined: &JoinGroupResponse, group: &str) -> i16 {
 
 /// How long all members take to have their partitions, once the group's first delay is over and when
 /// one of them asks for a rebalance.
-#[test]
-#[ignore = "a measurement"]
-fn a_hundred_members_over_a_thousand_partitions_settle() {
+pub fn a_hundred_members_over_a_thousand_partitions_settle() {
     const DELAY: Duration = Duration::from_millis(1000);
     let config = "group.initial.rebalance.delay.ms = 1000\n";
     let broker = Settings::default().config(config).start();
@@ -135,9 +127,7 @@ fn print_cost(what: &str, requests: usize, spent: Duration, elapsed: Duration) {
 
 /// What it costs the broker, which has one core to itself, to take ten thousand offsets a second: as
 /// consumers commit them, ten partitions in a request, and one by one.
-#[test]
-#[ignore = "a measurement"]
-fn ten_thousand_committed_offsets_a_second() {
+pub fn ten_thousand_committed_offsets_a_second() {
     let mut settings = Settings::default();
     settings.cores = settings.cores.split(',').next().unwrap().to_owned();
     let broker = settings.start();
@@ -175,9 +165,7 @@ fn ten_thousand_committed_offsets_a_second() {
 
 /// A group of the newer protocol: how long its members take to have their partitions when they come one
 /// after another, and what their heartbeats cost at Kafka's interval of five seconds.
-#[test]
-#[ignore = "a measurement"]
-fn a_thousand_members_of_the_newer_protocol() {
+pub fn a_thousand_members_of_the_newer_protocol() {
     const MEMBERS: usize = 1000;
     const ROUNDS: u32 = 10;
     let mut settings = Settings::default();
@@ -235,9 +223,7 @@ fn a_thousand_members_of_the_newer_protocol() {
 
 /// What the sockets alone cost of ten thousand commits a second: a server on the same core that answers
 /// as many requests of the same size with bytes that it has.
-#[test]
-#[ignore = "a measurement"]
-fn ten_thousand_requests_to_an_empty_server_a_second() {
+pub fn ten_thousand_requests_to_an_empty_server_a_second() {
     const REQUEST: [u8; 150] = [1; 150];
     const RESPONSE: [u8; 60] = [2; 60];
 
