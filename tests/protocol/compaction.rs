@@ -13,7 +13,9 @@ use crate::support::calls::{
     alter_brokers, create_topic_with, fetch_all, list_offsets, produce_ok,
 };
 use crate::support::wire::Wire;
-use crate::support::{Settings, eventually, foreign_bootstrap, lacks_own_process, unique_topic};
+use crate::support::{
+    Broker, Settings, eventually, foreign_bootstrap, lacks_own_process, unique_topic,
+};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const SEGMENT_BYTES: usize = 1 << 20;
@@ -78,7 +80,10 @@ fn rows(wire: &mut Wire, topic: &str) -> Vec<Row> {
 #[test]
 fn the_newest_record_of_each_key_stays() {
     let config = include_str!("compaction.toml");
-    let mut broker = Settings::default().config(config).start();
+    let mut broker = match foreign_bootstrap() {
+        Some(_) => Broker::start(),
+        None => Settings::default().config(config).start(),
+    };
     let mut wire = broker.wire();
     let topic = unique_topic("compacted");
     let settings = [
