@@ -251,6 +251,7 @@ struct Sample {
 }
 
 struct Soak {
+    cores: Option<[usize; 2]>,
     broker: Broker,
     shared: Arc<Shared>,
     started: Instant,
@@ -263,7 +264,7 @@ impl Soak {
     fn wait(&mut self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {
-            if let Some(cores) = pair_of_cores() {
+            if let Some(cores) = self.cores {
                 self.moves += 1;
                 let core = cores[self.moves % 2];
                 pin(
@@ -376,6 +377,7 @@ fn everything_at_once_stays_right_and_does_not_grow() {
         started: Instant::now(),
         last: (0, 0),
         moves: 0,
+        cores: pair_of_cores(),
     };
     let is_alive = |threads: &[thread::JoinHandle<()>]| {
         assert!(

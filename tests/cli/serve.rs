@@ -4,7 +4,6 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
@@ -21,7 +20,7 @@ use crate::support::calls::{
 };
 use crate::support::wire::{Wire, encode_request};
 use crate::support::{
-    Broker, Ended, RINGMAIN, Settings, eventually, foreign_bootstrap, run_to_end, temp_dir,
+    Broker, Ended, RINGMAIN, Settings, eventually, lacks_own_process, run_to_end, temp_dir,
     unique_topic,
 };
 
@@ -44,7 +43,7 @@ fn refused_config(toml: &str) -> Ended {
 }
 
 fn foreign() -> bool {
-    foreign_bootstrap().is_some()
+    lacks_own_process(&support::skip::current_test())
 }
 
 #[test]
@@ -493,16 +492,16 @@ fn a_data_directory_that_cannot_be_written_is_named() {
     let data = home.path().join("data");
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o555)).unwrap();
-    let mut command = Settings::default().command(&data);
+    let mut settings = Settings::default();
     if rustix::process::geteuid().is_root() {
-        command.uid(65534).gid(65534); // root writes everywhere
-        let mut probe = Command::new(RINGMAIN);
-        probe.arg("--version").uid(65534).gid(65534);
-        if probe.output().is_err() {
-            eprintln!("skipped: the user nobody cannot run {RINGMAIN}");
-            return;
-        }
+        // Without this capability, permissions apply to root too.
+        settings = settings.wrapper(&[
+            "setpriv",
+            "--inh-caps=-dac_override",
+            "--bounding-set=-dac_override",
+        ]);
     }
+    let command = settings.command(&data);
     let dir = data.display().to_string();
     assert_refused(&run_to_end(command), 1, &[&dir]);
     // A file where the directory should be.

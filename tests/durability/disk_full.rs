@@ -23,7 +23,7 @@ use crate::support::calls::{
 };
 use crate::support::groups;
 use crate::support::wire::Wire;
-use crate::support::{Broker, Settings, eventually, foreign_bootstrap, temp_dir};
+use crate::support::{Broker, Settings, eventually, lacks_own_process, temp_dir};
 
 /// Kafka's clients send again after these: KAFKA_STORAGE_ERROR and REQUEST_TIMED_OUT.
 const RETRIABLE: [i16; 2] = [56, 7];
@@ -207,7 +207,7 @@ fn delete_records(wire: &mut Wire, topic: &str, partition: i32, before: i64) {
 }
 
 fn is_skipped(test: &str) -> bool {
-    foreign_bootstrap().is_some() || is_unavailable(test, false)
+    lacks_own_process(test) || is_unavailable(test, false)
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::power::Random;
 use crate::power::device::{Device, Event, Loss, Recording, holds};
 use crate::power::filesystem::{Kind, Mounted, is_unavailable};
 use crate::power::workload::Model;
-use crate::support::{Broker, Settings, foreign_bootstrap, two_cores};
+use crate::support::{Broker, Settings, lacks_own_process, two_cores};
 
 const DEVICE_BYTES: usize = 192 << 20;
 /// Cuts of one workload; the next one goes on where the last cut left the disk.
@@ -37,7 +37,7 @@ fn number_from(variable: &str) -> Option<u64> {
 }
 
 fn is_skipped(test: &str) -> bool {
-    foreign_bootstrap().is_some() || is_unavailable(test, true)
+    lacks_own_process(test) || is_unavailable(test, true)
 }
 
 fn start(mounted: &Mounted, cores: &str) -> Broker {

@@ -535,7 +535,7 @@ fn unknown_tags_are_skipped() {
 #[test]
 fn no_feature_is_finalized_before_it_is_there() {
     let broker = Broker::start();
-    if broker.is_foreign() {
+    if crate::support::lacks_own_process("no_feature_is_finalized_before_it_is_there") {
         return;
     }
     let mut wire = broker.wire();

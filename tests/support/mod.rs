@@ -10,6 +10,7 @@ pub mod batch;
 pub mod calls;
 pub mod floods;
 pub mod groups;
+pub mod skip;
 pub mod transactions;
 pub mod wire;
 
@@ -46,7 +47,7 @@ pub fn foreign_bootstrap() -> Option<String> {
 pub fn lacks_own_process(test: &str) -> bool {
     let foreign = foreign_bootstrap().is_some();
     if foreign {
-        eprintln!("{test}: skipped, it needs a process of its own");
+        skip::report(test, "it cannot run against RINGMAIN_TEST_BOOTSTRAP");
     }
     foreign
 }
@@ -89,10 +90,16 @@ pub fn two_cores() -> String {
     cores.join(",")
 }
 
-/// The two cores of the tests' brokers; nothing on a machine with one.
+/// The two cores of the tests' brokers; with only one, the caller is reported as skipped.
 pub fn pair_of_cores() -> Option<[usize; 2]> {
     let list = two_cores();
-    let (first, second) = list.split_once(',')?;
+    let Some((first, second)) = list.split_once(',') else {
+        skip::unsupported(
+            &skip::current_test(),
+            "checks that need two cores cannot run on one",
+        );
+        return None;
+    };
     Some([first.parse().ok()?, second.parse().ok()?])
 }
 

@@ -11,10 +11,7 @@ use tempfile::TempDir;
 
 use super::Random;
 use super::device::Device;
-use crate::support::temp_dir;
-
-/// Set where the tests must run: what is missing is then a failure.
-const REQUIRED: &str = "RINGMAIN_REQUIRE_POWER_CUT";
+use crate::support::{skip, temp_dir};
 
 /// True, after a word on stderr, where this machine cannot run the test.
 ///
@@ -28,9 +25,7 @@ pub fn is_unavailable(test: &str, needs_fuse: bool) -> bool {
         found = FUSE.get_or_init(try_fuse).clone();
     }
     let Err(reason) = found else { return false };
-    let is_required = std::env::var(REQUIRED).is_ok_and(|value| value == "1");
-    assert!(!is_required, "{test}: {REQUIRED}=1, but {reason}");
-    eprintln!("{test}: skipped, {reason}");
+    skip::unsupported(test, &reason);
     true
 }
 
