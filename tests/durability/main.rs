@@ -12,4 +12,5 @@ mod crash;
 mod disk_full;
 mod folder_names;
 mod power_cut;
+mod upgrade;
 mod verify;

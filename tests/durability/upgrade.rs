@@ -1,0 +1,136 @@
+//! Data directories of released versions open with nothing lost.
+//!
+//! Each archive in `tests/fixtures` holds a data directory and a [`manifest`] of what was written to it.
+//! Archives are never rewritten. `tests/fixtures/generate` adds those of another version.
+
+mod check;
+mod manifest;
+mod write;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::support::batch::HEADER_BYTES;
+use crate::support::{
+    RINGMAIN, Settings, lacks_own_process, pair_of_cores, skip, temp_dir, two_cores,
+};
+use manifest::Manifest;
+
+const CONFIG: &str = include_str!("upgrade/broker.toml");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+
+#[test]
+fn released_directories_open_on_the_two_cores_that_wrote_them() {
+    if pair_of_cores().is_some() {
+        open_archives(&two_cores());
+    }
+}
+
+#[test]
+fn released_directories_open_on_one_core() {
+    open_archives(two_cores().split(',').next().unwrap());
+}
+
+/// Also the generator: with `RINGMAIN_FIXTURE_OUTPUT=DIR` it leaves a copy of both directories there.
+#[test]
+fn freshly_written_directories_open() {
+    if lacks_own_process(&skip::current_test()) {
+        return;
+    }
+    for ending in ["clean", "killed"] {
+        let home = temp_dir();
+        let data = home.path().join("data");
+        let mut broker = Settings::default().config(CONFIG).data_dir(&data).start();
+        let manifest = write::everything(&mut broker);
+        match ending {
+            "clean" => broker.stop(),
+            _ => broker.kill(),
+        }
+        manifest.save(home.path());
+        if let Some(output) = std::env::var_os("RINGMAIN_FIXTURE_OUTPUT") {
+            run(Command::new("cp")
+                .arg("-r")
+                .arg(home.path())
+                .arg(Path::new(&output).join(ending)));
+        }
+        open(home.path(), &two_cores());
+    }
+}
+
+#[test]
+fn the_first_release_left_empty_segments_and_records_only_in_the_commit_log() {
+    for (ending, is_written_back) in [("clean", true), ("killed", false)] {
+        let home = unpack(&Path::new(FIXTURES).join(format!("9c774e8-{ending}.tar.gz")));
+        let segments = |partition: &str| {
+            let paths = files(&home.path().join("data").join(partition), "log");
+            paths.into_iter().map(|path| fs::read(path).unwrap())
+        };
+        assert!(
+            segments("compacted-0").any(|bytes| bytes.len() == HEADER_BYTES),
+            "{ending}"
+        );
+        let has_last = segments("codecs-0")
+            .any(|bytes| String::from_utf8_lossy(&bytes).contains("last-record"));
+        assert_eq!(has_last, is_written_back, "{ending}");
+    }
+}
+
+fn open_archives(cores: &str) {
+    if lacks_own_process(&skip::current_test()) {
+        return;
+    }
+    let mut archives = files(Path::new(FIXTURES), "gz");
+    archives.retain(|path| {
+        ["-clean.tar.gz", "-killed.tar.gz"]
+            .iter()
+            .any(|end| path.to_string_lossy().ends_with(end))
+    });
+    assert!(archives.len() >= 2, "{archives:?}");
+    for archive in archives {
+        println!("{}", archive.display());
+        open(unpack(&archive).path(), cores);
+    }
+}
+
+/// Checks the directory as found, continues its clients' work, and checks again after a kill.
+fn open(home: &Path, cores: &str) {
+    let data = home.join("data");
+    let verify = || run(Command::new(RINGMAIN).args(["log", "verify"]).arg(&data));
+    verify();
+    let mut manifest = Manifest::load(home);
+    let mut settings = Settings::default().config(CONFIG).data_dir(&data);
+    settings.cores = cores.to_owned();
+    let mut broker = settings.start();
+    check::everything(&mut broker.wire(), &manifest);
+    write::resume(&mut broker.wire(), &mut manifest);
+    broker.kill_and_restart();
+    check::everything(&mut broker.wire(), &manifest);
+    broker.stop();
+    verify();
+}
+
+fn unpack(archive: &Path) -> tempfile::TempDir {
+    let home = temp_dir();
+    // With -m, files are as young as after a real upgrade.
+    run(Command::new("tar")
+        .arg("-xzmf")
+        .arg(archive)
+        .arg("-C")
+        .arg(home.path()));
+    home
+}
+
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.extension().is_some_and(|it| it == extension))
+        .collect()
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().expect("the command starts");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
