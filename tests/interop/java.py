@@ -1,11 +1,13 @@
 """Apache Kafka's own tools: DumpLogSegments on our files, the console clients and admin tools."""
 
+import contextlib
 import glob
 import json
 import os
 import re
 import subprocess
 import time
+import uuid
 
 from install import install
 
@@ -29,13 +31,29 @@ class Kafka:
         # Short runs on few cores: compiling well costs more than it brings.
         quick = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
         self.java = ["java", *quick, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path]
+        self.can_share = "sharing" in subprocess.check_output(["java", "--version"], text=True)
+
+    @contextlib.contextmanager
+    def class_sharing(self, name):
+        """JVM options that archive a tool's classes in its first run, so that later runs start faster."""
+        archive = os.path.join(self.jars, f"{name}.jsa")
+        if not self.can_share or "." not in name:  # our own classes are in no jar and cannot be archived
+            yield []
+        elif os.path.exists(archive):
+            yield ["-Xlog:disable", f"-XX:SharedArchiveFile={archive}"]
+        else:
+            partial = f"{archive}.{uuid.uuid4()}"
+            yield ["-Xlog:disable", f"-XX:ArchiveClassesAtExit={partial}", "-cp", f"{self.jars}/*"]
+            if os.path.exists(partial):
+                os.replace(partial, archive)
 
     def tool(self, name, *words, stdin=None, timeout=180):
         """What it prints; the exit code must be 0."""
-        done = subprocess.run(
-            [*self.java, name, *words],
-            input=stdin, stdout=subprocess.PIPE, stderr=subprocess.PIPE, timeout=timeout, text=True,
-        )
+        with self.class_sharing(name) as options:
+            done = subprocess.run(
+                [*self.java, *options, name, *words],
+                input=stdin, stdout=subprocess.PIPE, stderr=subprocess.PIPE, timeout=timeout, text=True,
+            )
         assert done.returncode == 0, f"{name} {words}: exit code {done.returncode}\n{done.stdout}\n{done.stderr}"
         return done.stdout
 
