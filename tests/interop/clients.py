@@ -7,6 +7,7 @@ import sys
 import tempfile
 import time
 import traceback
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
@@ -32,6 +33,7 @@ class Client:
     assignor: list = field(default_factory=list)
     groups: bool = True
     lacks: set = field(default_factory=set)
+    unreadable: tuple = ()  # cases of `prepared.py` that it cannot read from Apache Kafka either
 
 
 CLIENTS = [
@@ -52,14 +54,20 @@ CLIENTS = [
     Client("franz-go-range", "go", ["franz"], assignor=["range"]),
     Client("sarama", "go", ["sarama"], assignor=["range"]),
     Client("sarama-newest", "go", ["sarama", "SARAMA_VERSION=4.1.0"], assignor=["sticky"]),
-    Client("kafka-go", "go", ["segmentio"], assignor=["range"], lacks={"transactions"}),
+    Client(
+        "kafka-go", "go", ["segmentio"], assignor=["range"], lacks={"transactions", "read_committed"},
+        unreadable=("emptied batches",),  # it panics: "markRead: negative count"
+    ),
     Client("kafkajs", "node", ["kafkajs.js"]),
     Client(
         "platformatic", "node", ["platformatic.js"],
         codecs=EVERY_CODEC[:-1],  # zstd needs Node 22
         lacks={"transactions"},
     ),
-    Client("rskafka", "rust", [], groups=False, lacks={"config", "at", "alter"}),
+    Client(
+        "rskafka", "rust", [], groups=False, lacks={"config", "at", "alter"},
+        unreadable=("emptied batches", "aborted transactions"),  # it cannot parse a transaction marker
+    ),
 ]
 
 
@@ -102,7 +110,9 @@ class Go:
     def __init__(self, target):
         self.folder = os.path.join(target, "interop", "go")
         os.makedirs(self.folder, exist_ok=True)
-        build = ["go", "build", "-o", self.folder, "./..."]
+        # The programs run for seconds: optimisation and debug information cost more than they save.
+        quick = ["-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-buildvcs=false"]
+        build = ["env", "CGO_ENABLED=0", "go", "build", *quick, "-o", self.folder, "./..."]
         subprocess.run(build, cwd=os.path.join(HERE, "go"), check=True, timeout=900)
 
     def command(self, program):
@@ -147,6 +157,21 @@ class Rust:
 LANGUAGES = {"go": Go, "java": Java, "node": Node, "python": Python, "rust": Rust}
 
 
+def install_all(target):
+    for language in LANGUAGES.values():
+        language(target)
+
+
+def prepare_topic(bootstrap, python, omitted):
+    """Writes the topic of `prepared.py` and returns its name."""
+    topic = f"prepared-{uuid.uuid4()}"
+    environment = {**os.environ, **python.environment()}
+    environment["PYTHONPATH"] += os.pathsep + HERE
+    command = [*python.command(["prepare.py"]), bootstrap, topic, *omitted]
+    subprocess.run(command, env=environment, check=True, timeout=600)
+    return topic
+
+
 def run_all(bootstrap, target, names, records, sabotage=None, at_once=4):
     """Runs the clients' scenarios, some at a time; returns how many passed and how many failed.
 
@@ -155,17 +180,21 @@ def run_all(bootstrap, target, names, records, sabotage=None, at_once=4):
     if sabotage == "commit":
         clients = [client for client in clients if client.groups]
     languages = {name: LANGUAGES[name](target) for name in sorted({client.language for client in clients})}
+    python, variants = Python(target), {client.unreadable for client in clients}
+    with ThreadPoolExecutor() as pool:
+        topics = dict(zip(variants, pool.map(lambda it: prepare_topic(bootstrap, python, it), variants)))
 
     def run(client):
+        prepared = topics[client.unreadable]
         with tempfile.TemporaryFile("w+") as log:
-            return run_one(bootstrap, client, languages[client.language], records, sabotage, log)
+            return run_one(bootstrap, client, languages[client.language], prepared, records, sabotage, log)
 
     with ThreadPoolExecutor(at_once) as pool:
         passed = sum(pool.map(run, clients))
     return passed, len(clients) - passed
 
 
-def run_one(bootstrap, client, language, records, sabotage, log):
+def run_one(bootstrap, client, language, prepared, records, sabotage, log):
     environment = {**os.environ, **language.environment()}
 
     def start(*words):
@@ -175,7 +204,7 @@ def run_one(bootstrap, client, language, records, sabotage, log):
     started = time.monotonic()
     name = f"{client.name}-{os.getpid()}-{int(time.time())}"
     try:
-        found = Scenario(client, start, name, records, sabotage).run()
+        found = Scenario(client, start, name, prepared, records, sabotage).run()
         passed = not sabotage
     except Failure as failure:
         found, passed = failure, bool(sabotage)
@@ -184,6 +213,8 @@ def run_one(bootstrap, client, language, records, sabotage, log):
     except Exception:
         found, passed = traceback.format_exc(), False
     print(f"  {client.name}: {found} ({time.monotonic() - started:.1f} s)", flush=True)
+    for case in client.unreadable:
+        print(f"    SKIPPED {case}: {client.name} cannot read them from Apache Kafka either", flush=True)
     if not passed:
         log.seek(0)
         print("".join(f"    {line}" for line in log.readlines()[-30:]), end="", flush=True)

@@ -34,6 +34,7 @@ import subprocess
 import threading
 import time
 
+from prepared import CASES
 from waiting import PATIENCE_S, TooLate, wait_for
 
 PARTITIONS = 4
@@ -191,15 +192,19 @@ def check_contents(found, expected, what):
 class Scenario:
     """One client against one broker. `start` starts its program with further words."""
 
-    def __init__(self, client, start, name, records, sabotage=None):
+    def __init__(self, client, start, name, prepared, records, sabotage=None):
         self.client, self.start, self.records, self.sabotage = client, start, records, sabotage
         self.topic = self.group = name
+        self.prepared = prepared
         self.programs = []
         self.assignors = itertools.cycle(client.assignor)
 
     def run(self):
         """Returns a line that says what was done."""
         try:
+            # It joins its group and reads while the other steps run.
+            group = [f"{self.group}-prepared", *self.client.assignor[-1:]] if self.client.groups else []
+            reader = self.program(self.prepared, *group)
             self.admin = self.program()
             self.admin.ask(
                 "create", topic=self.topic, partitions=PARTITIONS, config={"retention.ms": "86400000"}
@@ -208,7 +213,8 @@ class Scenario:
             summary = self.groups() if self.client.groups else self.without_groups()
             self.administration()
             self.admin.leave()
-            return f"{len(self.feed.expected)} records, {summary}"
+            self.check_prepared(reader)
+            return f"{len(self.feed.expected)} records, {summary}; {len(reader.lines)} around gaps"
         finally:
             for program in self.programs:
                 program.kill()
@@ -232,6 +238,30 @@ class Scenario:
             members[0].wait_for(enough, what)
         finally:
             check_contents(contents(*members)[0], expected, what)
+
+    def check_prepared(self, reader):
+        """Compacted logs, aborted transactions and a deleted prefix: each record once and in order."""
+        cases = [case for case in CASES if case.name not in self.client.unreadable]
+        read_committed = "read_committed" not in self.client.lacks
+        expected = {case.name: case.expected(read_committed) for case in cases}
+
+        def unfinished():
+            found = contents(reader)[0]
+            return [name for name, records in expected.items() if max(records) not in found]
+
+        try:
+            reader.wait_for(lambda: not unfinished(), "the prepared topic")
+        except (TooLate, Failure) as error:
+            raise Failure(f"{error}; stuck in: {', '.join(unfinished())}") from None
+        reader.leave()
+        found = contents(reader)[0]
+        for case in cases:
+            # A client that does not filter transactions also hands out their markers.
+            ignored = set() if read_committed else case.markers()
+            offsets = [line["offset"] for line in reader.lines if line["partition"] == case.partition]
+            order = [(case.partition, offset) for offset in offsets if offset not in ignored]
+            check_contents({place: found[place] for place in order}, expected[case.name], case.name)
+            check(order, sorted(expected[case.name]), f"{case.name}: order")
 
     def without_groups(self):
         self.feed.send(self.records)

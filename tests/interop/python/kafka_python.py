@@ -84,6 +84,7 @@ def consume(bootstrap, topic, group):
         auto_offset_reset="earliest",
         enable_auto_commit=False,
         heartbeat_interval_ms=500,
+        isolation_level="read_committed",
     )
     stop = leaving()
     while not stop.is_set():

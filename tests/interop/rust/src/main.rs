@@ -140,7 +140,8 @@ async fn partitions(client: &Client, topic: &str) -> Result<Vec<PartitionClient>
 async fn read(client: &Client, topic: &str) -> Result<()> {
     for partition in partitions(client, topic).await? {
         tokio::spawn(async move {
-            let mut offset = 0;
+            let earliest = partition.get_offset(OffsetAt::Earliest).await;
+            let mut offset = earliest.expect("the log start offset");
             loop {
                 let (records, _) = partition
                     .fetch_records(offset, 1..1_000_000, 500)
