@@ -19,6 +19,7 @@ fn the_page_matches_the_settings_table() {
         MARKER,
         &sections("broker", broker_settings()),
         &sections("topic", topic_settings()),
+        &sections("group", super::group::ROWS.iter()),
     ]
     .concat();
     if std::env::var_os("RINGMAIN_UPDATE_DOCS").is_some() {
