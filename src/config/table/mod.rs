@@ -273,8 +273,11 @@ fn nearest(
     unknown: &str,
     settings: impl Iterator<Item = &'static Setting>,
 ) -> Option<&'static str> {
-    let distance_max = (unknown.chars().count() / 3).max(2);
+    let chars = unknown.chars().count();
+    let distance_max = (chars / 3).max(2);
     settings
+        // A lower bound of the distance, which is expensive for a client's long key.
+        .filter(|setting| setting.name.len().abs_diff(chars) <= distance_max)
         .map(|setting| {
             (
                 strsim::damerau_levenshtein(unknown, setting.name),
