@@ -89,7 +89,7 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
     let image = broker.image();
     let partition = topic.partition(partition_of_group(key, topic.partitions.len()));
     let leader = partition.and_then(|partition| image.broker(partition.leader));
-    leader.cloned().ok_or(unavailable)
+    Ok(broker.as_advertised(leader.ok_or(unavailable)?))
 }
 
 pub async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {

@@ -69,6 +69,7 @@ pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -
         .with_brokers(
             image
                 .brokers()
+                .map(|node| broker.as_advertised(node))
                 .map(|node| {
                     MetadataResponseBroker::default()
                         .with_node_id(BrokerId(node.id.0))
@@ -212,6 +213,7 @@ pub fn describe_cluster(
         .with_brokers(
             image
                 .brokers()
+                .map(|node| broker.as_advertised(node))
                 .map(|node| {
                     DescribeClusterBroker::default()
                         .with_broker_id(BrokerId(node.id.0))

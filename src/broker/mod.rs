@@ -36,8 +36,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::base::{NodeId, PartitionIndex};
-use crate::cluster::{ControlHandle, MetadataImage, TopicImage};
-use crate::config::BrokerConfig;
+use crate::cluster::{BrokerImage, ControlHandle, MetadataImage, TopicImage};
+use crate::config::{BrokerConfig, Endpoint};
 use crate::io::local::Semaphore;
 use crate::protocol::fetch::TopicRef;
 use crate::shard::Shard;
@@ -45,12 +45,14 @@ use crate::shard::messages::PartitionKey;
 use fetch_session::FetchSessionCache;
 use producer_ids::ProducerIds;
 
-/// One shard's part of the broker: it serves the connections that the shard accepted.
+/// One shard's part of the broker: it serves the connections that the shard accepted on one listener.
 pub struct Broker {
     shard: Rc<Shard>,
     control: ControlHandle,
-    fetch_sessions: RefCell<FetchSessionCache>,
-    producer_ids: ProducerIds,
+    /// This node's address on the listener; `None` for the one that it registered.
+    advertised: Option<Endpoint>,
+    fetch_sessions: Rc<RefCell<FetchSessionCache>>,
+    producer_ids: Rc<ProducerIds>,
     /// Descriptions of thousands of topics take milliseconds and megabytes each: they are made one at a
     /// time, and others have their turn between them.
     describing: Semaphore,
@@ -63,9 +65,38 @@ impl Broker {
         Self {
             shard,
             control,
-            fetch_sessions: RefCell::new(sessions),
-            producer_ids: ProducerIds::default(),
+            advertised: None,
+            fetch_sessions: Rc::new(RefCell::new(sessions)),
+            producer_ids: Rc::default(),
             describing: Semaphore::new(1),
+        }
+    }
+
+    /// The same broker, for a listener whose clients reach this node at `advertised`.
+    pub(crate) fn on_listener(&self, advertised: Endpoint) -> Self {
+        Self {
+            shard: Rc::clone(&self.shard),
+            control: self.control.clone(),
+            advertised: Some(advertised),
+            fetch_sessions: Rc::clone(&self.fetch_sessions),
+            producer_ids: Rc::clone(&self.producer_ids),
+            describing: self.describing.clone(),
+        }
+    }
+
+    /// A node with the address that clients of this listener must use. Every address in a response comes from here.
+    fn as_advertised(&self, node: &BrokerImage) -> BrokerImage {
+        let own = self
+            .advertised
+            .clone()
+            .filter(|_| node.id == self.node_id());
+        match own {
+            Some(Endpoint { host, port }) => BrokerImage {
+                host,
+                port,
+                ..node.clone()
+            },
+            None => node.clone(),
         }
     }
 

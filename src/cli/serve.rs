@@ -1,5 +1,7 @@
 //! `ringmain serve`: puts the parts of the broker together and runs them.
 
+mod listeners;
+
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,7 +26,7 @@ use crate::cluster::{
     BrokerImage, Command, ControlHandle, ControllerContext, Defaults, MetadataImage,
     control_channel,
 };
-use crate::config::network::{ConnectionLimits, NetworkLimits};
+use crate::config::network::ConnectionLimits;
 use crate::config::{
     BrokerConfig, BrokerSettings, ConfigError, Endpoint, Entries, Overrides, TopicDefaults, alter,
     format_cores,
@@ -32,12 +34,12 @@ use crate::config::{
 use crate::io::blocks;
 use crate::io::open_files::OpenFiles;
 use crate::io::probe;
-use crate::io::socket::{BoundListener, probe_address};
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{MetricsRegistry, logging};
 use crate::protocol::versions;
 use crate::shard::sweep::sweep_data_dir;
 use crate::shard::{Shards, ShardsHandle, ShardsSetup, broker_config};
+use listeners::{Listeners, cannot_listen};
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_PATIENCE: Duration = Duration::from_secs(10);
@@ -62,7 +64,7 @@ pub struct ServeArgs {
     /// Data directory; cannot be an Apache Kafka log directory [default: ./ringmain-data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Listen address for Kafka clients; port 0 picks a free port [default: 127.0.0.1:9092]
+    /// Address of the first client listener; port 0 picks a free port [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
     /// Admin HTTP address (/metrics, /healthz, /readyz) [default: 127.0.0.1:9644]
@@ -138,14 +140,13 @@ struct Node {
     directory: DataDirectory,
     store: LocalMetadataStore,
     image: MetadataImage,
-    kafka: SocketAddr,
-    listeners: Vec<BoundListener>,
+    listeners: Listeners,
     admin: std::net::TcpListener,
 }
 
 impl Node {
     fn open(config: BrokerConfig, cores: Vec<usize>) -> Result<Self, Failure> {
-        let listen = resolve(&config.listen, "listeners")?;
+        let addresses = listeners::resolve_all(&config)?;
         let admin = resolve(&config.admin, "ringmain.admin.listener")?;
         let directory =
             DataDirectory::open(&config.data_dir, config.node_id).map_err(Failure::run)?;
@@ -171,19 +172,7 @@ impl Node {
                 config.data_dir.display()
             ))
         })?;
-        let cannot_listen = |address: SocketAddr, option: &str, error: std::io::Error| {
-            Failure::run(format!(
-                "cannot listen on {address}: {error}; stop what uses it, or choose another with {option}"
-            ))
-        };
-        let kafka =
-            probe_address(listen).map_err(|error| cannot_listen(listen, "--listen", error))?;
-        let limits = NetworkLimits::from_settings(&config.settings);
-        let listeners = cores
-            .iter()
-            .map(|_| BoundListener::bind(kafka)?.limited(&limits, cores.len()))
-            .collect::<Result<_, _>>()
-            .map_err(|error| cannot_listen(kafka, "--listen", error))?;
+        let listeners = Listeners::bind(&config, addresses, cores.len())?;
         let admin = std::net::TcpListener::bind(admin)
             .map_err(|error| cannot_listen(admin, "--admin", error))?;
         let config = Arc::new(config);
@@ -193,7 +182,6 @@ impl Node {
             directory,
             store,
             image,
-            kafka,
             listeners,
             admin,
         })
@@ -208,18 +196,27 @@ impl Node {
         let registry = Arc::new(MetricsRegistry::new(&self.cores));
         let (control, receiver) = control_channel();
         let service_control = control.clone();
+        self.listeners.log();
+        let Listeners {
+            sockets,
+            bound,
+            advertised,
+            ..
+        } = self.listeners;
+        let registered = advertised[0].clone();
         let setup = ShardsSetup {
             config: Arc::clone(&self.config),
             cores: self.cores.clone(),
             image: Arc::new(self.image.clone()),
-            listeners: self.listeners,
+            listeners: sockets,
             open_files,
             metrics: registry.shards().to_vec(),
             probe_file: self.config.data_dir.join("ringmain.json"),
         };
-        let shards = Shards::spawn(setup, move |shard| {
+        let shards = Shards::spawn_with_listeners(setup, move |shard| {
             let broker = Broker::new(shard, service_control.clone());
-            BrokerService(Rc::new(broker))
+            let service = |address| BrokerService(Rc::new(broker.on_listener(address)));
+            advertised.iter().cloned().map(service).collect()
         })
         .map_err(Failure::run)?;
         let admin_address = self.admin.local_addr().map_err(Failure::run)?;
@@ -245,10 +242,10 @@ impl Node {
             .spawn(move || control_thread.run())
             .map_err(Failure::run)?;
         if shards.wait_ready() {
-            register(&self.config, self.kafka, control)?;
+            register(&self.config, registered, control)?;
             if block_on(shards.handle().start()) {
                 state.set_ready();
-                announce(&self.config, &self.cores, self.kafka, admin_address);
+                announce(&self.config, &self.cores, bound[0], admin_address);
             } else {
                 block_on(shards.handle().stop());
             }
@@ -268,15 +265,9 @@ impl Node {
 /// Makes the broker part of its cluster's metadata.
 fn register(
     config: &BrokerConfig,
-    kafka: SocketAddr,
+    Endpoint { host, port }: Endpoint,
     control: ControlHandle,
 ) -> Result<(), Failure> {
-    let (host, port) = match &config.advertised {
-        // A port that was picked at the start is what clients must be told.
-        Some(Endpoint { host, port: 0 }) => (host.clone(), kafka.port()),
-        Some(Endpoint { host, port }) => (host.clone(), *port),
-        None => (config.listen.host.clone(), kafka.port()),
-    };
     let broker = BrokerImage {
         id: config.node_id,
         host,

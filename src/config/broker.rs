@@ -6,10 +6,11 @@ use std::time::Duration;
 use crate::base::NodeId;
 
 use super::cores::CoreSelection;
-use super::endpoint::{Endpoint, Listener, parse_listeners};
+use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::groups::GroupsConfig;
 use super::layers::{BrokerSettings, Entries, Reader};
+use super::listeners::{ClientListener, client_listeners};
 use super::pinned::PinnedPartition;
 use super::topic::{TopicConfig, TopicDefaults};
 use super::transactions::TransactionsConfig;
@@ -23,7 +24,7 @@ pub struct BrokerConfig {
     pub node_id: NodeId,
     pub rack: Option<String>,
     pub data_dir: PathBuf,
-    /// Where Kafka clients connect to; port 0 picks one.
+    /// The first listener for Kafka clients; port 0 picks one.
     pub listen: Endpoint,
     /// What clients are told instead of the address bound; port 0 stands for the port bound.
     pub advertised: Option<Endpoint>,
@@ -74,10 +75,6 @@ pub struct BrokerConfig {
 }
 
 impl BrokerConfig {
-    pub(crate) fn producer_state_bytes(&self) -> usize {
-        Reader(|name: &str| self.settings.value(name)).unsigned("ringmain.producer.state.bytes")
-    }
-
     /// Derives everything from checked layers. The problems that remain are those of settings
     /// that do not fit each other.
     pub fn from_settings(settings: BrokerSettings) -> Result<Self, Vec<Problem>> {
@@ -172,6 +169,15 @@ impl BrokerConfig {
         let directories = directories.map(|text| ("log.dirs".to_owned(), text));
         changed.settings.static_entries.extend(directories);
         Ok(changed)
+    }
+
+    /// In the order of `listeners`; never empty.
+    pub(crate) fn client_listeners(&self) -> Vec<ClientListener> {
+        client_listeners(&self.settings).expect("`from_settings` checked the listeners")
+    }
+
+    pub(crate) fn producer_state_bytes(&self) -> usize {
+        self.unsigned("ringmain.producer.state.bytes")
     }
 
     pub(crate) fn offsets_commit_timeout(&self) -> Duration {
@@ -273,85 +279,10 @@ fn cores(settings: &BrokerSettings) -> Result<CoreSelection, Problem> {
     })
 }
 
-/// The address to bind and the one to advertise.
+/// The address to bind and the one to advertise, of the first client listener.
 fn listeners(settings: &BrokerSettings) -> Result<(Endpoint, Option<Endpoint>), Problem> {
-    let listener = single_listener(settings, "listeners")?
-        .ok_or_else(|| Problem::unusable("listeners", "names no listener for clients"))?;
-    let advertised = single_listener(settings, "advertised.listeners")?;
-    match &advertised {
-        Some(advertised) if advertised.name != listener.name => Err(Problem::unusable(
-            "advertised.listeners",
-            format!(
-                "names the listener {}, but `listeners` has {}",
-                advertised.name, listener.name
-            ),
-        )),
-        Some(advertised) if advertised.endpoint.is_wildcard() => Err(Problem::unusable(
-            "advertised.listeners",
-            "holds a wildcard address, which no client can connect to; name this host's own",
-        )),
-        None if listener.endpoint.is_wildcard() => Err(Problem::unusable(
-            "listeners",
-            format!(
-                "has the wildcard address `{}`, which no client can connect to; \
-                 set `advertised.listeners` to the address that clients use",
-                listener.endpoint
-            ),
-        )),
-        _ => Ok((
-            listener.endpoint,
-            advertised.map(|advertised| advertised.endpoint),
-        )),
-    }
-}
-
-/// The one client listener of a list, those of controllers left out.
-fn single_listener(
-    settings: &BrokerSettings,
-    key: &'static str,
-) -> Result<Option<Listener>, Problem> {
-    let reader = Reader(|name: &str| settings.value(name));
-    let text = reader.text(key).unwrap_or_default();
-    let controllers = reader.text("controller.listener.names").unwrap_or_default();
-    let is_controller = |name: &str| {
-        let mut names = controllers.split(',').map(str::trim);
-        names.any(|controller| controller.eq_ignore_ascii_case(name))
-    };
-    let mut listeners =
-        parse_listeners(&text).map_err(|sentence| Problem::unusable(key, sentence))?;
-    listeners.retain(|listener| !is_controller(&listener.name));
-    let protocols = reader
-        .text("listener.security.protocol.map")
-        .unwrap_or_default();
-    for listener in &listeners {
-        let protocol = protocol_of(&listener.name, &protocols).ok_or_else(|| {
-            let sentence = format!(
-                "has the listener {}, which `listener.security.protocol.map` does not name",
-                listener.name
-            );
-            Problem::unusable(key, sentence)
-        })?;
-        if protocol != "PLAINTEXT" {
-            let sentence =
-                format!("has a listener of protocol {protocol}; only PLAINTEXT is supported yet");
-            return Err(Problem::unusable(key, sentence));
-        }
-    }
-    if listeners.len() > 1 {
-        let sentence = format!(
-            "has {} client listeners; one is supported yet",
-            listeners.len()
-        );
-        return Err(Problem::unusable(key, sentence));
-    }
-    Ok(listeners.pop())
-}
-
-fn protocol_of(listener: &str, map: &str) -> Option<String> {
-    map.split(',')
-        .filter_map(|entry| entry.trim().split_once(':'))
-        .find(|(name, _)| name.eq_ignore_ascii_case(listener))
-        .map(|(_, protocol)| protocol.to_ascii_uppercase())
+    let first = client_listeners(settings)?.swap_remove(0);
+    Ok((first.bind, first.advertised))
 }
 
 /// This broker stands alone: what would make it part of a cluster is refused.

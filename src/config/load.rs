@@ -163,7 +163,7 @@ impl Loading {
     fn apply_command_line(&mut self, overrides: &Overrides) {
         if let Some(listen) = &overrides.listen {
             match listen.parse::<super::endpoint::Endpoint>() {
-                Ok(endpoint) => self.set("listeners", format!("PLAINTEXT://{endpoint}")),
+                Ok(endpoint) => self.apply_listen(&endpoint),
                 Err(problem) => self.option_problem("--listen", problem),
             }
         }
@@ -185,6 +185,20 @@ impl Loading {
         if let Some(data_dir) = &overrides.data_dir {
             self.set("log.dirs", data_dir.to_string_lossy().into_owned());
         }
+    }
+
+    fn apply_listen(&mut self, endpoint: &super::endpoint::Endpoint) {
+        let settings = BrokerSettings {
+            static_entries: self.entries.clone(),
+            ..BrokerSettings::default()
+        };
+        let (listeners, problem) = super::listeners::with_listen_option(&settings, endpoint);
+        if let (Some(problem), Some(place)) = (problem, self.places.get("listeners")) {
+            let warning =
+                format!("--listen replaces all listeners with {listeners}, because {problem}");
+            self.warnings.push(place.clone().locate(warning));
+        }
+        self.set("listeners", listeners);
     }
 
     fn set(&mut self, key: &str, text: String) {

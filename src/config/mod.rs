@@ -19,6 +19,7 @@ mod file;
 pub(crate) mod group_overrides;
 mod groups;
 pub mod layers;
+pub(crate) mod listeners;
 pub mod load;
 pub(crate) mod network;
 mod pinned;

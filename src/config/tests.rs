@@ -191,7 +191,15 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
         ),
         (
             "listeners = \"PLAINTEXT://a:1,PLAINTEXT://b:2\"",
-            "ringmain.toml:1: `listeners` has 2 client listeners; one is supported yet",
+            "ringmain.toml:1: `listeners` has two listeners named PLAINTEXT; give each its own name",
+        ),
+        (
+            "listeners = \"A://a:1,B://a:1\"\nlistener.security.protocol.map = \"A:PLAINTEXT,B:PLAINTEXT\"",
+            "ringmain.toml:1: `listeners` has two listeners on a:1; give each its own port",
+        ),
+        (
+            "listeners = \"PLAINTEXT://a:1,SSL://a:2\"",
+            "ringmain.toml:1: `listeners` has a listener of protocol SSL; only PLAINTEXT is supported yet",
         ),
         (
             "advertised.listeners = \"PLAINTEXT://0.0.0.0:9092\"",
@@ -464,5 +472,32 @@ fn absurd_nesting_is_a_problem_and_not_a_crash() {
     let tables = format!("[{}]\nb = 1", vec!["a"; 100_000].join("."));
     for text in [dotted, nested, tables] {
         assert!(load(&text).is_err());
+    }
+}
+
+#[test]
+fn the_listen_option_moves_the_first_client_listener() {
+    for (listeners, expected, warns) in [
+        ("C://c:1,A://a:2,B://b:3", "C://c:1,A://h:9,B://b:3", false),
+        ("A://:2", "A://h:9", false),
+        ("A://a:2,B://:3", "PLAINTEXT://h:9", true),
+        ("SSL://a:2", "PLAINTEXT://h:9", true),
+        ("no list", "PLAINTEXT://h:9", true),
+    ] {
+        let text = format!(
+            "listeners = '{listeners}'\ncontroller.listener.names = 'C'\n\
+             listener.security.protocol.map = 'PLAINTEXT:PLAINTEXT,A:PLAINTEXT,B:PLAINTEXT,SSL:SSL'"
+        );
+        let overrides = Overrides {
+            listen: Some("h:9".to_owned()),
+            ..Overrides::default()
+        };
+        let (config, warnings) = load_with(&text, overrides).unwrap();
+        assert_eq!(config.settings.static_entries["listeners"], expected);
+        assert_eq!(
+            format!("{warnings:?}").contains("--listen replaces"),
+            warns,
+            "{listeners}"
+        );
     }
 }

@@ -132,11 +132,16 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         (id, unsent)
     }
 
-    async fn serve(self: Rc<Self>, id: u64, socket: Rc<Socket>, unsent: Rc<ConnectionUnsent>) {
+    async fn serve(
+        self: Rc<Self>,
+        service: Rc<S>,
+        id: u64,
+        socket: Rc<Socket>,
+        unsent: Rc<ConnectionUnsent>,
+    ) {
         self.shard.metrics().connection_opened();
         let peer = socket.peer();
         let budget = self.budget.clone();
-        let service = Rc::clone(&self.service);
         let end = serve_connection(socket, service, self.frame_bytes_max, budget, unsent).await;
         match end {
             FrameError::Closed => debug!(%peer, "connection closed"),
@@ -270,6 +275,15 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
     listener: Listener,
     connections: Rc<Connections<S>>,
 ) {
+    accept_for(listener, Rc::clone(&connections.service), connections).await;
+}
+
+/// Accepts the connections of one listener, which `service` serves. All listeners share the limits.
+pub(super) async fn accept_for<S: Service<<ShardDisk as Disk>::File>>(
+    listener: Listener,
+    service: Rc<S>,
+    connections: Rc<Connections<S>>,
+) {
     /// After a failure such as EMFILE: time for connections to close.
     const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
     loop {
@@ -284,7 +298,8 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
                 };
                 let socket = Rc::new(socket);
                 let (id, unsent) = connections.admit(&socket, permit);
-                let serving = Rc::clone(&connections).serve(id, socket, unsent);
+                let serving =
+                    Rc::clone(&connections).serve(Rc::clone(&service), id, socket, unsent);
                 executor::spawn_local(serving).detach();
                 // Others have their turn while a thousand connect.
                 executor::yield_if_needed().await;

@@ -10,7 +10,7 @@ use futures_lite::future::or;
 use tracing::{info, warn};
 
 use super::compaction::{DiskShare, keep_compact};
-use super::connections::{Connections, Places, accept};
+use super::connections::{Connections, Places, accept_for};
 use super::core::Shard;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
@@ -162,6 +162,15 @@ impl Shards {
         setup: ShardsSetup,
         make_service: impl Fn(Rc<Shard>) -> S + Clone + Send + 'static,
     ) -> Result<Self, ExecutorError> {
+        Self::spawn_with_listeners(setup, move |shard| vec![make_service(shard)])
+    }
+
+    /// The same with several listeners. `setup.listeners` has a socket for each shard of the first listener, then of
+    /// the second, and so on; `make_services` returns a service for each listener.
+    pub(crate) fn spawn_with_listeners<S: Service<<ShardDisk as Disk>::File>>(
+        setup: ShardsSetup,
+        make_services: impl Fn(Rc<Shard>) -> Vec<S> + Clone + Send + 'static,
+    ) -> Result<Self, ExecutorError> {
         let cores = setup.cores;
         let (addresses, inboxes) = mailboxes(cores.len());
         let (ready_sender, ready) = flume::bounded(cores.len());
@@ -170,12 +179,12 @@ impl Shards {
         let places = Places::with_settings(setup.open_files.connections_max, settings);
         let compaction_share = Arc::new(DiskShare::default());
         let mut handles = Vec::new();
-        let parts = cores
-            .iter()
-            .zip(inboxes)
-            .zip(setup.listeners)
-            .zip(setup.metrics);
-        for ((((core, inbox), listener), metrics), shard) in parts.zip(0..) {
+        let mut sockets: Vec<Vec<_>> = cores.iter().map(|_| Vec::new()).collect();
+        for (socket, shard) in setup.listeners.into_iter().zip((0..cores.len()).cycle()) {
+            sockets[shard].push(socket);
+        }
+        let parts = cores.iter().zip(inboxes).zip(sockets).zip(setup.metrics);
+        for ((((core, inbox), listeners), metrics), shard) in parts.zip(0..) {
             let (beating, stalling) = (Arc::clone(&metrics), Arc::clone(&metrics));
             let address = addresses[usize::from(shard)].clone();
             let settings = ExecutorSettings {
@@ -196,16 +205,16 @@ impl Shards {
                 image: Arc::clone(&setup.image),
                 addresses: addresses.clone(),
                 inbox,
-                listener,
+                listeners,
                 open_segments_max: setup.open_files.segments_max / addresses.len(),
                 places: places.clone(),
                 compaction_share: Arc::clone(&compaction_share),
                 metrics,
                 ready: ready_sender.clone(),
             };
-            let make_service = make_service.clone();
+            let make_services = make_services.clone();
             handles.push(executor::spawn_pinned(settings, move || {
-                seed.run(make_service)
+                seed.run(make_services)
             })?);
         }
         Ok(Self {
@@ -274,7 +283,7 @@ struct ShardSeed {
     image: Arc<MetadataImage>,
     addresses: Vec<Address>,
     inbox: Inbox,
-    listener: BoundListener,
+    listeners: Vec<BoundListener>,
     open_segments_max: usize,
     places: Places,
     compaction_share: Arc<DiskShare>,
@@ -285,7 +294,7 @@ struct ShardSeed {
 impl ShardSeed {
     async fn run<S: Service<<ShardDisk as Disk>::File>>(
         self,
-        make_service: impl Fn(Rc<Shard>) -> S,
+        make_services: impl Fn(Rc<Shard>) -> Vec<S>,
     ) -> Result<(), String> {
         let config = Arc::clone(&self.config);
         let disk = RealDisk::probed_elsewhere();
@@ -317,7 +326,9 @@ impl ShardSeed {
             self.metrics,
             config.network_in_bytes,
         );
-        let service = Rc::new(make_service(Rc::clone(&shard)));
+        let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
+        let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
+        let service = Rc::clone(&listeners.first().ok_or("a shard has no listener")?.1);
         let answers = executor::spawn_local(take_answers(router, self.inbox.answers));
         let _ = self.ready.send_async(()).await;
         drop(self.ready);
@@ -326,7 +337,7 @@ impl ShardSeed {
             shard,
             config,
             compaction_share: self.compaction_share,
-            listener: Some(self.listener),
+            listeners,
             background: Vec::new(),
             moving: None,
             image_turn: Semaphore::new(1),
@@ -355,7 +366,8 @@ struct Host<S> {
     config: Arc<BrokerConfig>,
     compaction_share: Arc<DiskShare>,
     connections: Rc<Connections<S>>,
-    listener: Option<BoundListener>,
+    /// Until they accept connections.
+    listeners: Vec<(BoundListener, Rc<S>)>,
     background: Vec<Task<()>>,
     /// The last move of a partition from here. It may wait for a shard that has ended.
     moving: Option<Task<()>>,
@@ -475,20 +487,20 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.shard.transactions().start(self.shard.image());
         let markers = send_markers(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(markers));
-        if let Some(listener) = self.listener.take() {
+        for (listener, service) in self.listeners.drain(..) {
             let listener = listener
                 .into_listener()
                 .map_err(|error| format!("cannot listen: {error}"))?;
-            let accept = accept(listener, Rc::clone(&self.connections));
+            let accept = accept_for(listener, service, Rc::clone(&self.connections));
             self.background.push(executor::spawn_local(accept));
-            let bound = Rc::clone(&self.connections).bound_unsent();
-            self.background.push(executor::spawn_local(bound));
-            let requests = Rc::clone(&self.connections).free_requests();
-            self.background.push(executor::spawn_local(requests));
-            if let Some(idle_ms) = self.config.connections_max_idle_ms {
-                let idle = Rc::clone(&self.connections).close_idle(Duration::from_millis(idle_ms));
-                self.background.push(executor::spawn_local(idle));
-            }
+        }
+        let bound = Rc::clone(&self.connections).bound_unsent();
+        self.background.push(executor::spawn_local(bound));
+        let requests = Rc::clone(&self.connections).free_requests();
+        self.background.push(executor::spawn_local(requests));
+        if let Some(idle_ms) = self.config.connections_max_idle_ms {
+            let idle = Rc::clone(&self.connections).close_idle(Duration::from_millis(idle_ms));
+            self.background.push(executor::spawn_local(idle));
         }
         let upkeep = partitions.clone().keep_up(Arc::clone(&self.config));
         self.background.push(executor::spawn_local(upkeep));

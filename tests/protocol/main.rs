@@ -17,6 +17,7 @@ mod group_configs;
 mod groups;
 mod handshake;
 mod heavy_batches;
+mod listeners;
 mod malformed_strings;
 mod markers;
 mod node_limits;

@@ -400,11 +400,12 @@ impl Seen<'_> {
             .machine
             .read("/proc/sys/net/ipv4/ip_local_reserved_ports")?;
         let config = &self.plan.config;
-        Ok(network::ports(
-            &range,
-            &reserved,
-            &[config.listen.port, config.admin.port],
-        ))
+        let listeners = config.client_listeners().into_iter();
+        let ports: Vec<u16> = listeners
+            .map(|it| it.bind.port)
+            .chain([config.admin.port])
+            .collect();
+        Ok(network::ports(&range, &reserved, &ports))
     }
 
     fn interfaces(&self) -> Result<Vec<Interface>, Unseen> {

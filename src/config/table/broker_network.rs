@@ -5,8 +5,8 @@ use super::{Setting, settings};
 
 pub(super) const ROWS: &[Setting] = settings! {
     ["advertised.listeners", String, null, Any, High, ReadOnly, Effective,
-      "The address that clients are told to connect to, if it differs from `listeners`; \
-       needed when those name a wildcard address."],
+      "The address that clients of each listener are told to connect to, as NAME://HOST:PORT, if it \
+       differs from `listeners`; required for a wildcard address."],
     ["alter.log.dirs.replication.quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly,
       Inert(ONE_DIRECTORY),
       "How many windows the quota for moves between directories remembers."],
@@ -39,8 +39,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       ReadOnly, Effective,
       "Which protocol each listener name stands for; only PLAINTEXT is available."],
     ["listeners", String, "PLAINTEXT://127.0.0.1:9092", Any, High, ReadOnly, Effective,
-      "The address that Kafka clients connect to, such as `PLAINTEXT://127.0.0.1:9092`; port 0 \
-       picks a free one."],
+      "The addresses to listen on, as a comma-separated list of NAME://HOST:PORT; port 0 picks a free \
+       port."],
     ["max.connection.creation.rate", Int, "2147483647", AtLeast(0), Medium, ClusterWide,
       Effective,
       "Maximum new connections per second on this node; further ones wait. Allows a burst of one \

@@ -1,0 +1,76 @@
+//! Binds the client listeners.
+
+use std::net::SocketAddr;
+
+use tracing::info;
+
+use super::resolve;
+use crate::cli::Failure;
+use crate::config::listeners::ClientListener;
+use crate::config::network::NetworkLimits;
+use crate::config::{BrokerConfig, Endpoint};
+use crate::io::socket::{BoundListener, probe_address};
+
+/// All in the order of `listeners`, which has at least one.
+#[derive(Default)]
+pub(super) struct Listeners {
+    /// For each listener, one socket for each shard.
+    pub sockets: Vec<BoundListener>,
+    names: Vec<String>,
+    pub bound: Vec<SocketAddr>,
+    pub advertised: Vec<Endpoint>,
+}
+
+/// The listeners with the addresses to bind. Blocks to resolve host names.
+pub(super) fn resolve_all(
+    config: &BrokerConfig,
+) -> Result<Vec<(SocketAddr, ClientListener)>, Failure> {
+    let listeners = config.client_listeners().into_iter();
+    listeners
+        .map(|listener| Ok((resolve(&listener.bind, "listeners")?, listener)))
+        .collect()
+}
+
+impl Listeners {
+    pub fn bind(
+        config: &BrokerConfig,
+        resolved: Vec<(SocketAddr, ClientListener)>,
+        shard_count: usize,
+    ) -> Result<Self, Failure> {
+        let limits = NetworkLimits::from_settings(&config.settings);
+        let mut all = Self::default();
+        for (address, listener) in resolved {
+            let option = if all.bound.is_empty() {
+                "--listen"
+            } else {
+                "`listeners`"
+            };
+            let failed = |error| cannot_listen(address, option, error);
+            // Without SO_REUSEPORT, so it also notices an overlap with the listeners bound before.
+            let bound = probe_address(address).map_err(failed)?;
+            for _ in 0..shard_count {
+                let socket =
+                    BoundListener::bind(bound).and_then(|it| it.limited(&limits, shard_count));
+                all.sockets.push(socket.map_err(failed)?);
+            }
+            all.bound.push(bound);
+            all.advertised.push(listener.advertised_at(bound.port()));
+            all.names.push(listener.name);
+        }
+        Ok(all)
+    }
+
+    /// The ready line has only the first address.
+    pub fn log(&self) {
+        for ((name, bound), advertised) in self.names.iter().zip(&self.bound).zip(&self.advertised)
+        {
+            info!(listener = name, %bound, %advertised, "listening");
+        }
+    }
+}
+
+pub(super) fn cannot_listen(address: SocketAddr, option: &str, error: std::io::Error) -> Failure {
+    Failure::run(format!(
+        "cannot listen on {address}: {error}; stop what uses it, or choose another with {option}"
+    ))
+}

@@ -1,0 +1,168 @@
+//! Named listeners: `listeners`, matched with `advertised.listeners` and `listener.security.protocol.map`.
+
+use super::endpoint::{Endpoint, Listener, parse_listeners};
+use super::error::Problem;
+use super::layers::{BrokerSettings, Reader};
+
+const LISTENERS: &str = "listeners";
+const ADVERTISED: &str = "advertised.listeners";
+
+/// A listener that serves Kafka's protocol: any that `controller.listener.names` does not name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ClientListener {
+    pub name: String,
+    pub bind: Endpoint,
+    pub advertised: Option<Endpoint>,
+}
+
+impl ClientListener {
+    /// The address that its clients are told. Port 0 stands for the port that was bound.
+    pub fn advertised_at(&self, bound_port: u16) -> Endpoint {
+        let Endpoint { host, port } = self.advertised.as_ref().unwrap_or(&self.bind).clone();
+        let port = if port == 0 { bound_port } else { port };
+        Endpoint { host, port }
+    }
+}
+
+/// At least one, in the order of `listeners`.
+pub(super) fn client_listeners(settings: &BrokerSettings) -> Result<Vec<ClientListener>, Problem> {
+    let bound = client_entries(settings, LISTENERS)?;
+    if bound.is_empty() {
+        return Err(Problem::unusable(
+            LISTENERS,
+            "names no listener for clients",
+        ));
+    }
+    let is_same_socket =
+        |a: &Listener, b: &Listener| a.endpoint == b.endpoint && a.endpoint.port != 0;
+    if let Some(Listener { endpoint, .. }) = repeated(&bound, is_same_socket) {
+        let sentence = format!("has two listeners on {endpoint}; give each its own port");
+        return Err(Problem::unusable(LISTENERS, sentence));
+    }
+    let advertised = client_entries(settings, ADVERTISED)?;
+    let names: Vec<&str> = bound.iter().map(|listener| &*listener.name).collect();
+    for Listener { name, endpoint } in &advertised {
+        if !names.contains(&&**name) {
+            let sentence = format!(
+                "names the listener {name}, but `listeners` has {}",
+                names.join(", ")
+            );
+            return Err(Problem::unusable(ADVERTISED, sentence));
+        }
+        if endpoint.is_wildcard() {
+            let sentence =
+                "holds a wildcard address, which no client can connect to; name this host's own";
+            return Err(Problem::unusable(ADVERTISED, sentence));
+        }
+    }
+    let with_advertised = |Listener { name, endpoint }| {
+        let advertised = advertised.iter().find(|listener| listener.name == name);
+        if advertised.is_none() && endpoint.is_wildcard() {
+            let sentence = format!(
+                "has the wildcard address `{endpoint}`, which no client can connect to; \
+                 set `advertised.listeners` to the address that clients use"
+            );
+            return Err(Problem::unusable(LISTENERS, sentence));
+        }
+        let advertised = advertised.map(|listener| listener.endpoint.clone());
+        Ok(ClientListener {
+            name,
+            bind: endpoint,
+            advertised,
+        })
+    };
+    bound.into_iter().map(with_advertised).collect()
+}
+
+/// The value of `listeners` under `--listen`, which moves the first client listener to `endpoint`. A list that
+/// is unusable even then is replaced by one PLAINTEXT listener if that helps; the problem is returned for a warning.
+pub(super) fn with_listen_option(
+    settings: &BrokerSettings,
+    endpoint: &Endpoint,
+) -> (String, Option<Problem>) {
+    let problem_with = |list: &str| {
+        let mut settings = settings.clone();
+        settings
+            .static_entries
+            .insert(LISTENERS.to_owned(), list.to_owned());
+        client_listeners(&settings).err()
+    };
+    let plain = format!("PLAINTEXT://{endpoint}");
+    let mut listeners = match entries(settings, LISTENERS) {
+        Ok(listeners) => listeners,
+        Err(problem) => return (plain, Some(problem)),
+    };
+    if let Some(first) = listeners.iter_mut().find(|it| !is_controller(settings, it)) {
+        first.endpoint = endpoint.clone();
+    }
+    let moved = listeners
+        .iter()
+        .map(|it| format!("{}://{}", it.name, it.endpoint));
+    let moved = moved.collect::<Vec<_>>().join(",");
+    match problem_with(&moved) {
+        Some(problem) if problem_with(&plain).is_none() => (plain, Some(problem)),
+        _ => (moved, None),
+    }
+}
+
+fn text(settings: &BrokerSettings, key: &str) -> String {
+    Reader(|name: &str| settings.value(name))
+        .text(key)
+        .unwrap_or_default()
+}
+
+fn entries(settings: &BrokerSettings, key: &'static str) -> Result<Vec<Listener>, Problem> {
+    parse_listeners(&text(settings, key)).map_err(|sentence| Problem::unusable(key, sentence))
+}
+
+fn is_controller(settings: &BrokerSettings, listener: &Listener) -> bool {
+    let names = text(settings, "controller.listener.names");
+    names
+        .split(',')
+        .any(|name| name.trim().eq_ignore_ascii_case(&listener.name))
+}
+
+/// The entries of a list without those of controllers. Each has its own name and a supported protocol.
+fn client_entries(settings: &BrokerSettings, key: &'static str) -> Result<Vec<Listener>, Problem> {
+    let mut listeners = entries(settings, key)?;
+    listeners.retain(|listener| !is_controller(settings, listener));
+    let protocols = text(settings, "listener.security.protocol.map");
+    for Listener { name, .. } in &listeners {
+        let sentence = match protocol_of(name, &protocols) {
+            Some(protocol) if protocol == "PLAINTEXT" => continue,
+            Some(protocol) => {
+                format!("has a listener of protocol {protocol}; only PLAINTEXT is supported yet")
+            }
+            None => format!(
+                "has the listener {name}, which `listener.security.protocol.map` does not name"
+            ),
+        };
+        return Err(Problem::unusable(key, sentence));
+    }
+    if let Some(Listener { name, .. }) = repeated(&listeners, |a, b| a.name == b.name) {
+        let sentence = format!("has two listeners named {name}; give each its own name");
+        return Err(Problem::unusable(key, sentence));
+    }
+    Ok(listeners)
+}
+
+fn repeated(
+    listeners: &[Listener],
+    is_same: impl Fn(&Listener, &Listener) -> bool,
+) -> Option<&Listener> {
+    let is_repeated = |nth: &usize| {
+        listeners[..*nth]
+            .iter()
+            .any(|earlier| is_same(earlier, &listeners[*nth]))
+    };
+    (0..listeners.len())
+        .find(is_repeated)
+        .map(|nth| &listeners[nth])
+}
+
+fn protocol_of(listener: &str, map: &str) -> Option<String> {
+    map.split(',')
+        .filter_map(|entry| entry.split_once(':'))
+        .find(|(name, _)| name.trim().eq_ignore_ascii_case(listener))
+        .map(|(_, protocol)| protocol.trim().to_ascii_uppercase())
+}
