@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use futures_lite::future::or;
 
-use super::request_quotas::RequestQuotas;
+use super::request_quotas::{ByteCharge, RequestQuotas};
 use crate::base::limits::{
     FRAME_BUDGET_WAIT_MS_MAX, FRAME_CHARGE_BYTES, SMALL_FRAME_BYTES_MAX, SOCKET_READ_BYTES_MAX,
     SOCKET_READ_BYTES_MIN,
@@ -31,7 +31,7 @@ pub enum FrameError {
     Length { announced: i32, max: usize },
     #[error(
         "no network memory came free for a request of {bytes} bytes within {FRAME_BUDGET_WAIT_MS_MAX} ms; \
-         send less at a time or raise ringmain.network.in.bytes"
+         send less at a time or raise ringmain.network.in.bytes (and queued.max.request.bytes, if set)"
     )]
     NoMemory { bytes: usize },
     #[error(transparent)]
@@ -105,13 +105,12 @@ impl FrameReader {
     /// The next frame, whole.
     pub async fn next(&mut self) -> Result<Frame, FrameError> {
         let len = self.read_length().await?;
-        let (mut frame, reserved) = if len <= SMALL_FRAME_BYTES_MAX {
-            (self.read_small(len).await?, None)
+        let (mut frame, charge) = if len <= SMALL_FRAME_BYTES_MAX {
+            (self.read_small(len).await?, ByteCharge::default())
         } else {
-            let reserved = self.budget.node.reserve(len).await;
-            (self.read_large(len).await?, reserved)
+            self.read_large(len).await?
         };
-        self.budget.node.admit(&mut frame, reserved).await;
+        self.budget.node.admit(&mut frame, charge).await;
         Ok(frame)
     }
 
@@ -163,11 +162,12 @@ impl FrameReader {
     }
 
     /// Reads straight into a buffer of the frame's size, charging the budget as bytes come.
-    async fn read_large(&mut self, len: usize) -> Result<Frame, FrameError> {
+    async fn read_large(&mut self, len: usize) -> Result<(Frame, ByteCharge), FrameError> {
         let mut charge = FrameCharge {
             budget: &self.budget,
             socket: &self.socket,
             permits: Vec::new(),
+            node: ByteCharge::default(),
             covered: 0,
             len,
         };
@@ -189,10 +189,8 @@ impl FrameReader {
         // After a large frame comes another, mostly: its start is copied, so little of it should be
         // read along with its length.
         self.read_bytes = SOCKET_READ_BYTES_MIN;
-        Ok(Frame {
-            bytes,
-            permits: charge.permits,
-        })
+        let permits = charge.permits;
+        Ok((Frame { bytes, permits }, charge.node))
     }
 }
 
@@ -201,6 +199,7 @@ struct FrameCharge<'a> {
     budget: &'a RequestBudget,
     socket: &'a Socket,
     permits: Vec<Permit>,
+    node: ByteCharge,
     covered: usize,
     len: usize,
 }
@@ -219,6 +218,17 @@ impl FrameCharge<'_> {
                 None => self.wait_for(step).await?,
             };
             self.permits.push(permit);
+            if self.budget.node.limits_bytes() {
+                // As in `wait_for`: the peer is not to blame for this wait.
+                self.socket.set_low_water(1);
+                let charged = self
+                    .budget
+                    .node
+                    .charge(&mut self.node, covered - self.covered);
+                charged
+                    .await
+                    .map_err(|_| FrameError::NoMemory { bytes: self.len })?;
+            }
             self.covered = covered;
         }
         Ok(self.covered)

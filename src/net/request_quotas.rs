@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Frame;
-use crate::base::limits::QUEUED_REQUEST_MS_MAX;
+use crate::base::limits::{FRAME_BUDGET_WAIT_MS_MAX, QUEUED_REQUEST_MS_MAX};
 use crate::config::network::NetworkLimits;
+use crate::io::executor::TimedOut;
 use crate::io::ring::across_threads;
 use crate::io::{executor, local};
 
@@ -19,14 +21,31 @@ use crate::io::{executor, local};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RequestQuotas {
     requests: Option<Quota>,
-    bytes: Option<Quota>,
+    bytes: Option<ByteQuota>,
+}
+
+#[derive(Debug, Clone)]
+struct ByteQuota {
+    shared: Quota,
+    /// One request at a time may exceed the quota, so that partly read requests cannot deadlock.
+    overdraft: Quota,
+}
+
+/// What one request holds of `queued.max.request.bytes`.
+#[derive(Debug, Default)]
+pub(super) struct ByteCharge {
+    permits: Vec<OwnedSemaphorePermit>,
+    has_overdraft: bool,
 }
 
 impl RequestQuotas {
     pub(crate) fn new(limits: &NetworkLimits) -> Self {
         Self {
             requests: limits.queued_requests.map(Quota::new),
-            bytes: limits.queued_bytes.map(Quota::new),
+            bytes: limits.queued_bytes.map(|bytes| ByteQuota {
+                shared: Quota::new(bytes),
+                overdraft: Quota::new(1),
+            }),
         }
     }
 
@@ -34,19 +53,36 @@ impl RequestQuotas {
     pub(super) fn is_out_of_bytes(&self) -> bool {
         self.bytes
             .as_ref()
-            .is_some_and(|quota| quota.free.available_permits() == 0)
+            .is_some_and(|quota| quota.shared.free.available_permits() == 0)
     }
 
-    /// Reserves a whole frame before it is read, so that partly read frames cannot deadlock.
-    pub(super) async fn reserve(&self, frame_bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.bytes.as_ref()?.acquire(frame_bytes).await
+    /// Charges the next `bytes` of a request as they arrive: a slow sender holds little.
+    pub(super) async fn charge(
+        &self,
+        charge: &mut ByteCharge,
+        bytes: usize,
+    ) -> Result<(), TimedOut> {
+        let Some(quota) = self.bytes.as_ref().filter(|_| !charge.has_overdraft) else {
+            return Ok(());
+        };
+        let shared = async { (quota.shared.acquire(bytes).await, false) };
+        let overdraft = async { (quota.overdraft.acquire(1).await, true) };
+        let wait = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX);
+        let (permit, has_overdraft) = executor::timeout(wait, or(shared, overdraft)).await?;
+        charge.permits.extend(permit);
+        charge.has_overdraft = has_overdraft;
+        Ok(())
+    }
+
+    pub(super) fn limits_bytes(&self) -> bool {
+        self.bytes.is_some()
     }
 
     /// Waits until the request may start, and ties its share of both quotas to the frame.
-    pub(super) async fn admit(&self, frame: &mut Frame, bytes: Option<OwnedSemaphorePermit>) {
+    pub(super) async fn admit(&self, frame: &mut Frame, bytes: ByteCharge) {
         let slot = match &self.requests {
             Some(quota) => quota.acquire(1).await,
-            None if bytes.is_none() => return,
+            None if bytes.permits.is_empty() => return,
             None => None,
         };
         let in_use = local::Semaphore::new(1);

@@ -67,7 +67,8 @@ pub(crate) fn is_legacy_core(dir: &Path) -> io::Result<bool> {
 pub(crate) fn migrate_legacy(data_dir: &Path) -> io::Result<()> {
     for name in list(data_dir)? {
         let legacy = data_dir.join(name);
-        let Some(shard) = shard_of(&legacy).filter(|_| is_ambiguous(&legacy)) else {
+        let Some(shard) = shard_of(&legacy).filter(|_| is_ambiguous(&legacy) && legacy.is_dir())
+        else {
             continue;
         };
         let target = data_dir.join(folder_name(shard));

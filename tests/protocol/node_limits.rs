@@ -144,8 +144,11 @@ fn large_requests_wait_for_the_byte_limit_until_a_stalled_sender_is_closed() {
     let broker = start("queued.max.request.bytes = 150000");
     create_topic(&mut broker.wire(), "t", 1);
     let began = Instant::now();
-    let mut stalled = broker.wire();
-    stalled.send_bytes(&100_000_i32.to_be_bytes()).unwrap();
+    // One takes the quota, the other the right to exceed it.
+    let mut stalled = [broker.wire(), broker.wire()];
+    for wire in &mut stalled {
+        wire.send_bytes(&100_000_i32.to_be_bytes()).unwrap();
+    }
     // Small requests pass, on every core.
     let mut wires = assert_served(&broker, 16, 16);
     let request = produce_request("t", 0, -1, Batch::sized(1, 60_000).build());
@@ -158,7 +161,26 @@ fn large_requests_wait_for_the_byte_limit_until_a_stalled_sender_is_closed() {
             });
         }
     });
-    assert!(stalled.is_closed_within(PATIENCE));
+    assert!(
+        stalled
+            .iter_mut()
+            .any(|wire| wire.is_closed_within(Duration::from_secs(1)))
+    );
+}
+
+#[test]
+fn announced_bytes_do_not_use_up_the_byte_limit() {
+    let broker = start("queued.max.request.bytes = 104857600");
+    let mut slow = [(); 4].map(|()| broker.wire());
+    for wire in &mut slow {
+        wire.send_bytes(&104_857_600_i32.to_be_bytes()).unwrap();
+    }
+    let mut wire = broker.wire();
+    create_topic(&mut wire, "t", 1);
+    produce_ok(&mut wire, "t", 0, Batch::sized(1, 500_000).build());
+    for wire in &mut slow {
+        assert!(!wire.is_closed_within(Duration::from_millis(10)));
+    }
 }
 
 /// A broker whose next offset commit takes about three seconds, because it has just written one.

@@ -76,7 +76,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How many threads move replicas between directories."],
     ["queued.max.request.bytes", Long, "-1", Any, Medium, ReadOnly, Effective,
       "Maximum total bytes of requests over 32 KiB that this node is reading or processing; \
-       further ones wait. A request above the limit is processed alone. -1 leaves only \
+       further ones wait. One request at a time \
+       may exceed it. -1 leaves only \
        `ringmain.network.in.bytes`."],
     ["queued.max.requests", Int, "500", AtLeast(1), High, ReadOnly, Effective,
       "Maximum requests in progress on this node; further ones wait. Waiting Fetch, JoinGroup \

@@ -7,7 +7,7 @@ pub(super) const COMPACTION_PACE: &str = "compaction uses its own fixed I/O size
 pub(super) const END_AWAITED: &str =
     "a waiting request resumes as soon as the previous transaction completes";
 pub(super) const JAVA: &str = "Java classes cannot be loaded; remove the key";
-pub(super) const LZ4_LEVEL: &str = "the broker's LZ4 compressor has only one level";
+pub(super) const LZ4_LEVEL: &str = "the broker always compresses LZ4 at the fastest level";
 pub(super) const METADATA: &str = "Ringmain keeps its metadata in `metadata/` of the data directory \
                                    and snapshots it by itself";
 pub(super) const METRICS: &str = "metrics are served by the admin HTTP server, see \
