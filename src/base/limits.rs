@@ -16,8 +16,8 @@ pub const BATCH_HEADER_BYTES: usize = 61;
 /// and consumers hold them in memory at once; librdkafka gives up at 100 MB. Beyond it: INVALID_RECORD.
 pub(crate) const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
 
-/// Threads that decompress and compress large batches for one core. Further batches wait.
-pub(crate) const WORKER_THREADS_PER_CORE_MAX: usize = 4;
+/// Threads of one core for each of the three lanes of compression work. Further jobs wait.
+pub(crate) const WORKER_THREADS_PER_LANE_MAX: usize = 2;
 
 /// Bytes of small batches that wait on one core for a worker thread or behind a batch that does; large ones
 /// count against `ringmain.network.in.bytes`. Beyond it: KAFKA_STORAGE_ERROR, which producers retry.
@@ -140,8 +140,8 @@ pub const PRODUCER_BATCHES_REMEMBERED: usize = 5;
 /// Producers of one partition whose transactions are being verified. Beyond it their coordinators are asked again.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 
-/// What one producer on one partition counts against `ringmain.producer.state.bytes`: its slot in a half-full hash
-/// table, and its remembered batches.
+/// What one producer on one partition counts against `ringmain.producer.state.bytes`: its slot in a half-full tree
+/// node, and its remembered batches.
 pub(crate) const PRODUCER_STATE_BYTES: usize = 384;
 
 /// How long a producer must have been idle, in milliseconds, before a full budget evicts its state. By default

@@ -24,6 +24,7 @@ use super::executor;
 use super::pace;
 use super::ring::{self, StableBytes, StableBytesMut};
 use super::splice::SpliceSource;
+use super::workers::{self, Lane};
 use crate::base::TimestampMs;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use removed::Removed;
@@ -251,7 +252,7 @@ impl Disk for RealDisk {
     }
 
     async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        super::workers::run(work).await
+        workers::run(Lane::Storage, work).await
     }
 }
 

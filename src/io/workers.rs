@@ -11,10 +11,21 @@ use rustix::process::{getpriority_process, setpriority_process};
 use super::executor::spawn_local;
 use super::local::{Semaphore, oneshot};
 use super::ring::across_threads;
-use crate::base::limits::WORKER_THREADS_PER_CORE_MAX;
+use crate::base::limits::WORKER_THREADS_PER_LANE_MAX;
 
 /// Beside a saturated executor, one worker gets a quarter of the core.
 const NICE_INCREMENT: i32 = 5;
+
+/// Each lane has its own threads, so that a job of a millisecond never waits behind one of a minute.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Lane {
+    /// Produced batches that take a fraction of a second.
+    Short,
+    /// Any other produced batch.
+    Long,
+    /// Stored batches: compaction, and searches by timestamp.
+    Storage,
+}
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -26,18 +37,23 @@ struct Workers {
 }
 
 thread_local! {
-    static WORKERS: Workers = Workers {
+    static LANES: [Workers; 3] = std::array::from_fn(|_| Workers {
         queue: flume::unbounded(),
-        permits: Semaphore::new(WORKER_THREADS_PER_CORE_MAX),
+        permits: Semaphore::new(WORKER_THREADS_PER_LANE_MAX),
         threads: Cell::new(0),
-    };
+    });
 }
 
 /// Runs `work` on a worker thread of this executor, or on the executor where the system grants no thread.
-pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let permit = WORKERS.with(|workers| workers.permits.acquire(1)).await;
+pub(crate) async fn run<T: Send + 'static>(
+    lane: Lane,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let permit = LANES
+        .with(|lanes| lanes[lane as usize].permits.acquire(1))
+        .await;
     let (sender, receiver) = flume::bounded(1);
-    WORKERS.with(|workers| workers.submit(Box::new(move || drop(sender.send(work())))));
+    LANES.with(|lanes| lanes[lane as usize].submit(Box::new(move || drop(sender.send(work())))));
     // The permit is held until the job ends, even if the caller is cancelled.
     let (done, result) = oneshot();
     spawn_local(async move {

@@ -18,7 +18,7 @@
 //! (Kafka goes by the latter, and forgets a producer of old records at once). Nothing else forgets a
 //! producer: the shard bounds their number before it appends.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use crate::base::limits::PRODUCER_BATCHES_REMEMBERED;
 use crate::base::{Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
@@ -114,8 +114,6 @@ struct Producer {
     last_timestamp: TimestampMs,
     /// The broker's clock at the last append, or at the restore.
     last_append: TimestampMs,
-    /// The place in the order of use; larger is later.
-    last_use: u64,
 }
 
 impl Producer {
@@ -127,7 +125,6 @@ impl Producer {
             transaction_first_offset: None,
             last_timestamp: TimestampMs::NONE,
             last_append: TimestampMs::NONE,
-            last_use: 0,
         }
     }
 
@@ -200,10 +197,10 @@ pub struct ActiveProducer {
 /// All producers of one partition.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
-    producers: HashMap<ProducerId, Producer>,
+    /// A tree: with hundreds of thousands, a rehash or a sort for a snapshot would stall the core.
+    producers: BTreeMap<ProducerId, Producer>,
     transactions: Transactions,
     verifications: Verifications,
-    uses: u64,
 }
 
 impl ProducerStates {
@@ -213,6 +210,10 @@ impl ProducerStates {
 
     pub(crate) fn contains(&self, producer_id: ProducerId) -> bool {
         self.producers.contains_key(&producer_id)
+    }
+
+    pub(crate) fn forget(&mut self, producer_id: ProducerId) {
+        self.producers.remove(&producer_id);
     }
 
     /// How many producers are remembered.
@@ -234,9 +235,7 @@ impl ProducerStates {
             coordinator_epoch: producer.coordinator_epoch,
             transaction_first_offset: producer.transaction_first_offset,
         });
-        let mut active: Vec<ActiveProducer> = active.collect();
-        active.sort_unstable_by_key(|producer| producer.id);
-        active
+        active.collect()
     }
 
     pub fn transactions(&self) -> &Transactions {
@@ -413,20 +412,18 @@ impl ProducerStates {
         })
     }
 
-    /// The producer's entry, made where it is missing, now the most recently used one.
+    /// The producer's entry, made where it is missing, with its idle time reset.
     fn touch(
         &mut self,
         producer_id: ProducerId,
         epoch: ProducerEpoch,
         now: TimestampMs,
     ) -> &mut Producer {
-        self.uses += 1;
         let producer = self
             .producers
             .entry(producer_id)
             .or_insert_with(|| Producer::new(epoch));
         producer.last_append = now;
-        producer.last_use = self.uses;
         producer
     }
 
@@ -439,7 +436,6 @@ impl ProducerStates {
             producer.transaction_first_offset.is_some()
                 || now.0.saturating_sub(producer.last_append.0) < expiration_ms
         });
-        self.producers.shrink_to(2 * self.producers.len());
         before - self.producers.len()
     }
 

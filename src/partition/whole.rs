@@ -224,6 +224,30 @@ impl<D: Disk> Partition<D> {
         self.replayed.borrow().producers.contains(producer_id)
     }
 
+    /// Whether the log has this batch already.
+    pub(crate) fn is_retry(&self, header: &BatchHeader) -> bool {
+        matches!(self.check_producer(header), Ok(Verdict::Duplicate(_)))
+    }
+
+    fn check_producer(&self, header: &BatchHeader) -> Result<Verdict, PartitionError> {
+        let is_transactional = header.attributes.is_transactional();
+        if !header.has_producer() && !is_transactional {
+            return Ok(Verdict::Accept);
+        }
+        let producers = &self.replayed.borrow().producers;
+        producers.check(
+            header.producer(),
+            header.base_sequence,
+            header.last_sequence(),
+            is_transactional,
+        )
+    }
+
+    /// Drops the state of a producer that has written nothing here but a marker.
+    pub(crate) fn forget_producer(&self, producer_id: ProducerId) {
+        self.replayed.borrow_mut().producers.forget(producer_id);
+    }
+
     /// Whether it has no records, also none that are being written.
     pub fn is_empty(&self) -> bool {
         self.log_start() >= self.log_end()
@@ -304,20 +328,9 @@ impl<D: Disk> Partition<D> {
         } = ingested;
         let config = self.config.borrow();
         let header = valid.header;
-        let is_transactional = header.attributes.is_transactional();
-        if header.has_producer() || is_transactional {
-            let last_sequence = header.last_sequence();
-            let producers = &self.replayed.borrow().producers;
-            let verdict = producers.check(
-                header.producer(),
-                header.base_sequence,
-                last_sequence,
-                is_transactional,
-            )?;
-            if let Verdict::Duplicate(known) = verdict {
-                let (first, last) = (known.base_offset(), known.last_offset);
-                return Ok(self.produced(first, last, &config, known.timestamp, 0, 0));
-            }
+        if let Verdict::Duplicate(known) = self.check_producer(&header)? {
+            let (first, last) = (known.base_offset(), known.last_offset);
+            return Ok(self.produced(first, last, &config, known.timestamp, 0, 0));
         }
         let bytes = records.len() as u64;
         let base_offset = self.append(records, &valid, log_append_time, now)?;

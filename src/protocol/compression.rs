@@ -3,7 +3,7 @@
 
 mod decoder;
 
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 
 use super::batch::Compression;
 pub(crate) use decoder::{Decoder, Framing};
@@ -23,7 +23,12 @@ pub fn decompressor<'a>(
     bytes: &'a [u8],
 ) -> io::Result<Box<dyn Read + 'a>> {
     let stream = Decoder::new(compression, bytes)?;
-    Ok(Box::new(stream.take(DECOMPRESSED_BYTES_MAX)))
+    let stream = stream.take(DECOMPRESSED_BYTES_MAX);
+    Ok(match compression {
+        // libzstd ignores the window size of a frame that fits the buffer, and stored batches may depend on that.
+        Compression::Zstd => Box::new(BufReader::with_capacity(32 << 10, stream)),
+        _ => Box::new(stream),
+    })
 }
 
 /// Whether decoding `packed_bytes` takes a few milliseconds at most, if the caller limits the output.
@@ -150,6 +155,18 @@ mod tests {
                 .unwrap();
             assert!(unpacked == records, "{compression:?}");
         }
+    }
+
+    #[test]
+    fn a_stored_zstd_frame_with_an_oversized_window_is_read() {
+        let header = [0x28, 0xb5, 0x2f, 0xfd, 0x80, 0xa0, 0, 4, 0, 0, 1, 0x20, 0];
+        let frame = [&header[..], &[7; 1024]].concat();
+        let mut unpacked = Vec::new();
+        decompressor(Compression::Zstd, &frame)
+            .unwrap()
+            .read_to_end(&mut unpacked)
+            .unwrap();
+        assert_eq!(unpacked, [7; 1024]);
     }
 
     #[test]

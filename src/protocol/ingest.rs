@@ -9,8 +9,27 @@ use super::records::{
     Inspected, RecordsError, ValidBatch, ValidationRules, inspect, inspect_within, recompress_sized,
 };
 
-/// What [`Ingest::run_if_cheap`] decompresses before it gives up: twice a client's largest default batch.
-const CHEAP_RECORDS_BYTES_MAX: u64 = 2 << 20;
+/// How much work [`Ingest::run_within`] does before it gives up.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Effort {
+    /// What it decompresses.
+    records_bytes_max: u64,
+    /// It takes on so many times what is cheap for the codec.
+    factor: u16,
+}
+
+impl Effort {
+    /// A few milliseconds. Covers twice a client's largest default batch.
+    pub(crate) const INLINE: Self = Self {
+        records_bytes_max: 2 << 20,
+        factor: 1,
+    };
+    /// A fraction of a second.
+    pub(crate) const SHORT: Self = Self {
+        records_bytes_max: 16 << 20,
+        factor: 64,
+    };
+}
 
 /// What a topic does with a produced batch.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +49,7 @@ pub(crate) struct Ingested {
     pub log_append_time: bool,
 }
 
-/// See [`Ingest::run_if_cheap`].
+/// See [`Ingest::run_within`].
 #[derive(Debug)]
 pub(crate) enum Attempt {
     Done(Ingested),
@@ -45,19 +64,30 @@ impl Ingest {
         self.finish(records, &inspected)
     }
 
-    /// The same as [`run`](Self::run), if that takes a few milliseconds at most.
-    pub(crate) fn run_if_cheap(&self, records: BytesMut) -> Result<Attempt, RecordsError> {
+    /// The same as [`run`](Self::run), if that takes no more than `effort`.
+    pub(crate) fn run_within(
+        &self,
+        effort: Effort,
+        records: BytesMut,
+    ) -> Result<Attempt, RecordsError> {
         let header = BatchHeader::parse(&records).ok();
         let compression = header.and_then(|header| header.attributes.compression());
-        if compression.is_some_and(|codec| !is_cheap_to_decode(codec, records.len())) {
+        if compression.is_some_and(|codec| {
+            !is_cheap_to_decode(codec, records.len() / usize::from(effort.factor))
+        }) {
             return Ok(Attempt::Expensive(records));
         }
         let is_cheap = |inspected: &Inspected| {
             let target = self.recompression(inspected);
-            target
-                .is_none_or(|codec| is_cheap_to_encode(codec, self.level, inspected.records_bytes))
+            target.is_none_or(|codec| {
+                is_cheap_to_encode(
+                    codec,
+                    self.level,
+                    inspected.records_bytes / u64::from(effort.factor),
+                )
+            })
         };
-        match inspect_within(&records, &self.rules, CHEAP_RECORDS_BYTES_MAX)?.filter(is_cheap) {
+        match inspect_within(&records, &self.rules, effort.records_bytes_max)?.filter(is_cheap) {
             Some(inspected) => self.finish(records, &inspected).map(Attempt::Done),
             None => Ok(Attempt::Expensive(records)),
         }

@@ -116,7 +116,10 @@ pub(super) fn inspect_within(
     }
     BatchHeader::parse_checked(records)?;
     let mut decoder = Decoder::new(compression, packed).map_err(unreadable)?;
-    let stream = decoder.by_ref().take(records_bytes_max + 1);
+    // Given room for a whole frame, libzstd skips checks that a consumer with a smaller buffer makes.
+    let mut first = [0];
+    decoder.read_exact(&mut first).map_err(unreadable)?;
+    let stream = first.chain(decoder.by_ref().take(records_bytes_max));
     let checked = check_records(&header, &mut StreamSource::new(stream), rules);
     let records_bytes = decoder.decoded_bytes();
     if records_bytes > records_bytes_max {

@@ -84,14 +84,17 @@ impl Admission {
         Ok(())
     }
 
-    /// Counts the marker of an unknown producer. Markers may exceed the budget by a quarter, so that a transaction
-    /// whose batches were refused can abort.
-    pub fn admit_marker(&mut self) -> Result<(), PartitionError> {
-        if self.count >= self.count_max + self.count_max / 4 {
-            return Err(self.over_budget());
-        }
-        self.count += 1;
-        Ok(())
+    /// Whether to keep the state that the marker of an unknown producer made. Markers are never refused. Their state,
+    /// which only repeats the coordinator's fencing, may exceed the budget by a quarter.
+    pub fn admit_marker(&mut self) -> bool {
+        let has_room = self.count < self.count_max + self.count_max / 4;
+        self.count += usize::from(has_room);
+        has_room
+    }
+
+    /// Whether a refused batch of the partition is still expected.
+    pub fn awaits_retry(&self, key: PartitionKey) -> bool {
+        self.overflowed_at.is_some() || self.refusals.keys().any(|(other, _)| *other == key)
     }
 
     pub fn admitted(&mut self, batch: FirstBatch) {
@@ -180,8 +183,8 @@ mod tests {
         let mut admission = Admission::default();
         admission.update(8, 8 * PRODUCER_STATE_BYTES, TimestampMs(0));
         send(&mut admission, 1, 0).unwrap_err();
-        let admitted = [(); 3].map(|()| admission.admit_marker().is_ok());
+        let admitted = [(); 3].map(|()| admission.admit_marker());
         assert_eq!(admitted, [true, true, false]);
-        assert_eq!(admission.take_refused_count(), 2);
+        assert_eq!(admission.take_refused_count(), 1);
     }
 }

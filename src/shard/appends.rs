@@ -14,13 +14,14 @@ use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 use super::openings::Placed;
 use crate::base::TimestampMs;
 use crate::base::limits::{QUEUED_BATCH_BYTES_PER_CORE_MAX, SMALL_FRAME_BYTES_MAX};
+use crate::io::executor;
 use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
-use crate::io::{executor, workers};
+use crate::io::workers::{self, Lane};
 use crate::partition::{Partition, PartitionError, Produced};
 use crate::protocol::batch::BatchHeader;
-use crate::protocol::ingest::{Attempt, Ingested};
+use crate::protocol::ingest::{Attempt, Effort, Ingested};
 
-/// After this much time on the executor, the remaining batches of a call take worker threads, however cheap.
+/// After this much time on the executor, the remaining batches of a call are queued, however cheap.
 const CALL_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// What a queued batch is charged at least, for its bookkeeping.
@@ -35,6 +36,8 @@ pub(super) struct AppendQueues {
 struct Queued {
     item: ProduceItem,
     appended: OneshotSender<Appended>,
+    /// Shared by the batches of one call, which take it in turn: a request occupies one thread at most.
+    call: Semaphore,
     _memory: Permit,
 }
 
@@ -76,6 +79,7 @@ impl Shard {
         let started = (items.len() > 1).then(Instant::now);
         let mut results = Vec::with_capacity(items.len());
         let mut queued = Vec::new();
+        let mut call = None;
         for (index, item) in items.enumerate() {
             results.push(item.and_then(|item| {
                 let must_wait = self.append_queues().is_busy(item.key)
@@ -87,7 +91,8 @@ impl Shard {
                 match outcome {
                     Outcome::Appended(partition, produced) => Ok((partition, produced)),
                     Outcome::Deferred(item) => {
-                        queued.push((index, self.enqueue(item)?));
+                        let call = call.get_or_insert_with(|| Semaphore::new(1)).clone();
+                        queued.push((index, self.enqueue(item, call)?));
                         // Stands unless the queue answers.
                         Err(PartitionError::Stopping)
                     }
@@ -123,7 +128,11 @@ impl Shard {
         error
     }
 
-    fn enqueue(&self, item: ProduceItem) -> Result<OneshotReceiver<Appended>, PartitionError> {
+    fn enqueue(
+        &self,
+        item: ProduceItem,
+        call: Semaphore,
+    ) -> Result<OneshotReceiver<Appended>, PartitionError> {
         let AppendQueues { queues, memory } = self.append_queues();
         let bytes = match item.records.len() {
             bytes if bytes > SMALL_FRAME_BYTES_MAX => QUEUED_BATCH_BYTES_MIN,
@@ -139,6 +148,7 @@ impl Shard {
         let queued = Queued {
             item,
             appended,
+            call,
             _memory: memory,
         };
         queues
@@ -159,7 +169,7 @@ impl Shard {
     ) -> Result<Outcome, PartitionError> {
         let partition = self.writable(item.key, item.requires_all)?;
         let ingest = partition.ingest(item.produce_version, now);
-        Ok(match ingest.run_if_cheap(item.records)? {
+        Ok(match ingest.run_within(Effort::INLINE, item.records)? {
             Attempt::Done(ingested) => {
                 let produced = self.append(item.key, &partition, ingested, now)?;
                 Outcome::Appended(partition, produced)
@@ -175,10 +185,19 @@ impl Shard {
             produce_version,
             requires_all,
         } = item;
-        let ingest = self
-            .writable(key, requires_all)?
-            .ingest(produce_version, TimestampMs::now());
-        let ingested = workers::run(move || ingest.run(records)).await?;
+        let partition = self.writable(key, requires_all)?;
+        let mut ingest = partition.ingest(produce_version, TimestampMs::now());
+        if BatchHeader::parse(&records).is_ok_and(|header| partition.is_retry(&header)) {
+            // It is not stored again, and recompression may be what made the first attempt time out.
+            (ingest.compression, ingest.level) = (None, None);
+        }
+        let short = move || ingest.run_within(Effort::SHORT, records);
+        let ingested = match workers::run(Lane::Short, short).await? {
+            Attempt::Done(ingested) => ingested,
+            Attempt::Expensive(records) => {
+                workers::run(Lane::Long, move || ingest.run(records)).await?
+            }
+        };
         // The topic may have been deleted meanwhile.
         let partition = self.writable(key, requires_all)?;
         let produced = self.append(key, &partition, ingested, TimestampMs::now())?;
@@ -235,23 +254,23 @@ fn first_batch(
     })
 }
 
-/// Appends the queued batches of a partition in order. The first is known to need a worker thread.
+/// Appends the queued batches of a partition in order.
 async fn drain(shard: Weak<Shard>, key: PartitionKey) {
-    let mut is_first = true;
+    let mut unyielded_since: Option<Instant> = None;
     while let Some(shard) = shard.upgrade()
         && let Some(queued) = shard.append_queues().pop(key)
     {
-        let outcome = match std::mem::take(&mut is_first) {
-            true => Ok(Outcome::Deferred(queued.item)),
-            false => shard.append_if_cheap(queued.item, TimestampMs::now()),
-        };
-        let appended = match outcome {
+        let _permit = queued.call.acquire(1).await;
+        if unyielded_since.is_none_or(|since| since.elapsed() > CALL_TIME_MAX) {
+            executor::yield_to_ring().await;
+            unyielded_since = Some(Instant::now());
+        }
+        let appended = match shard.append_if_cheap(queued.item, TimestampMs::now()) {
             Ok(Outcome::Appended(partition, produced)) => Ok((partition, produced)),
             Ok(Outcome::Deferred(item)) => shard.append_by_worker(item).await,
             Err(error) => Err(error),
         };
         // The connection may have gone; the batch is in the log all the same.
         let _ = queued.appended.send(appended);
-        executor::yield_if_needed().await;
     }
 }

@@ -349,10 +349,11 @@ impl Shard {
             }
             let append = || {
                 let partition = self.partitions.get(key)?;
-                if !partition.knows_producer(marker.producer.id) {
-                    self.partitions.admission().admit_marker()?;
-                }
+                let is_new = !partition.knows_producer(marker.producer.id);
                 let end = partition.end_transaction(&marker, now)?;
+                if is_new && !self.partitions.admission().admit_marker() {
+                    partition.forget_producer(marker.producer.id);
+                }
                 Ok((partition, end))
             };
             let appended: Result<_, PartitionError> = append();

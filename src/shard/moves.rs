@@ -127,6 +127,9 @@ impl Shard {
             }
             executor::sleep(OPENING_PAUSE).await;
         }
+        if self.partitions().admission().awaits_retry(key) {
+            return Err("a new producer is retrying its first batch".to_owned());
+        }
         match executor::timeout(PATIENCE, self.partitions().detach(key)).await {
             Ok(detached) => detached,
             Err(_) => Err("the disk takes too long".to_owned()),

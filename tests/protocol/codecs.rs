@@ -157,3 +157,25 @@ fn a_batch_expands_only_as_far_as_consumers_follow() {
     assert_eq!(produce_ok(&mut wire, "zeros", 0, zeros(63)), 0);
     assert_eq!(read_by_librdkafka(&broker, "zeros", 1)[0].len(), 63 << 20);
 }
+
+#[test]
+fn a_zstd_window_that_streaming_decoders_refuse_is_refused() {
+    let broker = Settings::default().start();
+    let mut wire = broker.wire();
+    create_topic(&mut wire, "window", 1);
+    for (window_log, error) in [(27, code::NONE), (28, code::INVALID_RECORD)] {
+        let batch = Batch::sized(1, 1000).compression(ZSTD).build_with(|plain| {
+            let header = [0x28, 0xb5, 0x2f, 0xfd, 0x80, (window_log - 10) << 3];
+            let size = plain.len() as u32;
+            let raw_last_block = (size << 3 | 1).to_le_bytes();
+            [
+                &header[..],
+                &size.to_le_bytes(),
+                &raw_last_block[..3],
+                plain,
+            ]
+            .concat()
+        });
+        assert_eq!(produce(&mut wire, "window", 0, batch).error_code, error);
+    }
+}

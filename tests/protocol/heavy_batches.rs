@@ -10,6 +10,7 @@ use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually, transactions, two_cores};
 
 const TOPIC: &str = "level-19";
+const PARTITIONS: i32 = 8;
 
 fn start() -> (Broker, Wire) {
     let cores = two_cores().split(',').next().unwrap().to_owned();
@@ -24,7 +25,7 @@ fn start() -> (Broker, Wire) {
         ("compression.type", "zstd"),
         ("compression.zstd.level", "19"),
     ];
-    create_topic_with(&mut wire, TOPIC, 2, &config);
+    create_topic_with(&mut wire, TOPIC, PARTITIONS, &config);
     (broker, wire)
 }
 
@@ -45,6 +46,20 @@ fn base_offset(wire: &mut Wire, sent: i32) -> i64 {
     answer.base_offset
 }
 
+fn await_only_append(broker: &Broker, topic: &str, partition: i32) {
+    let mut other = broker.wire();
+    eventually(
+        "the cheap batch",
+        std::time::Duration::from_secs(120),
+        || list_offsets(&mut other, topic, partition, LATEST).offset == 1,
+    );
+    assert_eq!(
+        broker.metric("appended_batches_total"),
+        1,
+        "it waited for the heavy one"
+    );
+}
+
 /// Sends a heavy batch to partition 0 and a small one to partition 1, and returns once the small one is readable.
 fn overtake_heavy_batch(broker: &Broker, wire: &mut Wire) -> [i32; 2] {
     let heavy = Batch::of(&[&json(80_000)]).compression(GZIP);
@@ -54,17 +69,7 @@ fn overtake_heavy_batch(broker: &Broker, wire: &mut Wire) -> [i32; 2] {
             &produce_request(TOPIC, partition, -1, batch.build()),
         )
     });
-    let mut other = broker.wire();
-    eventually(
-        "the small batch",
-        std::time::Duration::from_secs(120),
-        || list_offsets(&mut other, TOPIC, 1, LATEST).offset == 1,
-    );
-    assert_eq!(
-        broker.metric("appended_batches_total"),
-        1,
-        "it waited for the heavy one"
-    );
+    await_only_append(broker, TOPIC, 1);
     sent
 }
 
@@ -73,6 +78,22 @@ fn other_partitions_are_served_during_a_recompression() {
     let (broker, mut wire) = start();
     let sent = overtake_heavy_batch(&broker, &mut wire);
     assert_eq!(sent.map(|sent| base_offset(&mut wire, sent)), [0, 0]);
+}
+
+#[test]
+fn an_ordinary_compressed_batch_does_not_wait_for_heavy_ones() {
+    let (broker, mut wire) = start();
+    create_topic_with(&mut wire, "ordinary", 1, &[]);
+    let heavy = Batch::of(&[&json(80_000)]).compression(GZIP).build();
+    for partition in 0..PARTITIONS {
+        wire.send(
+            PRODUCE_BY_NAME,
+            &produce_request(TOPIC, partition, -1, heavy.clone()),
+        );
+    }
+    // The same batch: too large to validate on the executor, but this topic stores it as it is.
+    wire.send(PRODUCE_BY_NAME, &produce_request("ordinary", 0, -1, heavy));
+    await_only_append(&broker, "ordinary", 0);
 }
 
 #[test]

@@ -157,6 +157,15 @@ fn segments_of_many_partitions_do_not_roll_at_once() {
 
 #[test]
 fn records_without_timestamps_age_from_the_last_write() {
+    check_untimed_records(false);
+}
+
+#[test]
+fn an_old_timestamp_does_not_expire_the_records_without_one_beside_it() {
+    check_untimed_records(true);
+}
+
+fn check_untimed_records(is_mixed: bool) {
     const RETENTION: Duration = Duration::from_secs(2);
     let mut broker = Settings::default().config(CONFIG).start();
     create_topic_with(
@@ -183,6 +192,9 @@ fn records_without_timestamps_age_from_the_last_write() {
             }
             written.iter().all(|(_, offset)| *offset < first)
         };
+        if is_mixed {
+            produce_ok(&mut wire, "untimed", 0, Batch::of(&["timed"]).build());
+        }
         for _ in 0..15 {
             let batch = Batch::of(&["a"]).timestamp(-1).build();
             written.push((Instant::now(), produce_ok(&mut wire, "untimed", 0, batch)));

@@ -23,7 +23,7 @@
 //! Behind the entries, where Kafka does not look, we have the log's aborted transactions, as
 //! [`crate::storage::aborted`] writes them: a snapshot and the batches behind it tell all of them.
 //!
-//! Producers stand in the order of their use, so that the order survives as well.
+//! Producers stand in the order of their ids; readers do not depend on it.
 
 use bytes::{Buf, BufMut};
 
@@ -58,12 +58,11 @@ pub struct Snapshot {
 impl ProducerStates {
     /// The contents of a `.snapshot` file.
     pub fn encode_snapshot(&self) -> Vec<u8> {
-        let mut ordered: Vec<_> = self.producers.iter().collect();
-        ordered.sort_unstable_by_key(|(_, producer)| producer.last_use);
-
-        let mut entries = Vec::with_capacity(ordered.len() * ENTRY_BYTES);
+        let mut file = Vec::with_capacity(ENTRIES_START + 4 + self.len() * ENTRY_BYTES);
+        file.put_i16(VERSION);
+        file.put_u64(0); // the CRC and the count, below
         let mut count = 0_i32;
-        for (producer_id, producer) in ordered {
+        for (producer_id, producer) in &self.producers {
             let no_batch = RememberedBatch {
                 last_sequence: NO_SEQUENCE,
                 last_offset: Offset::UNKNOWN,
@@ -82,18 +81,12 @@ impl ProducerStates {
                         .transaction_first_offset
                         .unwrap_or(Offset::UNKNOWN),
                 };
-                entry.write(&mut entries);
+                entry.write(&mut file);
             }
         }
 
-        let aborted = encode_aborted(self.transactions.aborted());
-
-        let mut file = Vec::with_capacity(ENTRIES_START + 4 + entries.len() + aborted.len());
-        file.put_i16(VERSION);
-        file.put_u32(0); // the CRC, below
-        file.put_i32(count);
-        file.put_slice(&entries);
-        file.put_slice(&aborted);
+        file.put_slice(&encode_aborted(self.transactions.aborted()));
+        file[ENTRIES_START..][..4].copy_from_slice(&count.to_be_bytes());
         let crc = crc32c::crc32c(&file[ENTRIES_START..]);
         file[2..ENTRIES_START].copy_from_slice(&crc.to_be_bytes());
         file

@@ -269,7 +269,7 @@ fn other_producers_displace_no_state() {
 }
 
 #[test]
-fn the_order_of_use_survives_a_restart() {
+fn a_snapshot_lists_producers_by_id() {
     let mut states = ProducerStates::new();
     let batch = |id: i64| AppendedBatch {
         producer_id: ProducerId(id),
@@ -292,7 +292,7 @@ fn the_order_of_use_survives_a_restart() {
         .iter()
         .map(|it| it.producer_id.0)
         .collect();
-    assert_eq!(ids, [3, 1, 2, 0, 9]);
+    assert_eq!(ids, [0, 1, 2, 3, 9]);
 }
 
 #[test]

@@ -48,7 +48,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if inner.core.refuses_appends() {
             return Err(LogError::StorageFull.into());
         }
-        if batch.base_offset != state.log_end || batch.last_offset < batch.base_offset {
+        let offsets = batch.base_offset..Offset(i64::MAX);
+        if batch.base_offset != state.log_end || !offsets.contains(&batch.last_offset) {
             return Err(AppendError::OutOfOrder {
                 expected: state.log_end,
                 base_offset: batch.base_offset,
@@ -67,6 +68,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         inner.place(&mut state, &batch);
         state.active().last_append.set(Some(now));
+        if batch.max_timestamp.0 < 0 {
+            state.active().has_untimed.set(Some(true));
+        }
         let commit_log = inner.core.commit_log();
         let inline_bytes_max = commit_log
             .as_ref()

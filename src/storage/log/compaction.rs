@@ -505,7 +505,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .await?;
         let segment = Segment::rolled(replacement.base, first.segment.created, size_bytes);
         segment.last_append.set(last_append);
-        self.save_last_append(&segment, &index).await;
+        self.save_last_append(&segment).await;
         let saved = self
             .save_index(&segment, &index, size_bytes, replacement.end)
             .await;

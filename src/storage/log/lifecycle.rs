@@ -48,8 +48,8 @@ pub struct SegmentInfo {
     pub max_timestamp: Option<crate::base::TimestampMs>,
 }
 
-pub(super) fn embedded_snapshot(offset: Offset, snapshot: Vec<u8>) -> Option<(Offset, Vec<u8>)> {
-    (snapshot.len() <= EMBEDDED_SNAPSHOT_BYTES_MAX).then_some((offset, snapshot))
+pub(super) fn embedded_snapshot(offset: Offset, snapshot: &[u8]) -> Option<(Offset, Vec<u8>)> {
+    (snapshot.len() <= EMBEDDED_SNAPSHOT_BYTES_MAX).then(|| (offset, snapshot.to_vec()))
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
@@ -97,7 +97,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             (end, inner.derived.borrow().encode_snapshot())
         };
         let embedded = if self.secure(end).await? {
-            let embedded = embedded_snapshot(end, snapshot.clone());
+            let embedded = embedded_snapshot(end, &snapshot);
             if embedded.is_none() {
                 inner.save_snapshot(end, &snapshot).await?;
             }
@@ -304,10 +304,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 open.file.sync_data().await?;
                 active.allocated_bytes.set(size_bytes);
             }
+            inner.save_last_append(&active).await;
             let index = active.index.borrow_mut().take();
-            if let Some(index) = &index {
-                inner.save_last_append(&active, index).await;
-            }
             if let Some(mut index) = index
                 && active.index_saved_bytes.get() < size_bytes
             {
@@ -317,7 +315,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         let snapshot = inner.derived.borrow().encode_snapshot();
         let has_changed = inner.state.borrow().last_checkpoint.durable_offset != end;
-        let embedded = embedded_snapshot(end, snapshot.clone());
+        let embedded = embedded_snapshot(end, &snapshot);
         if (has_changed || embedded.is_none()) && !snapshot.is_empty() {
             inner.save_snapshot(end, &snapshot).await?;
         }
@@ -514,7 +512,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             index.note_time();
             let size_bytes = segment.size_bytes.get();
             let end = inner.written_end(&segment);
-            inner.save_last_append(&segment, &index).await;
+            inner.save_last_append(&segment).await;
             let saved = inner.save_index(&segment, &index, size_bytes, end).await;
             match saved {
                 Ok(()) => {

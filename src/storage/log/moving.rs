@@ -92,7 +92,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 position: FilePosition(mark.position),
                 flushed_offset: mark.offset,
                 // Too large a one is in a file, or is replayed from there.
-                snapshot: embedded_snapshot(mark.offset, snapshot).or(former),
+                snapshot: embedded_snapshot(mark.offset, &snapshot).or(former),
             };
             LogParts {
                 segments: state.segments.iter().map(|it| it.take_apart()).collect(),

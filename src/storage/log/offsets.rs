@@ -15,7 +15,7 @@ impl<F: DiskFile> LogState<F> {
     }
 
     pub(super) fn advance_log_end(&mut self, end: Offset) {
-        assert!(self.log_end < end);
+        assert!(self.log_end <= end);
         self.log_end = end;
     }
 

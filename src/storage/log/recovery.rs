@@ -219,7 +219,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         segment_base: mark.segment_base,
         position: FilePosition(mark.position),
         flushed_offset: written_end,
-        snapshot: super::lifecycle::embedded_snapshot(log_end, derived.borrow().encode_snapshot()),
+        snapshot: super::lifecycle::embedded_snapshot(log_end, &derived.borrow().encode_snapshot()),
     };
     let flushed = FlushedLog {
         segments,

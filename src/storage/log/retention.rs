@@ -3,6 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
+use super::scan::{Found, Scanner};
 use super::segment::Segment;
 use super::{Log, LogInner, LogState};
 use crate::base::{Offset, TimestampMs};
@@ -51,9 +52,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let is_too_much = retention.bytes.is_some() && excess_bytes >= size_bytes;
             let is_too_old = match retention.ms {
                 Some(ms) if !is_too_much => {
-                    let newest = self.inner.greatest_timestamp(&segments, nth).await;
-                    let age_ms = now.0.saturating_sub(newest.map_err(io::Error::other)?.0);
-                    u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > ms)
+                    let cutoff = TimestampMs(now.0.saturating_sub_unsigned(ms));
+                    self.inner.is_older(&segments, nth, cutoff).await?
                 }
                 _ => false,
             };
@@ -125,6 +125,45 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(greatest)
     }
 
+    /// Whether all records of the `nth` segment are older than `cutoff`. Those without a timestamp count from the
+    /// segment's last append.
+    async fn is_older(
+        &self,
+        segments: &[Rc<Segment<D::File>>],
+        nth: usize,
+        cutoff: TimestampMs,
+    ) -> io::Result<bool> {
+        let segment = &segments[nth];
+        let newest = self.greatest_timestamp(segments, nth).await;
+        Ok(newest.map_err(io::Error::other)? < cutoff
+            && (segment.has_untimed.get() == Some(false)
+                || self.last_append(segment).await? < cutoff
+                || !self.has_untimed(segment).await?))
+    }
+
+    async fn has_untimed(&self, segment: &Segment<D::File>) -> io::Result<bool> {
+        if let Some(known) = segment.has_untimed.get() {
+            return Ok(known);
+        }
+        let open = self
+            .open_for_reading(segment)
+            .await
+            .map_err(io::Error::other)?;
+        let mut scanner = Scanner::walk(&open.file, segment.written_bytes.get());
+        let (mut position, mut found) = (0, false);
+        while !found && let Found::Batch(batch) = scanner.header_at(position).await? {
+            if self.state.borrow().is_closed() {
+                return Ok(true); // whoever deletes the log waits for this
+            }
+            found = batch.records_count() > 0 && batch.max_timestamp().0 < 0;
+            position += batch.len() as u64;
+        }
+        // An append may have come meanwhile.
+        found |= segment.has_untimed.get() == Some(true);
+        segment.has_untimed.set(Some(found));
+        Ok(found)
+    }
+
     /// When the segment got its last batch, or a later time.
     pub(super) async fn last_append(&self, segment: &Segment<D::File>) -> io::Result<TimestampMs> {
         let time = match segment.last_append.get() {
@@ -136,10 +175,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(time.unwrap_or(segment.created))
     }
 
-    /// Stores the time of the last append as the modification time of a finished file whose records have no
+    /// Stores the time of the last append as the modification time of a finished file that may have records without
     /// timestamps. Write-back, trimming and compaction happen later than the append, and would restart its age.
-    pub(super) async fn save_last_append(&self, segment: &Segment<D::File>, index: &SegmentIndex) {
-        let (None, Some(time)) = (record_time(index), segment.last_append.get()) else {
+    pub(super) async fn save_last_append(&self, segment: &Segment<D::File>) {
+        let (None | Some(true), Some(time)) =
+            (segment.has_untimed.get(), segment.last_append.get())
+        else {
             return;
         };
         let path = self.segment_path(segment);
@@ -177,6 +218,8 @@ fn record_time(index: &SegmentIndex) -> Option<TimestampMs> {
 impl<F: DiskFile> LogState<F> {
     /// What is appended from now on goes to a new segment; `snapshot` is the derived state up to here.
     pub(super) fn begin_segment(&mut self, snapshot: Vec<u8>, now: TimestampMs) {
+        // Where rolls outrun the writer, only the newest snapshot is kept: each may take many megabytes.
+        self.active().snapshot.take();
         let segment = Segment::new(self.log_end, now);
         *segment.snapshot.borrow_mut() = Some(snapshot);
         self.segments.push_back(Rc::new(segment));

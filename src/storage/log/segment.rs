@@ -64,6 +64,8 @@ pub struct Segment<F: DiskFile> {
     pub created: TimestampMs,
     /// The broker's clock at the last append; `None` where only the file's modification time tells.
     pub last_append: Cell<Option<TimestampMs>>,
+    /// Whether a batch has records but no timestamp; `None` until the file is scanned for it.
+    pub has_untimed: Cell<Option<bool>>,
     /// Bytes of batches, pending ones included.
     pub size_bytes: Cell<u64>,
     /// Bytes of batches that the device has whole.
@@ -100,6 +102,7 @@ pub struct SegmentParts {
     pub base: Offset,
     created: TimestampMs,
     last_append: Option<TimestampMs>,
+    has_untimed: Option<bool>,
     size_bytes: u64,
     allocated_bytes: u64,
     exists: bool,
@@ -117,6 +120,7 @@ impl<F: DiskFile> Segment<F> {
             base: self.base,
             created: self.created,
             last_append: self.last_append.get(),
+            has_untimed: self.has_untimed.get(),
             size_bytes: self.size_bytes.get(),
             allocated_bytes: self.allocated_bytes.get(),
             exists: self.exists.get(),
@@ -132,6 +136,7 @@ impl<F: DiskFile> Segment<F> {
         segment.allocated_bytes.set(parts.allocated_bytes);
         segment.exists.set(parts.exists);
         segment.last_append.set(parts.last_append);
+        segment.has_untimed.set(parts.has_untimed);
         segment.index_saved_bytes.set(parts.index_saved_bytes);
         segment.greatest_timestamp.set(parts.greatest_timestamp);
         *segment.index.borrow_mut() = parts.index;
@@ -145,6 +150,7 @@ impl<F: DiskFile> Segment<F> {
             base,
             created,
             last_append: Cell::new(None),
+            has_untimed: Cell::new(Some(false)),
             size_bytes: Cell::new(0),
             written_bytes: Cell::new(0),
             staged_bytes: Cell::new(0),
@@ -171,6 +177,7 @@ impl<F: DiskFile> Segment<F> {
         segment.staged_bytes.set(size_bytes);
         segment.allocated_bytes.set(size_bytes);
         segment.exists.set(true);
+        segment.has_untimed.set(None);
         segment.index_saved_bytes.set(size_bytes);
         segment.index.borrow_mut().take();
         segment

@@ -30,6 +30,17 @@ pub(super) struct Patch {
 }
 
 impl Patch {
+    fn has_untimed(&self) -> bool {
+        let mut rest = &self.bytes[..];
+        while let Ok(batch) = BatchView::header(rest) {
+            if batch.max_timestamp().0 < 0 {
+                return true;
+            }
+            rest = rest.get(batch.len()..).unwrap_or_default();
+        }
+        false
+    }
+
     /// Takes bytes that begin within the patch or right behind it.
     fn overlay(&mut self, position: u64, bytes: &[u8]) -> bool {
         let Some(at) = position.checked_sub(self.start).map(|at| at as usize) else {
@@ -156,7 +167,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             && self.config.flush_messages <= 1
             && !self.folder.has_kept_entries
             // Without timestamps, retention goes by the file's modification time, which must cover them.
-            && BatchView::header(&patch.bytes).is_ok_and(|first| first.max_timestamp().0 >= 0)
+            && !patch.has_untimed()
     }
 
     /// The batches of a patch that follows what is written, which the derived state has afterwards.
