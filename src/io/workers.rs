@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::process::{getpriority_process, setpriority_process};
 
@@ -36,7 +37,20 @@ struct Workers {
     threads: Cell<usize>,
 }
 
+/// The time in which an executor had a job in progress.
+#[derive(Clone, Copy)]
+struct Occupancy {
+    jobs: isize,
+    time: Duration,
+    updated_at: Instant,
+}
+
 thread_local! {
+    static OCCUPANCY: Cell<Occupancy> = Cell::new(Occupancy {
+        jobs: 0,
+        time: Duration::ZERO,
+        updated_at: Instant::now(),
+    });
     static LANES: [Workers; 3] = std::array::from_fn(|_| Workers {
         queue: flume::unbounded(),
         permits: Semaphore::new(WORKER_THREADS_PER_LANE_MAX),
@@ -54,16 +68,39 @@ pub(crate) async fn run<T: Send + 'static>(
         .await;
     let (sender, receiver) = flume::bounded(1);
     LANES.with(|lanes| lanes[lane as usize].submit(Box::new(move || drop(sender.send(work())))));
+    count_jobs(1);
     // The permit is held until the job ends, even if the caller is cancelled.
     let (done, result) = oneshot();
     spawn_local(async move {
         if let Ok(output) = across_threads(receiver.recv_async()).await {
             let _ = done.send(output);
         }
+        count_jobs(-1);
         drop(permit);
     })
     .detach();
     result.await.expect("a worker thread panicked")
+}
+
+/// For how long this executor had a job in progress since the last call.
+pub(super) fn take_occupied_time() -> Duration {
+    count_jobs(0);
+    OCCUPANCY
+        .replace(Occupancy {
+            time: Duration::ZERO,
+            ..OCCUPANCY.get()
+        })
+        .time
+}
+
+fn count_jobs(change: isize) {
+    let (mut occupancy, now) = (OCCUPANCY.get(), Instant::now());
+    if occupancy.jobs > 0 {
+        occupancy.time += now - occupancy.updated_at;
+    }
+    occupancy.jobs += change;
+    occupancy.updated_at = now;
+    OCCUPANCY.set(occupancy);
 }
 
 impl Workers {

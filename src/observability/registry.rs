@@ -143,7 +143,7 @@ const COUNTERS: [(&str, &str, Read); 31] = [
     ),
     (
         "busy_nanoseconds",
-        "Time in which the core's executor ran tasks; with polling, delayed and parked, all of its time",
+        "Time in which the core's executor or its worker threads ran tasks; with polling, delayed and parked, all of its time",
         |m| m.executor.busy_ns.get(),
     ),
     (

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use super::thread_cpu_time;
+use crate::io::workers;
 use crate::observability::CoreTime;
 
 /// What the kernel's scheduler says of a thread, readable from any other.
@@ -92,9 +93,11 @@ impl TimeAccount {
         if self.last.at.elapsed() >= PART_MIN {
             let now = Reading::now(&self.thread, self.busy, self.active);
             let part = part(&self.last, &now);
-            self.total.busy += part.busy;
+            // The core is not idle while the executor sleeps beside a worker thread.
+            let working = workers::take_occupied_time().min(part.parked);
+            self.total.busy += part.busy + working;
             self.total.polling += part.polling;
-            self.total.parked += part.parked;
+            self.total.parked += part.parked - working;
             self.total.delayed += part.delayed;
             self.last = now;
         }
