@@ -334,13 +334,16 @@ fn open(address: &str, timeout: Duration) -> Result<TcpStream, ClientError> {
 
 type Versions = BTreeMap<i16, (i16, i16)>;
 
-/// ApiVersions 0 to 4: error code, array of (key, lowest, highest). UNSUPPORTED_VERSION comes in
-/// the form of version 0 whatever was asked.
+/// ApiVersions 0 to 4: error code, array of (key, lowest, highest). The array after
+/// UNSUPPORTED_VERSION is not read: servers encode it differently, and version 0 is tried next.
 fn read_api_versions(body: &[u8], version: i16) -> Result<(i16, Versions), WireError> {
     let mut reader = Reader::new(body);
     let code = reader.read_i16()?;
-    let flexible = version >= 3 && code != UNSUPPORTED_VERSION;
+    let flexible = version >= 3;
     let mut versions = Versions::new();
+    if code == UNSUPPORTED_VERSION {
+        return Ok((code, versions));
+    }
     for _ in 0..reader.read_count(flexible, 6)? {
         let key = reader.read_i16()?;
         let range = (reader.read_i16()?, reader.read_i16()?);
