@@ -7,6 +7,7 @@ mod support;
 mod confine;
 
 mod bench;
+mod bench_retries;
 mod commands;
 mod data_directory;
 mod serve;

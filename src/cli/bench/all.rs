@@ -59,6 +59,7 @@ pub struct AllArgs {
 }
 
 pub fn run(args: &AllArgs) -> Result<Report, Failure> {
+    produce::seconds(args.target.retry_seconds, "retry-seconds")?;
     let topic = &args.target.topic;
     let mut cluster = Cluster::connect(&args.target.bootstrap, &connect_options())?;
     let is_new = cluster.find_topic(topic)?.is_none();
@@ -137,6 +138,16 @@ fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Report, Failure> {
     for row in &rows {
         report.show_cells(row.cells());
     }
+    for (label, key) in [
+        ("retries", "/retries"),
+        ("lost connections", "/lost_connections"),
+    ] {
+        let parts = [&produced, &consumed, &delivered];
+        let count: f64 = parts.iter().filter_map(|part| part.number(key)).sum();
+        if count > 0.0 {
+            report.show(label, count.to_string());
+        }
+    }
     report.set("results", rows.iter().map(Row::json).collect::<Vec<_>>());
     report.include("end_to_end", delivered);
     report.include("produce", produced);
@@ -168,9 +179,11 @@ fn typed<T: Args + FromArgMatches>(words: &[&str]) -> Result<T, Failure> {
 fn on_target<T: Args + FromArgMatches>(args: &AllArgs, words: &[&str]) -> Result<T, Failure> {
     let target = &args.target;
     let connections = target.connections.to_string();
+    let retry_seconds = target.retry_seconds.to_string();
     let pid = target.broker_pid.map(|pid| pid.to_string());
     let mut all = vec!["--bootstrap", &target.bootstrap, "--topic", &target.topic];
     all.extend(["--connections", &connections]);
+    all.extend(["--retry-seconds", &retry_seconds]);
     all.extend(pid.iter().flat_map(|pid| ["--broker-pid", pid]));
     all.extend(words);
     typed(&all)

@@ -4,27 +4,25 @@
 //! consumer has the whole response that it is in. A late producer, a full queue and a slow consumer
 //! are all in it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::OutputArgs;
-use super::fetcher::Fetcher;
-use super::fetching::{Cursor, read_fetch_response};
+use super::fetcher::FetchShape;
+use super::fetching::Cursor;
 use super::flights::Flights;
 use super::histogram::nanoseconds;
 use super::load::{Load, drive};
-use super::produce::{ProduceArgs, prepare, share_partitions};
+use super::produce::{ProduceArgs, prepare, share_disjointly};
+use super::receiver::Receiver;
 use super::report::Report;
-use super::request::connect_options;
 use super::sender::{Sender, Timing};
+use super::target::Target;
 use crate::cli::Failure;
-use crate::client::cluster::patiently;
-use crate::client::topics::{LATEST, all_of};
-use crate::client::{Client, ClientError, TopicInfo};
+use crate::client::TopicInfo;
+use crate::client::topics::LATEST;
 
 /// Most bytes of a response to a consumer.
 const FETCH_BYTES: i32 = 8 << 20;
@@ -88,8 +86,8 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
         produce.seconds.get_or_insert(10.0);
     }
     let mut prepared = prepare(&produce)?;
-    let consumers =
-        connect_consumers(&prepared.topic, args.consumers.into()).map_err(Failure::run)?;
+    let consumers = connect_consumers(&prepared.target, &prepared.topic, args.consumers.into())
+        .map_err(Failure::run)?;
     let consumer_count = consumers.len();
     let flights = Arc::new(Flights::new(
         prepared.topic.partitions.len(),
@@ -120,6 +118,7 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
     report.add_latency("acknowledged", "latency_ms", &timing.latency);
     report.add_latency("sent late by", "send_lateness_ms", &timing.lateness);
     report.add_throughput(outcome.records, outcome.bytes, &outcome.usage);
+    report.add_retries(outcome.retries, outcome.lost_connections);
     report.add_bottleneck(&outcome.bottleneck(produce.rate, network_limit));
     produce.describe(&prepared.shape, &mut report);
     report.set("partitions", prepared.topic.partitions.len());
@@ -128,27 +127,29 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
 }
 
 /// A connection for each consumer, which begins behind what is there now.
-fn connect_consumers(topic: &TopicInfo, consumers: usize) -> Result<Vec<Consumer>, String> {
-    let consumers = consumers.min(topic.partitions.len());
-    let connect = |(leader, partitions): (String, Vec<i32>)| -> Result<Consumer, ClientError> {
-        let options = connect_options();
-        let mut client = Client::connect(&leader, &options)?;
-        let ends = patiently(&mut client, options.timeout, |client| {
-            client
-                .list_offsets(&topic.name, &partitions, LATEST, false)
-                .and_then(all_of)
-        })?;
-        let cursors = ends
-            .iter()
-            .map(|(partition, end)| Cursor::behind(*partition, *end));
+fn connect_consumers(
+    target: &Arc<Target>,
+    topic: &TopicInfo,
+    consumers: usize,
+) -> Result<Vec<Consumer>, String> {
+    let ends = target.offsets(LATEST)?;
+    let connect = |partitions: Vec<i32>| {
+        let cursor = |partition| Some(Cursor::behind(partition, *ends.get(&partition)?));
+        let cursors = partitions.into_iter().filter_map(cursor).collect();
+        let shape = FetchShape {
+            topic: topic.name.clone(),
+            fetch_bytes: FETCH_BYTES,
+            lanes_max: 1,
+        };
         Ok(Consumer {
-            cursors: cursors.collect(),
-            fetcher: Fetcher::new(client, &topic.name, FETCH_BYTES)?,
+            receiver: Receiver::connect(target, topic, cursors, shape)?,
+            // The missing batches may belong to another consumer that is still retrying.
+            delivery_wait_max: DELIVERY_WAIT_MAX.saturating_add(target.retry_time),
         })
     };
-    share_partitions(topic, consumers)?
+    share_disjointly(topic, consumers)
         .into_iter()
-        .map(|share| connect(share).map_err(|error| error.to_string()))
+        .map(connect)
         .collect()
 }
 
@@ -165,7 +166,7 @@ impl Worker {
                 flights.producer_ended();
                 result
             }
-            Self::Consumer(consumer) => consumer.receive_until_over(flights),
+            Self::Consumer(consumer) => consumer.receive_until_over(load, flights),
         };
         if result.is_err() {
             flights.abandon();
@@ -174,86 +175,36 @@ impl Worker {
     }
 }
 
-/// One connection with one fetch at a time, for all of its partitions: as clients do it.
+/// One fetch at a time per leader, for all of its partitions: as clients do it.
 struct Consumer {
-    fetcher: Fetcher,
-    cursors: Vec<Cursor>,
+    receiver: Receiver,
+    delivery_wait_max: Duration,
 }
 
 impl Consumer {
     /// Receives until all that the producers had acknowledged is there.
-    fn receive_until_over(mut self, flights: &Flights) -> Result<Timing, String> {
+    fn receive_until_over(mut self, load: &Load, flights: &Flights) -> Result<Timing, String> {
         let mut timing = Timing::new();
-        let mut frame = Vec::new();
-        let mut correlation_id = 0_i32;
-        let mut last_received = Instant::now();
-        loop {
-            // Another partition comes first each time: each gets its share of a full response.
-            self.cursors.rotate_left(1);
-            self.fetcher.ask(correlation_id, &self.cursors)?;
-            while !self.has_answer()? {
-                if flights.are_over() {
-                    return Ok(timing);
+        let mut idle_since = None;
+        while !flights.are_over() {
+            self.receiver.send(load, Some(true))?;
+            let on_batch = |partition, offset, at| {
+                idle_since = None;
+                if let Some(took) = flights.received(partition, offset, at) {
+                    timing.delivery.saturating_record(nanoseconds(took));
                 }
-            }
-            let len = self.fetcher.read_frame(&mut frame)?;
-            let now = Instant::now();
-            let is_empty =
-                self.take_response(&frame[..len], correlation_id, |partition, offset| {
-                    if let Some(took) = flights.received(partition, offset, now) {
-                        timing.delivery.saturating_record(nanoseconds(took));
-                    }
-                })?;
-            if !is_empty {
-                last_received = now;
-            } else if flights.producers_ended() && now - last_received > DELIVERY_WAIT_MAX {
+            };
+            self.receiver.receive(load, Some(LOOK_INTERVAL), on_batch)?;
+            if flights.producers_ended()
+                && idle_since.get_or_insert_with(Instant::now).elapsed() > self.delivery_wait_max
+            {
                 return Err(format!(
-                    "{} batches were acknowledged but did not arrive within {} s; did the topic change during the run?",
+                    "{} batches were acknowledged but did not arrive within {} s; did the topic change during the run, or a leader fail with --acks 1?",
                     flights.unreceived(),
-                    DELIVERY_WAIT_MAX.as_secs()
+                    self.delivery_wait_max.as_secs()
                 ));
             }
-            correlation_id = correlation_id.wrapping_add(1);
         }
-    }
-
-    /// Waits a moment for the first bytes of a response.
-    fn has_answer(&self) -> Result<bool, String> {
-        let mut descriptors = [PollFd::new(&self.fetcher.stream, PollFlags::IN)];
-        let pause = Timespec {
-            tv_sec: 0,
-            tv_nsec: LOOK_INTERVAL.subsec_nanos().into(),
-        };
-        match poll(&mut descriptors, Some(&pause)) {
-            Ok(count) => Ok(count > 0),
-            Err(rustix::io::Errno::INTR) => Ok(false),
-            Err(error) => Err(self.fetcher.lost(&error.into())),
-        }
-    }
-
-    /// Whether nothing was in it.
-    fn take_response(
-        &mut self,
-        frame: &[u8],
-        correlation_id: i32,
-        on_batch: impl FnMut(i32, i64),
-    ) -> Result<bool, String> {
-        let mut by_index: BTreeMap<i32, &mut Cursor> = self
-            .cursors
-            .iter_mut()
-            .map(|cursor| (cursor.partition, cursor))
-            .collect();
-        let Fetcher {
-            address, version, ..
-        } = &self.fetcher;
-        let fetched = read_fetch_response(frame, *version, &mut by_index, on_batch)
-            .map_err(|error| format!("the response of {address} is unreadable: {error}"))?;
-        if fetched.correlation_id != correlation_id {
-            return Err(format!("{address} answered out of order"));
-        }
-        match fetched.refusal {
-            Some(refusal) => Err(refusal),
-            None => Ok(fetched.records == 0),
-        }
+        Ok(timing)
     }
 }

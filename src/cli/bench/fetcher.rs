@@ -1,14 +1,18 @@
 //! One connection that fetches from a leader: whole requests out, whole frames in.
+//!
+//! Its partitions are spread over lanes, each with at most one fetch in flight.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::Instant;
 
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::ApiKey;
+use rustix::event::PollFlags;
 
-use super::fetching::{Cursor, put_fetch_request};
-use crate::client::error::io_reason;
+use super::fetching::{Cursor, Fetched, put_fetch_request, read_fetch_response};
+use super::router::{Connection, RESPONSE_WAIT_MAX};
 use crate::client::{Client, ClientError};
 use crate::protocol::frame::patch_length;
 
@@ -16,72 +20,221 @@ use crate::protocol::frame::patch_length;
 /// larger than what was asked for, which brokers send whole (KIP-74).
 const RESPONSE_SLACK_BYTES: usize = 128 << 20;
 
-/// Longer than a broker may wait for records.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
+#[derive(Debug)]
+pub(super) struct FetchShape {
+    pub topic: String,
+    /// The most that a response should have, up to 1 GiB.
+    pub fetch_bytes: i32,
+    /// Lanes per connection.
+    pub lanes_max: usize,
+}
+
+/// When a fetch was sent, and whether it is measured.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempt {
+    pub since: Instant,
+    pub counts: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Response {
+    pub attempt: Attempt,
+    pub fetched: Fetched,
+    /// Partitions that left the connection, with their retriable error codes.
+    pub failed: Vec<(Cursor, i16)>,
+    /// The lane's consecutive responses without records or errors.
+    pub empty_responses: u32,
+}
 
 #[derive(Debug)]
 pub struct Fetcher {
-    pub stream: TcpStream,
-    pub address: String,
-    topic: String,
-    pub version: i16,
-    fetch_bytes: i32,
+    stream: TcpStream,
+    address: String,
+    version: i16,
     request: BytesMut,
+    idle: VecDeque<Lane>,
+    in_flight: VecDeque<InFlight>,
+    next_correlation_id: i32,
+}
+
+/// Partitions that are fetched together; never empty.
+#[derive(Debug)]
+struct Lane {
+    cursors: Vec<Cursor>,
+    empty_responses: u32,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    lane: Lane,
+    /// How many of the lane's cursors are in the request; the rest were assigned since.
+    requested: usize,
+    correlation_id: i32,
+    attempt: Attempt,
+}
+
+impl Connection for Fetcher {
+    fn open(client: Client) -> Result<Self, ClientError> {
+        let fetcher = Self {
+            version: client.version(ApiKey::Fetch, 4, 12)?,
+            address: client.address().to_owned(),
+            stream: client.into_stream(),
+            request: BytesMut::new(),
+            idle: VecDeque::new(),
+            in_flight: VecDeque::new(),
+            next_correlation_id: 0,
+        };
+        let configured = fetcher.stream.set_read_timeout(Some(RESPONSE_WAIT_MAX));
+        configured.map_err(|error| fetcher.lost(error))?;
+        Ok(fetcher)
+    }
+
+    fn stream(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    fn interest(&self) -> PollFlags {
+        match self.is_busy() {
+            true => PollFlags::IN,
+            false => PollFlags::empty(),
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
 }
 
 impl Fetcher {
-    /// `fetch_bytes` is the most that a response should have, up to 1 GiB.
-    pub fn new(client: Client, topic: &str, fetch_bytes: i32) -> Result<Self, ClientError> {
-        let version = client.version(ApiKey::Fetch, 4, 12)?;
-        let address = client.address().to_owned();
-        let stream = client.into_stream();
-        stream
-            .set_read_timeout(Some(ANSWER_WAIT_MAX))
-            .map_err(|source| ClientError::Lost {
-                address: address.clone(),
+    /// Adds a partition to a new lane, or to the smallest if there are enough.
+    pub fn assign(&mut self, cursor: Cursor, shape: &FetchShape) {
+        let is_full = self.idle.len() + self.in_flight.len() >= shape.lanes_max;
+        let busy = self.in_flight.iter_mut().map(|fetch| &mut fetch.lane);
+        let lanes = self.idle.iter_mut().chain(busy);
+        match lanes.min_by_key(|lane| lane.cursors.len()) {
+            Some(lane) if is_full => lane.cursors.push(cursor),
+            _ => self.idle.push_back(Lane {
+                cursors: vec![cursor],
+                empty_responses: 0,
+            }),
+        }
+    }
+
+    /// Sends a fetch for each idle lane. `admit` says whether it is measured; none ends the lane.
+    pub fn send(
+        &mut self,
+        shape: &FetchShape,
+        admit: impl Fn(&[Cursor]) -> Option<bool>,
+    ) -> Result<(), ClientError> {
+        while let Some(mut lane) = self.idle.pop_front() {
+            let Some(counts) = admit(&lane.cursors) else {
+                continue;
+            };
+            // Another partition comes first each time: each gets its share of a full response.
+            lane.cursors.rotate_left(1);
+            let correlation_id = self.next_correlation_id;
+            self.next_correlation_id = correlation_id.wrapping_add(1);
+            self.request.clear();
+            self.request.put_i32(0);
+            put_fetch_request(
+                &mut self.request,
+                self.version,
+                correlation_id,
+                &shape.topic,
+                shape.fetch_bytes,
+                &lane.cursors,
+            );
+            patch_length(&mut self.request, 0);
+            let written = self.stream.write_all(&self.request);
+            let since = Instant::now();
+            self.in_flight.push_back(InFlight {
+                requested: lane.cursors.len(),
+                lane,
+                correlation_id,
+                attempt: Attempt { since, counts },
+            });
+            written.map_err(|error| self.lost(error))?;
+        }
+        Ok(())
+    }
+
+    /// Blocks for the next response and advances the cursors. `on_success` gets each requested
+    /// partition that needs no retry.
+    pub fn receive(
+        &mut self,
+        shape: &FetchShape,
+        frame: &mut Vec<u8>,
+        mut on_batch: impl FnMut(i32, i64, Instant),
+        mut on_success: impl FnMut(i32),
+    ) -> Result<Response, ClientError> {
+        let len = self.read_frame(frame, shape.fetch_bytes as usize + RESPONSE_SLACK_BYTES)?;
+        let now = Instant::now();
+        let address = || self.address.clone();
+        let unexpected = || ClientError::Correlation { address: address() };
+        let fetch = self.in_flight.pop_front().ok_or_else(unexpected)?;
+        let mut lane = fetch.lane;
+        let cursors = lane.cursors.iter_mut();
+        let mut by_index = cursors.map(|cursor| (cursor.partition, cursor)).collect();
+        let on_batch = |partition, offset| on_batch(partition, offset, now);
+        let fetched = read_fetch_response(&frame[..len], self.version, &mut by_index, on_batch)
+            .map_err(|source| ClientError::Unreadable {
+                address: address(),
+                api: ApiKey::Fetch,
                 source,
             })?;
-        Ok(Self {
-            stream,
-            address,
-            topic: topic.to_owned(),
-            version,
-            fetch_bytes,
-            request: BytesMut::new(),
+        if fetched.correlation_id != fetch.correlation_id {
+            return Err(unexpected());
+        }
+        let mut failed = Vec::new();
+        for position in (0..fetch.requested).rev() {
+            let partition = lane.cursors[position].partition;
+            let errors = &fetched.retriable;
+            match errors.get(&None).or(errors.get(&Some(partition))) {
+                Some(code) => failed.push((lane.cursors.remove(position), *code)),
+                None => on_success(partition),
+            }
+        }
+        let empty_responses = match fetched.records {
+            0 if failed.is_empty() => lane.empty_responses.saturating_add(1),
+            _ => 0,
+        };
+        lane.empty_responses = empty_responses;
+        lane.cursors.retain(|cursor| !cursor.is_done());
+        if !lane.cursors.is_empty() {
+            self.idle.push_back(lane);
+        }
+        Ok(Response {
+            attempt: fetch.attempt,
+            fetched,
+            failed,
+            empty_responses,
         })
     }
 
-    /// Asks for what is behind the cursors.
-    pub fn ask(&mut self, correlation_id: i32, cursors: &[Cursor]) -> Result<(), String> {
-        self.request.clear();
-        self.request.put_i32(0);
-        put_fetch_request(
-            &mut self.request,
-            self.version,
-            correlation_id,
-            &self.topic,
-            self.fetch_bytes,
-            cursors,
-        );
-        patch_length(&mut self.request, 0);
-        self.stream
-            .write_all(&self.request)
-            .map_err(|error| self.lost(&error))
+    /// Closes the connection and returns its partitions, each with its outstanding fetch.
+    pub fn into_cursors(self) -> impl Iterator<Item = (Cursor, Option<Attempt>)> {
+        let idle = self.idle.into_iter().flat_map(|lane| lane.cursors);
+        let busy = self.in_flight.into_iter().flat_map(|fetch| {
+            let attempt = move |position| (position < fetch.requested).then_some(fetch.attempt);
+            fetch.lane.cursors.into_iter().zip((0..).map(attempt))
+        });
+        idle.map(|cursor| (cursor, None)).chain(busy)
     }
 
     /// Reads one frame into the front of `frame`, which grows as needed and is not cleared.
-    pub fn read_frame(&mut self, frame: &mut Vec<u8>) -> Result<usize, String> {
+    fn read_frame(&mut self, frame: &mut Vec<u8>, bytes_max: usize) -> Result<usize, ClientError> {
         const GROWTH_BYTES: usize = 4 << 20;
         let mut length = [0; 4];
         self.stream
             .read_exact(&mut length)
-            .map_err(|error| self.lost(&error))?;
+            .map_err(|error| self.lost(error))?;
         let length = u32::from_be_bytes(length) as usize;
-        if length > self.fetch_bytes as usize + RESPONSE_SLACK_BYTES {
-            return Err(format!(
-                "{} announced a response of {length} bytes; is it a Kafka broker?",
-                self.address
-            ));
+        if length > bytes_max {
+            return Err(ClientError::Frame {
+                address: self.address.clone(),
+                bytes: length as i64,
+                bytes_max,
+            });
         }
         let mut filled = 0;
         while filled < length {
@@ -92,17 +245,20 @@ impl Fetcher {
             let end = length.min(frame.len());
             self.stream
                 .read_exact(&mut frame[filled..end])
-                .map_err(|error| self.lost(&error))?;
+                .map_err(|error| self.lost(error))?;
             filled = end;
         }
         Ok(length)
     }
 
-    pub fn lost(&self, error: &io::Error) -> String {
-        format!(
-            "the connection to {} broke: {}; the broker's log says why",
-            self.address,
-            io_reason(error)
-        )
+    fn lost(&self, source: io::Error) -> ClientError {
+        let address = self.address.clone();
+        match source.kind() {
+            io::ErrorKind::WouldBlock => ClientError::NoAnswer {
+                address,
+                after: RESPONSE_WAIT_MAX,
+            },
+            _ => ClientError::Lost { address, source },
+        }
     }
 }

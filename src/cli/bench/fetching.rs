@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
 use super::request::put_header;
-use crate::client::error::error_name;
+use crate::client::error::{error_name, is_retriable};
 use crate::client::fetched::read_fetch_answer;
 use crate::protocol::batch::LOG_OVERHEAD_BYTES;
 use crate::protocol::wire::{Reader, WireError, Writer};
@@ -124,8 +124,10 @@ pub struct Fetched {
     /// Of whole batches; a batch that begins before the wanted offset counts whole.
     pub records: u64,
     pub bytes: u64,
-    /// The first error.
+    /// The first error that is not retriable.
     pub refusal: Option<String>,
+    /// Retriable error codes by partition; `None` stands for the whole request.
+    pub retriable: BTreeMap<Option<i32>, i16>,
 }
 
 /// Reads a response frame (without its length) and moves the cursors on. `on_batch` is told partition
@@ -144,10 +146,13 @@ pub fn read_fetch_response(
     reader.skip_tagged_fields(version >= FLEXIBLE_FROM)?;
     let body = reader.take(reader.remaining())?;
     let answer = read_fetch_answer(body, version)?;
-    fetched.refuse(answer.error_code, "a fetch");
+    fetched.refuse(answer.error_code, None);
     for partition in answer.partitions {
         let index = partition.partition;
-        fetched.refuse(partition.error_code, &format!("partition {index}"));
+        fetched.refuse(partition.error_code, Some(index));
+        if answer.error_code != 0 || partition.error_code != 0 {
+            continue;
+        }
         let (records, bytes, next_offset) =
             walk_batches(&body[partition.records], |offset| on_batch(index, offset))?;
         fetched.records += records;
@@ -160,8 +165,11 @@ pub fn read_fetch_response(
 }
 
 impl Fetched {
-    fn refuse(&mut self, code: i16, what: &str) {
-        if code != 0 && self.refusal.is_none() {
+    fn refuse(&mut self, code: i16, partition: Option<i32>) {
+        if is_retriable(code) {
+            self.retriable.insert(partition, code);
+        } else if code != 0 && self.refusal.is_none() {
+            let what = partition.map_or("a fetch".to_owned(), |index| format!("partition {index}"));
             let name = error_name(code);
             self.refusal = Some(format!("the broker refused {what}: {name}"));
         }

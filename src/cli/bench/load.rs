@@ -32,6 +32,9 @@ pub struct Load {
     bytes_wanted: u64,
     records: AtomicU64,
     bytes: AtomicU64,
+    retries: AtomicU64,
+    lost_connections: AtomicU64,
+    failed: AtomicBool,
 }
 
 impl Load {
@@ -43,6 +46,9 @@ impl Load {
             bytes_wanted: goal.bytes.unwrap_or(u64::MAX),
             records: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            retries: AtomicU64::new(0),
+            lost_connections: AtomicU64::new(0),
+            failed: AtomicBool::new(false),
         }
     }
 
@@ -72,6 +78,25 @@ impl Load {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Counts batches or partition fetches that have to be repeated, except during the warm-up.
+    pub fn add_retries(&self, retries: u64) {
+        if self.measuring.load(Ordering::Relaxed) {
+            self.retries.fetch_add(retries, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts a broken connection, except during the warm-up.
+    pub fn add_lost_connection(&self) {
+        if self.measuring.load(Ordering::Relaxed) {
+            self.lost_connections.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a worker has failed, so that the others need not finish their retries.
+    pub fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Relaxed)
+    }
+
     pub fn records(&self) -> u64 {
         self.records.load(Ordering::Relaxed)
     }
@@ -87,6 +112,8 @@ pub struct Outcome<R> {
     pub results: Vec<R>,
     pub records: u64,
     pub bytes: u64,
+    pub retries: u64,
+    pub lost_connections: u64,
     pub usage: Usage,
 }
 
@@ -149,6 +176,7 @@ where
                         *busiest = busiest.max(busy);
                     }
                     let result = result.map_err(|error| {
+                        load.failed.store(true, Ordering::Relaxed);
                         load.stopping.store(true, Ordering::Relaxed);
                         if let Ok(mut first) = failure.lock() {
                             first.get_or_insert(error);
@@ -196,6 +224,8 @@ where
         results: results.ok_or("a worker thread panicked; please report it")?,
         records: load.records(),
         bytes: load.bytes(),
+        retries: load.retries.into_inner(),
+        lost_connections: load.lost_connections.into_inner(),
         usage,
     })
 }

@@ -4,6 +4,8 @@
 //! with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`]
 //! and [`net`] (the machine's limits), [`all`], then what they share: [`load`] (duration and progress),
 //! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
+//! Producers (over a [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the
+//! [`target`] topic through a [`router`].
 //!
 //! Deliberately absent: the ordinary client's batching. The generator sends the same bytes again
 //! and again, so that a broker is measured and not the client.
@@ -19,12 +21,16 @@ mod histogram;
 mod load;
 mod meter;
 mod net;
+mod pipeline;
 mod produce;
+mod receiver;
 mod report;
 mod request;
 mod resources;
+mod router;
 mod sender;
 mod skew;
+mod target;
 
 #[cfg(test)]
 mod tests;
@@ -87,9 +93,13 @@ struct TargetArgs {
     /// Topic to use; `produce` creates it if it is missing.
     #[arg(long, default_value = "ringmain-bench")]
     topic: String,
-    /// Number of connections, each on its own thread.
+    /// Number of connections, each on its own thread. A thread whose partitions have several
+    /// leaders connects to each of them.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     connections: u16,
+    /// How long to retry a request after a retriable error or a lost connection; 0 disables retries.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60.0)]
+    retry_seconds: f64,
     /// Broker process ID, for reporting CPU time [default: found by port for a local broker].
     #[arg(long, value_name = "PID")]
     broker_pid: Option<u32>,

@@ -1,6 +1,7 @@
 //! `bench produce`: sends one record batch, encoded before the run, again and again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,15 +10,18 @@ use kafka_protocol::messages::ApiKey;
 
 use super::TargetArgs;
 use super::load::{Goal, drive};
+use super::pipeline::Workload;
 use super::report::Report;
-use super::request::{PRODUCE_VERSIONS, ProduceRequest, ProduceShape, connect_options};
+use super::router::Router;
 use super::sender::{Pace, Sender, Timing};
 use super::skew::Turns;
+use super::target::Target;
 use crate::base::TimestampMs;
 use crate::cli::Failure;
 use crate::cli::options::{CompressionArg, parse_acks};
 use crate::cli::units::{parse_bytes, show_bytes};
-use crate::client::{Client, ClientError, Cluster, NewTopic, TopicInfo};
+use crate::client::topics::LATEST;
+use crate::client::{Cluster, TopicInfo};
 use crate::protocol::builder::BatchBuilder;
 
 #[derive(Debug, Clone, Args)]
@@ -119,6 +123,7 @@ pub fn run(args: &ProduceArgs, network_limit: Option<f64>) -> Result<Report, Fai
     if args.rate.is_some() {
         report.add_latency("sent late by", "send_lateness_ms", &timing.lateness);
     }
+    report.add_retries(outcome.retries, outcome.lost_connections);
     report.add_bottleneck(&outcome.bottleneck(args.rate, network_limit));
     args.describe(&shape, &mut report);
     Ok(report)
@@ -126,6 +131,7 @@ pub fn run(args: &ProduceArgs, network_limit: Option<f64>) -> Result<Report, Fai
 
 /// All that is there before the first request.
 pub(super) struct Prepared {
+    pub target: Arc<Target>,
     pub topic: TopicInfo,
     pub senders: Vec<Sender>,
     pub goal: Goal,
@@ -173,9 +179,11 @@ pub(super) fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
     }
     let goal = goal(args, &shape)?;
     let pace = args.pace(&shape).map_err(Failure::usage)?;
-    let topic = ensure_topic(&args.target.bootstrap, &args.target.topic, args.partitions)?;
-    let senders = connect(args, &topic, &batch, &shape, pace).map_err(Failure::run)?;
+    let (target, cluster) = Target::connect(&args.target)?;
+    let topic = ensure_topic(&target, cluster, args.partitions)?;
+    let senders = connect(args, &target, &topic, &batch, &shape, pace).map_err(Failure::run)?;
     Ok(Prepared {
+        target,
         topic,
         senders,
         goal,
@@ -290,23 +298,23 @@ fn record_value(len: usize, seed: &mut u64) -> Vec<u8> {
     value
 }
 
-/// Opens all connections, each with its share of the partitions that its broker leads.
+/// Connects all producers, each to the leaders of its share of the partitions.
 fn connect(
     args: &ProduceArgs,
+    target: &Arc<Target>,
     topic: &TopicInfo,
     batch: &Bytes,
     request: &RequestShape,
     pace: Option<Duration>,
 ) -> Result<Vec<Sender>, String> {
-    let options = connect_options();
     let batches = usize::from(args.batches_per_request);
     let connections = usize::from(args.target.connections);
-    let shares = share_partitions(topic, connections)?;
+    let shares = share_partitions(topic, connections);
     let mut senders = Vec::with_capacity(connections);
-    for (position, (leader, mut partitions)) in shares.into_iter().enumerate() {
+    for (position, mut partitions) in shares.into_iter().enumerate() {
         if args.skew > 0.0 {
             // Each connection has the same popular partitions.
-            partitions = led_by(topic, &leader);
+            partitions = topic.partitions.iter().map(|it| it.index).collect();
         }
         if partitions.len() < batches {
             return Err(format!(
@@ -314,33 +322,25 @@ fn connect(
                 partitions.len()
             ));
         }
-        let client = Client::connect(&leader, &options).map_err(|error| error.to_string())?;
-        let (oldest, newest) = PRODUCE_VERSIONS;
-        let version = client
-            .version(ApiKey::Produce, oldest, newest)
-            .map_err(|error| error.to_string())?;
-        let shape = ProduceShape {
-            version,
-            acks: args.acks,
-            timeout_ms: 30_000,
-            topic: &topic.name,
-        };
         let turns = match args.skew {
             0.0 => Turns::in_order(partitions.len()),
             exponent => Turns::by_zipf(&partitions, exponent)?,
         };
         let requests = (0..partitions.len()).map(|turn| {
             let first = turn * batches;
-            let chosen: Vec<i32> = (first..first + batches)
+            (first..first + batches)
                 .map(|index| partitions[index % partitions.len()])
-                .collect();
-            ProduceRequest::new(&shape, &chosen, batch)
+                .collect()
         });
         senders.push(Sender {
-            requests: requests.collect(),
+            router: Router::connect(target, topic, &partitions)?,
+            workload: Workload {
+                topic: topic.name.clone(),
+                acks: args.acks,
+                batch: batch.clone(),
+                requests: requests.collect(),
+            },
             turns,
-            version,
-            wants_answers: args.acks != 0,
             in_flight_max: usize::from(args.in_flight),
             request_records: request.request_records(),
             request_bytes: request.request_bytes(),
@@ -349,71 +349,56 @@ fn connect(
                 offset: interval * position as u32,
             }),
             flights: None,
-            address: leader,
-            stream: client.into_stream(),
         });
     }
     Ok(senders)
 }
 
-fn led_by(topic: &TopicInfo, leader: &str) -> Vec<i32> {
-    let led = topic.partitions.iter();
-    led.filter(|partition| partition.leader.as_deref() == Some(leader))
-        .map(|partition| partition.index)
-        .collect()
-}
-
 /// The topic's partitions; creates the topic and waits until it has leaders.
-fn ensure_topic(bootstrap: &str, name: &str, partitions: i32) -> Result<TopicInfo, ClientError> {
-    let mut cluster = Cluster::connect(bootstrap, &connect_options())?;
-    if cluster.find_topic(name)?.is_none() {
-        let topic = NewTopic {
-            name,
-            partitions,
-            replication_factor: 1,
-            configs: &[],
-        };
-        cluster.controller()?.create_topic(&topic, 30_000)?;
-        return cluster.new_topic(name);
+fn ensure_topic(
+    target: &Target,
+    mut cluster: Cluster,
+    partitions: i32,
+) -> Result<TopicInfo, Failure> {
+    if cluster.find_topic(&target.topic)?.is_none() {
+        target.create(partitions).map_err(Failure::run)?;
+        // Kafka names a new partition's leader before that broker has created the log. Waiting for
+        // offsets keeps this out of the latencies, and with acks 0 from dropping batches unnoticed.
+        if cluster.home().offers(ApiKey::ListOffsets) {
+            target.offsets(LATEST).map_err(Failure::run)?;
+        }
     }
-    cluster.led_topic(name, None)
+    target.await_leaders().map_err(Failure::run)
 }
 
-/// For each connection a leader's address and its partitions: disjoint while they last.
-pub(super) fn share_partitions(
-    topic: &TopicInfo,
-    connections: usize,
-) -> Result<Vec<(String, Vec<i32>)>, String> {
+/// The partitions of up to `consumers` consumers, each partition exactly once.
+pub(super) fn share_disjointly(topic: &TopicInfo, consumers: usize) -> BTreeSet<Vec<i32>> {
+    share_partitions(topic, consumers).into_iter().collect()
+}
+
+/// Each worker's partitions, of a topic that has all its leaders: disjoint while they last, and of
+/// a single leader if there are enough workers.
+pub(super) fn share_partitions(topic: &TopicInfo, connections: usize) -> Vec<Vec<i32>> {
     let mut by_leader: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in &topic.partitions {
         if let Some(leader) = &partition.leader {
             by_leader.entry(leader).or_default().push(partition.index);
         }
     }
-    let leaders: Vec<_> = by_leader.into_iter().collect();
-    if leaders.is_empty() {
-        return Err(format!(
-            "topic `{}` has no partition with a leader",
-            topic.name
-        ));
-    }
+    let mut leaders: Vec<_> = by_leader.into_values().collect();
     if connections < leaders.len() {
-        return Err(format!(
-            "the partitions have {} leaders; use at least as many --connections",
-            leaders.len()
-        ));
+        leaders = vec![topic.partitions.iter().map(|it| it.index).collect()];
     }
-    Ok((0..connections)
+    (0..connections)
         .map(|connection| {
-            let (leader, all) = &leaders[connection % leaders.len()];
+            let all = &leaders[connection % leaders.len()];
             let rank = connection / leaders.len();
             let peers = (connections - 1 - connection % leaders.len()) / leaders.len() + 1;
-            let own = if peers >= all.len() {
+            if peers >= all.len() {
                 vec![all[rank % all.len()]]
             } else {
                 all.iter().copied().skip(rank).step_by(peers).collect()
-            };
-            ((*leader).to_owned(), own)
+            }
         })
-        .collect())
+        .collect()
 }

@@ -164,6 +164,17 @@ impl Report {
         self.set("usage", serde_json::to_value(usage).unwrap_or(Value::Null));
     }
 
+    /// The errors that the run recovered from.
+    pub fn add_retries(&mut self, retries: u64, lost: u64) {
+        self.add("retries", retries.to_string(), "retries", retries);
+        self.add(
+            "lost connections",
+            lost.to_string(),
+            "lost_connections",
+            lost,
+        );
+    }
+
     /// What held the run back.
     pub fn add_bottleneck(&mut self, bottleneck: &Bottleneck) {
         let value = serde_json::to_value(bottleneck).unwrap_or(Value::Null);

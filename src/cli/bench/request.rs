@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
+use crate::client::error::is_retriable;
 use crate::client::produced::{ProducedPartition, read_produce_answer};
 use crate::client::{ClientError, ConnectOptions};
 use crate::protocol::frame::patch_length;
@@ -142,7 +143,7 @@ pub fn put_header(buffer: &mut BytesMut, api: ApiKey, version: i16, flexible: bo
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProduceAnswer {
     pub correlation_id: i32,
-    /// The first partition that was refused, and why.
+    /// The first error that is not retriable.
     pub refusal: Option<String>,
     /// Where each batch lies.
     pub partitions: Vec<ProducedPartition>,
@@ -154,17 +155,21 @@ pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceAnswer
     let correlation_id = reader.read_i32()?;
     reader.skip_tagged_fields(version >= 9)?;
     let partitions = read_produce_answer(reader.take(reader.remaining())?, version)?;
-    let refused = partitions.iter().find(|it| it.error_code != 0);
-    let refusal = refused.map(|refused| {
-        let what = format!(
-            "the broker refused a batch for partition {}",
-            refused.partition
-        );
-        ClientError::refused(what, refused.error_code, refused.message.as_deref()).to_string()
-    });
+    let is_fatal = |code| code != 0 && !is_retriable(code);
+    let refused = partitions.iter().find(|it| is_fatal(it.error_code));
+    let refusal = refused.map(|refused| batch_error(refused).to_string());
     Ok(ProduceAnswer {
         correlation_id,
         refusal,
         partitions,
     })
+}
+
+/// Why a batch was refused.
+pub(super) fn batch_error(refused: &ProducedPartition) -> ClientError {
+    let what = format!(
+        "the broker refused a batch for partition {}",
+        refused.partition
+    );
+    ClientError::refused(what, refused.error_code, refused.message.as_deref())
 }

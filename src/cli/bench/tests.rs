@@ -270,23 +270,10 @@ fn partitions_are_shared_out_without_overlap_while_they_last() {
         ..TopicInfo::default()
     };
     let share = |connections| super::produce::share_partitions(&topic, connections);
-    let own = |leader: &str, partitions: &[i32]| (leader.to_owned(), partitions.to_vec());
-    assert_eq!(
-        share(2).unwrap(),
-        [own("a:1", &[0, 1, 2, 3, 4, 5]), own("b:1", &[6, 7])]
-    );
-    assert_eq!(
-        share(5).unwrap(),
-        [
-            own("a:1", &[0, 3]),
-            own("b:1", &[6]),
-            own("a:1", &[1, 4]),
-            own("b:1", &[7]),
-            own("a:1", &[2, 5]),
-        ]
-    );
-    assert_eq!(share(20).unwrap()[19], own("b:1", &[7]));
-    assert!(share(1).unwrap_err().contains("2 leaders"));
+    assert_eq!(share(1), [[0, 1, 2, 3, 4, 5, 6, 7]]);
+    assert_eq!(share(2), [&[0, 1, 2, 3, 4, 5][..], &[6, 7]]);
+    assert_eq!(share(5), [&[0, 3][..], &[6], &[1, 4], &[7], &[2, 5]]);
+    assert_eq!(share(20)[19], [7]);
 }
 
 #[test]

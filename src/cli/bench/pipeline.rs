@@ -1,0 +1,315 @@
+//! One producer connection: pipelined Produce requests on a non-blocking socket.
+
+use std::collections::VecDeque;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+use rustix::event::PollFlags;
+
+use super::request::{
+    PRODUCE_VERSIONS, ProduceAnswer, ProduceRequest, ProduceShape, read_produce_response,
+};
+use super::router::Connection;
+use crate::client::{Client, ClientError};
+
+/// The largest response to Produce that we take, in bytes.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+/// A request up to this size is copied behind others that are due, in bytes.
+const SENT_TOGETHER_BYTES_MAX: usize = 16 << 10;
+
+/// The requests that a producer repeats.
+#[derive(Debug)]
+pub(super) struct Workload {
+    pub topic: String,
+    pub acks: i16,
+    pub batch: Bytes,
+    /// The partitions of each request.
+    pub requests: Vec<Vec<i32>>,
+}
+
+/// One transmission of a request, or of some of its batches.
+#[derive(Debug)]
+pub(super) struct Attempt {
+    /// Where the sender tracks the request.
+    pub slot: usize,
+    pub batches: Batches,
+}
+
+#[derive(Debug)]
+pub(super) enum Batches {
+    /// A whole request, by its position in the workload.
+    Request(usize),
+    /// Part of a request whose partitions have different leaders or outcomes.
+    Partitions(Vec<i32>),
+}
+
+impl Attempt {
+    pub fn partitions<'a>(&'a self, workload: &'a Workload) -> &'a [i32] {
+        match &self.batches {
+            Batches::Request(request) => &workload.requests[*request],
+            Batches::Partitions(partitions) => partitions,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Pipeline {
+    stream: TcpStream,
+    address: String,
+    encoder: Encoder,
+    small: SmallRequests,
+    /// To be written after `small`.
+    unsent: VecDeque<Attempt>,
+    /// Of the first of `unsent`.
+    sent_bytes: usize,
+    /// Written or in `small`, with their correlation IDs.
+    sent: VecDeque<(i32, Attempt)>,
+    next_correlation_id: i32,
+    incoming: Incoming,
+}
+
+impl Connection for Pipeline {
+    fn open(client: Client) -> Result<Self, ClientError> {
+        let (oldest, newest) = PRODUCE_VERSIONS;
+        let pipeline = Self {
+            encoder: Encoder {
+                version: client.version(ApiKey::Produce, oldest, newest)?,
+                ..Encoder::default()
+            },
+            address: client.address().to_owned(),
+            stream: client.into_stream(),
+            small: SmallRequests::default(),
+            unsent: VecDeque::new(),
+            sent_bytes: 0,
+            sent: VecDeque::new(),
+            next_correlation_id: 0,
+            incoming: Incoming::default(),
+        };
+        pipeline.check(pipeline.stream.set_nonblocking(true))?;
+        Ok(pipeline)
+    }
+
+    fn stream(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    fn interest(&self) -> PollFlags {
+        match self.has_backlog() || !self.small.is_empty() {
+            true => PollFlags::IN | PollFlags::OUT,
+            false => PollFlags::IN,
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        self.has_backlog() || !self.sent.is_empty()
+    }
+}
+
+impl Pipeline {
+    /// Queues an attempt for [`Self::flush`].
+    pub fn push(&mut self, attempt: Attempt, workload: &Workload) {
+        let id = self.next_correlation_id;
+        let may_coalesce = workload.acks != 0 && !self.has_backlog();
+        if may_coalesce && self.small.take(self.encoder.encode(&attempt, id, workload)) {
+            self.mark_sent(attempt);
+        } else {
+            self.unsent.push_back(attempt);
+        }
+    }
+
+    /// Whether a request that was not coalesced has yet to be written.
+    pub fn has_backlog(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Writes until nothing is left or the socket is full.
+    pub fn flush(&mut self, workload: &Workload) -> Result<(), ClientError> {
+        let written = self.write(workload);
+        self.check(written)
+    }
+
+    /// The oldest written attempt, for `acks=0`, where no response follows.
+    pub fn pop_sent(&mut self) -> Option<Attempt> {
+        Some(self.sent.pop_front()?.1)
+    }
+
+    /// Reads from the socket once.
+    pub fn receive(&mut self) -> Result<(), ClientError> {
+        match self.incoming.read_from(&mut self.stream) {
+            Ok(0) => self.check(Err(io::ErrorKind::UnexpectedEof.into())),
+            result => self.check(result.map(drop)),
+        }
+    }
+
+    /// The next complete response that was received.
+    pub fn next_response(&mut self) -> Result<Option<(Attempt, ProduceAnswer)>, ClientError> {
+        let Some(frame) = self.incoming.next_frame(&self.address)? else {
+            return Ok(None);
+        };
+        let response = read_produce_response(frame, self.encoder.version).map_err(|source| {
+            ClientError::Unreadable {
+                address: self.address.clone(),
+                api: ApiKey::Produce,
+                source,
+            }
+        })?;
+        match self.sent.pop_front() {
+            Some((id, attempt)) if id == response.correlation_id => Ok(Some((attempt, response))),
+            _ => Err(ClientError::Correlation {
+                address: self.address.clone(),
+            }),
+        }
+    }
+
+    /// Closes the connection and returns the attempts that got no response.
+    pub fn into_attempts(self) -> impl Iterator<Item = Attempt> {
+        let sent = self.sent.into_iter().map(|(_, attempt)| attempt);
+        sent.chain(self.unsent)
+    }
+
+    fn write(&mut self, workload: &Workload) -> io::Result<()> {
+        self.small.write(&mut self.stream)?;
+        while let Some(attempt) = self.unsent.front() {
+            let request = self
+                .encoder
+                .encode(attempt, self.next_correlation_id, workload);
+            while self.sent_bytes < request.total_bytes() {
+                self.sent_bytes = request.write_from(self.sent_bytes, &mut self.stream)?;
+            }
+            self.sent_bytes = 0;
+            if let Some(attempt) = self.unsent.pop_front() {
+                self.mark_sent(attempt);
+            }
+        }
+        Ok(())
+    }
+
+    fn mark_sent(&mut self, attempt: Attempt) {
+        self.sent.push_back((self.next_correlation_id, attempt));
+        self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
+    }
+
+    /// A call that would block or was interrupted is repeated after the next poll.
+    fn check(&self, result: io::Result<()>) -> Result<(), ClientError> {
+        result.or_else(|source| match source.kind() {
+            io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => Ok(()),
+            _ => Err(ClientError::Lost {
+                address: self.address.clone(),
+                source,
+            }),
+        })
+    }
+}
+
+/// Encodes requests in one broker's version, each whole request only once.
+#[derive(Debug, Default)]
+struct Encoder {
+    version: i16,
+    whole: Vec<Option<ProduceRequest>>,
+    partial: Option<ProduceRequest>,
+}
+
+impl Encoder {
+    fn encode(&mut self, attempt: &Attempt, id: i32, workload: &Workload) -> &ProduceRequest {
+        let shape = ProduceShape {
+            version: self.version,
+            acks: workload.acks,
+            timeout_ms: 30_000,
+            topic: &workload.topic,
+        };
+        let encode = || ProduceRequest::new(&shape, attempt.partitions(workload), &workload.batch);
+        let request = match attempt.batches {
+            Batches::Request(request) => {
+                self.whole.resize_with(workload.requests.len(), || None);
+                self.whole[request].get_or_insert_with(encode)
+            }
+            Batches::Partitions(_) => self.partial.insert(encode()),
+        };
+        request.set_correlation_id(id);
+        request
+    }
+}
+
+/// Small requests that were not sent yet, one behind the other.
+#[derive(Debug, Default)]
+struct SmallRequests {
+    bytes: Vec<u8>,
+    sent_bytes: usize,
+}
+
+impl SmallRequests {
+    fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// False where the request is large.
+    fn take(&mut self, request: &ProduceRequest) -> bool {
+        let is_small = request.total_bytes() <= SENT_TOGETHER_BYTES_MAX;
+        let mut taken_bytes = 0;
+        while is_small && taken_bytes < request.total_bytes() {
+            match request.write_from(taken_bytes, &mut self.bytes) {
+                Ok(bytes) => taken_bytes = bytes,
+                Err(_) => unreachable!("memory takes all"),
+            }
+        }
+        is_small
+    }
+
+    fn write(&mut self, out: &mut impl Write) -> io::Result<()> {
+        while self.sent_bytes < self.bytes.len() {
+            match out.write(&self.bytes[self.sent_bytes..]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(written) => self.sent_bytes += written,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.bytes.clear();
+        self.sent_bytes = 0;
+        Ok(())
+    }
+}
+
+/// Response bytes, cut into frames.
+#[derive(Debug, Default)]
+struct Incoming {
+    bytes: Vec<u8>,
+    /// Where the next frame begins.
+    start: usize,
+}
+
+impl Incoming {
+    fn read_from(&mut self, stream: &mut impl Read) -> io::Result<usize> {
+        const READ_BYTES: usize = 16 * 1024;
+        self.bytes.drain(..self.start);
+        self.start = 0;
+        let len = self.bytes.len();
+        self.bytes.resize(len + READ_BYTES, 0);
+        let result = stream.read(&mut self.bytes[len..]);
+        self.bytes.truncate(len + *result.as_ref().unwrap_or(&0));
+        result
+    }
+
+    /// The next whole frame without its length.
+    fn next_frame(&mut self, address: &str) -> Result<Option<&[u8]>, ClientError> {
+        let Some((length, rest)) = self.bytes[self.start..].split_first_chunk::<4>() else {
+            return Ok(None);
+        };
+        let length = u32::from_be_bytes(*length) as usize;
+        if length > RESPONSE_BYTES_MAX {
+            return Err(ClientError::Frame {
+                address: address.to_owned(),
+                bytes: length as i64,
+                bytes_max: RESPONSE_BYTES_MAX,
+            });
+        }
+        let Some(frame) = rest.get(..length) else {
+            return Ok(None);
+        };
+        self.start += 4 + length;
+        Ok(Some(frame))
+    }
+}

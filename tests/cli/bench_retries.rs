@@ -1,0 +1,218 @@
+//! `ringmain bench` with several brokers, leader changes and broken connections.
+
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+use rdkafka::mocking::MockCluster;
+use rdkafka::producer::DefaultProducerContext;
+use rdkafka::types::RDKafkaApiKey::{Fetch, ListOffsets, Produce};
+use rdkafka::types::RDKafkaRespErr::{
+    RD_KAFKA_RESP_ERR__TRANSPORT as DISCONNECT,
+    RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION as NOT_LEADER,
+    RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED as NOT_AUTHORIZED,
+};
+use ringmain::client::topics::LATEST;
+use ringmain::client::{Cluster, ConnectOptions};
+use serde_json::Value;
+
+use crate::support::calls::create_topic;
+use crate::support::{Broker, RINGMAIN, eventually, lacks_own_process};
+
+const TOPIC: &str = "ringmain-bench";
+const FILL: &str = "produce --records 60 --batch-bytes 1";
+/// Lasts three seconds, during which a test changes the cluster.
+const PACED: &str = "end-to-end --records 300 --rate 100";
+
+/// Three brokers, which lead four, one and one partitions.
+fn cluster() -> (MockCluster<'static, DefaultProducerContext>, String) {
+    let mock = MockCluster::new(3).unwrap();
+    // From these versions on, the mock adds leader hints, and assumes that there is a leader.
+    for (api, version) in [(Produce, 10), (Fetch, 12)] {
+        mock.apiversion(api, Some(0), Some(version - 1)).unwrap();
+    }
+    mock.create_topic(TOPIC, 6, 3).unwrap();
+    for (partition, leader) in (0..).zip([1, 1, 1, 1, 2, 3]) {
+        mock.partition_leader(TOPIC, partition, Some(leader))
+            .unwrap();
+    }
+    let first = mock
+        .bootstrap_servers()
+        .split(',')
+        .next()
+        .unwrap()
+        .to_owned();
+    (mock, first)
+}
+
+/// A running benchmark, killed if the test fails first.
+struct Bench(Option<Child>);
+
+impl Bench {
+    fn start(at: &str, words: &str) -> Self {
+        let mut command = Command::new(RINGMAIN);
+        command.arg("bench").args(words.split(' '));
+        command.args(["--bootstrap", at, "--json"]);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        Self(Some(command.spawn().unwrap()))
+    }
+
+    #[track_caller]
+    fn wait(mut self, code: i32) -> Output {
+        let output = self.0.take().unwrap().wait_with_output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        output
+    }
+
+    #[track_caller]
+    fn report(self) -> Value {
+        serde_json::from_slice(&self.wait(0).stdout).unwrap()
+    }
+
+    #[track_caller]
+    fn error(self) -> String {
+        String::from_utf8(self.wait(1).stderr).unwrap()
+    }
+}
+
+impl Drop for Bench {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.0 {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+/// The number of records in the topic.
+fn stored(at: &str) -> i64 {
+    let mut cluster = Cluster::connect(at, &ConnectOptions::default()).unwrap();
+    let topic = cluster.topic(TOPIC).unwrap();
+    let ends = cluster.offsets(&topic, &[0, 1, 2, 3, 4, 5], LATEST, false);
+    ends.unwrap().into_values().map(Result::unwrap).sum()
+}
+
+fn start_producing(at: &str, words: &str) -> Bench {
+    let bench = Bench::start(at, words);
+    eventually("records arrive", Duration::from_secs(60), || stored(at) > 0);
+    bench
+}
+
+#[test]
+fn any_number_of_connections_covers_all_leaders_once() {
+    for connections in [1, 2, 3, 6] {
+        let (_mock, at) = cluster();
+        for words in [FILL, "consume", "end-to-end --records 60"] {
+            let words = format!("{words} --connections {connections}");
+            let report = Bench::start(&at, &words).report();
+            assert_eq!(report["records"], 60, "{words}");
+            assert_eq!(report["retries"], 0, "{words}");
+        }
+        assert_eq!(stored(&at), 120);
+    }
+}
+
+#[test]
+fn a_retried_batch_counts_once_with_the_latency_of_all_attempts() {
+    // Small requests are coalesced, and large ones are written directly.
+    for size in ["100", "100KiB"] {
+        let (mock, at) = cluster();
+        mock.request_errors(Produce, &[NOT_LEADER; 3]);
+        let words = format!("produce --records 1 --batch-bytes 1 --record-size {size}");
+        let produced = Bench::start(&at, &words).report();
+        assert_eq!(stored(&at), 1);
+        mock.request_errors(ListOffsets, &[NOT_LEADER, DISCONNECT]);
+        mock.request_errors(Fetch, &[NOT_LEADER, DISCONNECT, NOT_LEADER]);
+        let consumed = Bench::start(&at, "consume").report();
+        for (report, lost) in [(produced, 0), (consumed, 1)] {
+            assert_eq!(report["records"], 1, "{report}");
+            assert_eq!(report["retries"], 3, "{report}");
+            assert_eq!(report["lost_connections"], lost, "{report}");
+            assert_eq!(report["latency_ms"]["count"], 1, "{report}");
+            assert!(
+                report["latency_ms"]["max"].as_f64() >= Some(300.0),
+                "{report}"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_the_batches_of_a_moved_or_leaderless_partition_are_repeated() {
+    let (mock, at) = cluster();
+    let bench = start_producing(&at, &format!("{PACED} --batches-per-request 3"));
+    mock.partition_leader(TOPIC, 0, Some(2)).unwrap();
+    mock.partition_leader(TOPIC, 1, None).unwrap();
+    std::thread::sleep(Duration::from_millis(500));
+    mock.partition_leader(TOPIC, 1, Some(3)).unwrap();
+    let report = bench.report();
+    assert_eq!(report["records"], 300);
+    assert_eq!(report["latency_ms"]["count"], 100);
+    assert_eq!(report["end_to_end_ms"]["count"], 300);
+    assert!(report["retries"].as_u64() > Some(0), "{report}");
+    assert_eq!(stored(&at), 300);
+}
+
+#[test]
+fn a_run_outlives_its_bootstrap_broker() {
+    let (mock, at) = cluster();
+    let bench = start_producing(&at, &format!("{PACED} --producers 3 --consumers 3"));
+    mock.broker_down(1).unwrap();
+    for partition in 0..4 {
+        mock.partition_leader(TOPIC, partition, Some(2 + partition % 2))
+            .unwrap();
+    }
+    let report = bench.report();
+    assert_eq!(report["records"], 300);
+    assert_eq!(report["end_to_end_ms"]["count"], 300);
+    assert_eq!(report["lost_connections"], 2);
+}
+
+#[test]
+fn a_run_outlives_a_broker_restart() {
+    if lacks_own_process("a_run_outlives_a_broker_restart") {
+        return;
+    }
+    let mut broker = Broker::start();
+    let at = broker.bootstrap();
+    create_topic(&mut broker.wire(), TOPIC, 6);
+    let bench = start_producing(&at, PACED);
+    broker.kill_and_restart();
+    let report = bench.report();
+    assert_eq!(report["records"], 300);
+    assert_eq!(report["end_to_end_ms"]["count"], 300);
+    assert!(report["lost_connections"].as_u64() >= Some(2), "{report}");
+    let retries = report["retries"].as_i64().unwrap();
+    assert!((300..=300 + retries).contains(&stored(&at)));
+}
+
+#[test]
+fn retries_end_with_the_last_error() {
+    let (mock, at) = cluster();
+    Bench::start(&at, FILL).report();
+    for (api, words) in [(Produce, FILL), (Fetch, "consume"), (Fetch, PACED)] {
+        mock.request_errors(api, &[NOT_LEADER; 2000]);
+        let error = Bench::start(&at, &format!("{words} --retry-seconds 0.3")).error();
+        assert!(error.contains("for 0.3 s (--retry-seconds)"), "{error}");
+        assert!(error.contains("NOT_LEADER_OR_FOLLOWER"), "{error}");
+        mock.clear_request_errors(api);
+    }
+    mock.partition_leader(TOPIC, 5, None).unwrap();
+    for words in [FILL, "consume"] {
+        let error = Bench::start(&at, &format!("{words} --retry-seconds 0.3")).error();
+        assert!(
+            error.contains("5 of `ringmain-bench` has no leader"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn other_errors_are_not_retried() {
+    let (mock, at) = cluster();
+    Bench::start(&at, FILL).report();
+    for (api, words) in [(Produce, FILL), (Fetch, "consume")] {
+        mock.request_errors(api, &[NOT_AUTHORIZED]);
+        let error = Bench::start(&at, words).error();
+        assert!(error.contains("TOPIC_AUTHORIZATION_FAILED"), "{error}");
+    }
+}
