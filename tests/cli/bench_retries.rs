@@ -216,3 +216,12 @@ fn other_errors_are_not_retried() {
         assert!(error.contains("TOPIC_AUTHORIZATION_FAILED"), "{error}");
     }
 }
+
+#[test]
+fn a_lost_connection_ends_a_run_without_acknowledgements() {
+    let broker = Broker::start();
+    // The broker closes the connection because the batches are too large.
+    let words = "produce --acks 0 --record-size 16MiB --seconds 60";
+    let error = Bench::start(&broker.bootstrap(), words).error();
+    assert!(error.contains("to retry with --acks 0"), "{error}");
+}

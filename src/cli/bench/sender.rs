@@ -304,6 +304,12 @@ impl Run<'_> {
     }
 
     fn disconnect(&mut self, broker: usize, error: &ClientError) -> Result<(), String> {
+        if self.sender.workload.acks == 0 {
+            // Closing the connection is also how a broker refuses such a batch.
+            return Err(format!(
+                "cannot tell which batches to retry with --acks 0 (use 1 or all): {error}"
+            ));
+        }
         if let Some(pipeline) = self.sender.router.disconnect(broker, error)? {
             self.load.add_lost_connection();
             for attempt in pipeline.into_attempts() {
