@@ -215,13 +215,7 @@ class System:
     def write_to_each_partition(self, topic: str, partitions: int) -> None:
         """Kafka names leaders that do not know it yet: for a moment they refuse."""
         records = ["--batch-bytes", "1", "--records", str(partitions)]
-        for attempts_left in reversed(range(60)):
-            try:
-                return self.ringmain("bench", "produce", "--topic", topic, *records)
-            except Failed:
-                if attempts_left == 0:
-                    raise
-                time.sleep(0.5)
+        self.ringmain("bench", "produce", "--topic", topic, *records)
 
     def ringmain(self, *words: str) -> None:
         command = [str(self.tools.ringmain), *words, "--bootstrap", self.server.address]
