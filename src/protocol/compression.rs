@@ -22,7 +22,7 @@ pub fn decompressor<'a>(
     compression: Compression,
     bytes: &'a [u8],
 ) -> io::Result<Box<dyn Read + 'a>> {
-    let stream = Decoder::new(compression, bytes)?;
+    let stream = Decoder::new(compression, bytes, &|| false)?;
     let stream = stream.take(DECOMPRESSED_BYTES_MAX);
     Ok(match compression {
         // libzstd ignores the window size of a frame that fits the buffer, and stored batches may depend on that.

@@ -64,30 +64,39 @@ impl Ingest {
         self.finish(records, &inspected)
     }
 
-    /// The same as [`run`](Self::run), if that takes no more than `effort`.
+    /// The same as [`run`](Self::run), if that takes no more than `effort`. The caller's clock,
+    /// `is_overdue`, bounds the decoding of gzip, so that ordinary batches need not be judged by the worst case.
     pub(crate) fn run_within(
         &self,
         effort: Effort,
+        is_overdue: &dyn Fn() -> bool,
         records: BytesMut,
     ) -> Result<Attempt, RecordsError> {
         let header = BatchHeader::parse(&records).ok();
         let compression = header.and_then(|header| header.attributes.compression());
-        if compression.is_some_and(|codec| {
-            !is_cheap_to_decode(codec, records.len() / usize::from(effort.factor))
-        }) {
+        if compression
+            .filter(|codec| *codec != Compression::Gzip)
+            .is_some_and(|codec| {
+                !is_cheap_to_decode(codec, records.len() / usize::from(effort.factor))
+            })
+        {
             return Ok(Attempt::Expensive(records));
         }
         let is_cheap = |inspected: &Inspected| {
             let target = self.recompression(inspected);
             target.is_none_or(|codec| {
-                is_cheap_to_encode(
-                    codec,
-                    self.level,
-                    inspected.records_bytes / u64::from(effort.factor),
-                )
+                // Recompression decodes again, without a deadline.
+                !is_overdue()
+                    && is_cheap_to_encode(
+                        codec,
+                        self.level,
+                        inspected.records_bytes / u64::from(effort.factor),
+                    )
             })
         };
-        match inspect_within(&records, &self.rules, effort.records_bytes_max)?.filter(is_cheap) {
+        match inspect_within(&records, &self.rules, effort.records_bytes_max, is_overdue)?
+            .filter(is_cheap)
+        {
             Some(inspected) => self.finish(records, &inspected).map(Attempt::Done),
             None => Ok(Attempt::Expensive(records)),
         }

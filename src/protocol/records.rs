@@ -87,7 +87,7 @@ pub fn validate(records: &[u8], rules: &ValidationRules) -> Result<ValidBatch, R
 pub(super) fn inspect(records: &[u8], rules: &ValidationRules) -> Result<Inspected, RecordsError> {
     let bytes_max = rules.batch_bytes_max;
     let limit = (bytes_max as u64).clamp(PRODUCED_RECORDS_BYTES_MAX, DECOMPRESSED_BYTES_MAX - 1);
-    inspect_within(records, rules, limit)?.ok_or_else(|| {
+    inspect_within(records, rules, limit, &|| false)?.ok_or_else(|| {
         RecordsError::Invalid(format!(
             "the records of the batch decompress to more than {limit} bytes: send smaller batches, or raise \
              max.message.bytes to their uncompressed size (below {DECOMPRESSED_BYTES_MAX})"
@@ -95,11 +95,12 @@ pub(super) fn inspect(records: &[u8], rules: &ValidationRules) -> Result<Inspect
     })
 }
 
-/// The same, or `None` where the records decompress to more than `records_bytes_max`.
+/// The same, or `None` where the records decompress to more than `records_bytes_max`, or decoding `is_overdue`.
 pub(super) fn inspect_within(
     records: &[u8],
     rules: &ValidationRules,
     records_bytes_max: u64,
+    is_overdue: &dyn Fn() -> bool,
 ) -> Result<Option<Inspected>, RecordsError> {
     let (header, compression) = check_envelope(records, rules)?;
     let packed = &records[BATCH_HEADER_BYTES..];
@@ -115,14 +116,18 @@ pub(super) fn inspect_within(
         }));
     }
     BatchHeader::parse_checked(records)?;
-    let mut decoder = Decoder::new(compression, packed).map_err(unreadable)?;
+    let mut decoder = Decoder::new(compression, packed, is_overdue).map_err(unreadable)?;
     // Given room for a whole frame, libzstd skips checks that a consumer with a smaller buffer makes.
     let mut first = [0];
-    decoder.read_exact(&mut first).map_err(unreadable)?;
-    let stream = first.chain(decoder.by_ref().take(records_bytes_max));
-    let checked = check_records(&header, &mut StreamSource::new(stream), rules);
+    let checked = decoder
+        .read_exact(&mut first)
+        .map_err(unreadable)
+        .and_then(|()| {
+            let stream = first.chain(decoder.by_ref().take(records_bytes_max));
+            check_records(&header, &mut StreamSource::new(stream), rules)
+        });
     let records_bytes = decoder.decoded_bytes();
-    if records_bytes > records_bytes_max {
+    if records_bytes > records_bytes_max || (checked.is_err() && is_overdue()) {
         return Ok(None);
     }
     let (valid, framing) = (checked?, decoder.framing());

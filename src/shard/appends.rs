@@ -3,7 +3,7 @@
 //! A batch is validated and appended when its call starts. One that would stall the core goes to a worker thread
 //! instead. **Invariant:** later batches of that partition queue behind it, so the partition's order is kept.
 
-use std::cell::RefCell;
+use std::cell::{LazyCell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
@@ -23,6 +23,9 @@ use crate::protocol::ingest::{Attempt, Effort, Ingested};
 
 /// After this much time on the executor, the remaining batches of a call are queued, however cheap.
 const CALL_TIME_MAX: Duration = Duration::from_millis(10);
+
+/// A gzip batch that takes longer to decode starts again in the long lane.
+const SHORT_JOB_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// What a queued batch is charged at least, for its bookkeeping.
 const QUEUED_BATCH_BYTES_MIN: usize = 512;
@@ -169,13 +172,15 @@ impl Shard {
     ) -> Result<Outcome, PartitionError> {
         let partition = self.writable(item.key, item.requires_all)?;
         let ingest = partition.ingest(item.produce_version, now);
-        Ok(match ingest.run_within(Effort::INLINE, item.records)? {
-            Attempt::Done(ingested) => {
-                let produced = self.append(item.key, &partition, ingested, now)?;
-                Outcome::Appended(partition, produced)
-            }
-            Attempt::Expensive(records) => Outcome::Deferred(ProduceItem { records, ..item }),
-        })
+        Ok(
+            match ingest.run_within(Effort::INLINE, &deadline(CALL_TIME_MAX), item.records)? {
+                Attempt::Done(ingested) => {
+                    let produced = self.append(item.key, &partition, ingested, now)?;
+                    Outcome::Appended(partition, produced)
+                }
+                Attempt::Expensive(records) => Outcome::Deferred(ProduceItem { records, ..item }),
+            },
+        )
     }
 
     async fn append_by_worker(&self, item: ProduceItem) -> Appended {
@@ -191,7 +196,8 @@ impl Shard {
             // It is not stored again, and recompression may be what made the first attempt time out.
             (ingest.compression, ingest.level) = (None, None);
         }
-        let short = move || ingest.run_within(Effort::SHORT, records);
+        let short =
+            move || ingest.run_within(Effort::SHORT, &deadline(SHORT_JOB_TIME_MAX), records);
         let ingested = match workers::run(Lane::Short, short).await? {
             Attempt::Done(ingested) => ingested,
             Attempt::Expensive(records) => {
@@ -239,6 +245,12 @@ impl Shard {
             .count_append(produced.record_count, produced.bytes);
         Ok(produced)
     }
+}
+
+/// Tells whether `time` has passed since it was first asked. Most batches never ask.
+fn deadline(time: Duration) -> impl Fn() -> bool {
+    let started = LazyCell::new(Instant::now);
+    move || started.elapsed() > time
 }
 
 fn first_batch(

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::ProduceRequest;
 
-use crate::support::batch::{Batch, GZIP, ZSTD};
+use crate::support::batch::{Batch, GZIP, ZSTD, compress};
 use crate::support::calls::{
     LATEST, PRODUCE_BY_NAME, create_topic_with, fetch_all, list_offsets, produce_request,
 };
@@ -94,6 +94,24 @@ fn an_ordinary_compressed_batch_does_not_wait_for_heavy_ones() {
     // The same batch: too large to validate on the executor, but this topic stores it as it is.
     wire.send(PRODUCE_BY_NAME, &produce_request("ordinary", 0, -1, heavy));
     await_only_append(&broker, "ordinary", 0);
+}
+
+#[test]
+fn gzip_that_is_slow_to_decode_leaves_the_executor() {
+    let (broker, mut wire) = start();
+    let slow = Batch::of(&["a"]).compression(GZIP).build_with(|plain| {
+        // Four empty deflate blocks, each with its Huffman tables to build.
+        let empty_blocks = [0x02, 0x08, 0x20, 0x80, 0x00].repeat(200_000);
+        let packed = compress(GZIP, plain);
+        [&packed[..10], &empty_blocks, &packed[10..]].concat()
+    });
+    let sent = wire.send(PRODUCE_BY_NAME, &produce_request(TOPIC, 0, -1, slow));
+    wire.send(
+        PRODUCE_BY_NAME,
+        &produce_request(TOPIC, 1, -1, Batch::of(&["b"]).build()),
+    );
+    await_only_append(&broker, TOPIC, 1);
+    assert_eq!(base_offset(&mut wire, sent), 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Kafka stores whatever Java's decoders take: concatenated streams, and padding behind the end. Other clients
 //! fail on those or stop after the first stream.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
 use flate2::bufread::GzDecoder;
 use zstd::zstd_safe;
@@ -38,18 +38,26 @@ pub(crate) struct Decoder<'a> {
 
 enum Codec<'a> {
     None(&'a [u8]),
-    Gzip(Box<GzDecoder<&'a [u8]>>),
+    Gzip(Box<GzDecoder<GzipInput<'a>>>),
     Snappy(SnappyBlocks<'a>),
     Lz4(lz4::Decoder<&'a [u8]>),
     Zstd(zstd::stream::read::Decoder<'static, &'a [u8]>),
 }
 
 impl<'a> Decoder<'a> {
-    pub(crate) fn new(compression: Compression, packed: &'a [u8]) -> io::Result<Self> {
+    /// gzip, whose cost no size bounds, fails once `is_overdue`.
+    pub(crate) fn new(
+        compression: Compression,
+        packed: &'a [u8],
+        is_overdue: &'a dyn Fn() -> bool,
+    ) -> io::Result<Self> {
         let mut framing = Framing::Portable;
         let codec = match compression {
             Compression::None => Codec::None(packed),
-            Compression::Gzip => Codec::Gzip(Box::new(GzDecoder::new(packed))),
+            Compression::Gzip => Codec::Gzip(Box::new(GzDecoder::new(GzipInput {
+                rest: packed,
+                is_overdue,
+            }))),
             Compression::Snappy => Codec::Snappy(SnappyBlocks::new(packed, &mut framing)),
             Compression::Lz4 => {
                 let frame;
@@ -102,20 +110,47 @@ fn invalid(text: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
+/// Hands out the compressed bytes in pieces, and checks the deadline between them.
+#[derive(Clone, Copy)]
+struct GzipInput<'a> {
+    rest: &'a [u8],
+    is_overdue: &'a dyn Fn() -> bool,
+}
+
+impl Read for GzipInput<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.rest.read(out)
+    }
+}
+
+impl BufRead for GzipInput<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        const PIECE_BYTES: usize = 4 << 10;
+        match (self.is_overdue)() {
+            true => Err(io::ErrorKind::TimedOut.into()),
+            false => Ok(&self.rest[..self.rest.len().min(PIECE_BYTES)]),
+        }
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.rest.consume(bytes);
+    }
+}
+
 /// Continues with the next member where one follows; other trailing bytes are ignored.
 fn read_gzip(
-    member: &mut GzDecoder<&[u8]>,
+    member: &mut GzDecoder<GzipInput<'_>>,
     out: &mut [u8],
     framing: &mut Framing,
 ) -> io::Result<usize> {
     loop {
         let count = member.read(out)?;
-        let rest = *member.get_ref();
-        if count > 0 || rest.is_empty() {
+        let input = *member.get_ref();
+        if count > 0 || input.rest.is_empty() {
             return Ok(count);
         }
         *framing = Framing::Irregular;
-        let next = GzDecoder::new(rest);
+        let next = GzDecoder::new(input);
         if next.header().is_none() {
             return Ok(0);
         }
