@@ -215,6 +215,11 @@ impl FrameCharge<'_> {
                 .min(self.len - self.covered);
             let (permit, covered) = match self.budget.bytes.try_acquire(step) {
                 Some(permit) => (permit, self.covered + step),
+                // Those that hold the core's budget may be waiting for this request's overdraft.
+                None if self.node.has_overdraft => {
+                    self.covered = self.len;
+                    break;
+                }
                 None => self.wait_for(step).await?,
             };
             self.permits.push(permit);

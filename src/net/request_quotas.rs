@@ -35,7 +35,7 @@ struct ByteQuota {
 #[derive(Debug, Default)]
 pub(super) struct ByteCharge {
     permits: Vec<OwnedSemaphorePermit>,
-    has_overdraft: bool,
+    pub(super) has_overdraft: bool,
 }
 
 impl RequestQuotas {

@@ -24,7 +24,7 @@ use crate::protocol::ingest::{Attempt, Effort, Ingested};
 /// After this much time on the executor, the remaining batches of a call are queued, however cheap.
 const CALL_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// A gzip batch that takes longer to decode starts again in the long lane.
+/// A gzip batch that takes more CPU time to decode starts again in the long lane.
 const SHORT_JOB_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// What a queued batch is charged at least, for its bookkeeping.
@@ -39,9 +39,25 @@ pub(super) struct AppendQueues {
 struct Queued {
     item: ProduceItem,
     appended: OneshotSender<Appended>,
-    /// Shared by the batches of one call, which take it in turn: a request occupies one thread at most.
-    call: Semaphore,
+    call: CallPermits,
     _memory: Permit,
+}
+
+/// Shared by the queued batches of one call, so that it occupies one thread of a lane at most.
+#[derive(Clone)]
+struct CallPermits {
+    /// For the executor and the short lane.
+    short: Semaphore,
+    long: Semaphore,
+}
+
+impl Default for CallPermits {
+    fn default() -> Self {
+        Self {
+            short: Semaphore::new(1),
+            long: Semaphore::new(1),
+        }
+    }
 }
 
 enum Outcome {
@@ -82,7 +98,7 @@ impl Shard {
         let started = (items.len() > 1).then(Instant::now);
         let mut results = Vec::with_capacity(items.len());
         let mut queued = Vec::new();
-        let mut call = None;
+        let mut call: Option<CallPermits> = None;
         for (index, item) in items.enumerate() {
             results.push(item.and_then(|item| {
                 let must_wait = self.append_queues().is_busy(item.key)
@@ -94,7 +110,7 @@ impl Shard {
                 match outcome {
                     Outcome::Appended(partition, produced) => Ok((partition, produced)),
                     Outcome::Deferred(item) => {
-                        let call = call.get_or_insert_with(|| Semaphore::new(1)).clone();
+                        let call = call.get_or_insert_default().clone();
                         queued.push((index, self.enqueue(item, call)?));
                         // Stands unless the queue answers.
                         Err(PartitionError::Stopping)
@@ -134,7 +150,7 @@ impl Shard {
     fn enqueue(
         &self,
         item: ProduceItem,
-        call: Semaphore,
+        call: CallPermits,
     ) -> Result<OneshotReceiver<Appended>, PartitionError> {
         let AppendQueues { queues, memory } = self.append_queues();
         let bytes = match item.records.len() {
@@ -183,7 +199,12 @@ impl Shard {
         )
     }
 
-    async fn append_by_worker(&self, item: ProduceItem) -> Appended {
+    async fn append_by_worker(
+        &self,
+        item: ProduceItem,
+        short_permit: Permit,
+        long: &Semaphore,
+    ) -> Appended {
         let ProduceItem {
             key,
             records,
@@ -196,11 +217,19 @@ impl Shard {
             // It is not stored again, and recompression may be what made the first attempt time out.
             (ingest.compression, ingest.level) = (None, None);
         }
-        let short =
-            move || ingest.run_within(Effort::SHORT, &deadline(SHORT_JOB_TIME_MAX), records);
+        let short = move || {
+            let end = executor::thread_cpu_time() + SHORT_JOB_TIME_MAX;
+            ingest.run_within(
+                Effort::SHORT,
+                &|| executor::thread_cpu_time() > end,
+                records,
+            )
+        };
         let ingested = match workers::run(Lane::Short, short).await? {
             Attempt::Done(ingested) => ingested,
             Attempt::Expensive(records) => {
+                drop(short_permit);
+                let _permit = long.acquire(1).await;
                 workers::run(Lane::Long, move || ingest.run(records)).await?
             }
         };
@@ -272,14 +301,18 @@ async fn drain(shard: Weak<Shard>, key: PartitionKey) {
     while let Some(shard) = shard.upgrade()
         && let Some(queued) = shard.append_queues().pop(key)
     {
-        let _permit = queued.call.acquire(1).await;
+        let permit = queued.call.short.acquire(1).await;
         if unyielded_since.is_none_or(|since| since.elapsed() > CALL_TIME_MAX) {
             executor::yield_to_ring().await;
             unyielded_since = Some(Instant::now());
         }
         let appended = match shard.append_if_cheap(queued.item, TimestampMs::now()) {
             Ok(Outcome::Appended(partition, produced)) => Ok((partition, produced)),
-            Ok(Outcome::Deferred(item)) => shard.append_by_worker(item).await,
+            Ok(Outcome::Deferred(item)) => {
+                shard
+                    .append_by_worker(item, permit, &queued.call.long)
+                    .await
+            }
             Err(error) => Err(error),
         };
         // The connection may have gone; the batch is in the log all the same.

@@ -84,7 +84,9 @@ fn other_partitions_are_served_during_a_recompression() {
 fn an_ordinary_compressed_batch_does_not_wait_for_heavy_ones() {
     let (broker, mut wire) = start();
     create_topic_with(&mut wire, "ordinary", 1, &[]);
-    let heavy = Batch::of(&[&json(80_000)]).compression(GZIP).build();
+    let value = json(80_000);
+    assert!(value.len() > 2 << 20);
+    let heavy = Batch::of(&[&value]).compression(GZIP).build();
     for partition in 0..PARTITIONS {
         wire.send(
             PRODUCE_BY_NAME,

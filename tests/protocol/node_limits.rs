@@ -169,6 +169,23 @@ fn large_requests_wait_for_the_byte_limit_until_a_stalled_sender_is_closed() {
 }
 
 #[test]
+fn large_requests_pass_when_both_the_core_and_the_node_are_short_of_memory() {
+    let broker = start(
+        "queued.max.request.bytes = 300000
+        ringmain.network.in.bytes = 1048576
+        socket.request.max.bytes = 1048576",
+    );
+    create_topic(&mut broker.wire(), "t", 1);
+    let batch = Batch::sized(1, 1_000_000).build();
+    std::thread::scope(|scope| {
+        for _ in 0..24 {
+            let (mut wire, batch) = (broker.wire(), &batch);
+            scope.spawn(move || [(); 3].map(|()| produce_ok(&mut wire, "t", 0, batch.clone())));
+        }
+    });
+}
+
+#[test]
 fn announced_bytes_do_not_use_up_the_byte_limit() {
     let broker = start("queued.max.request.bytes = 104857600");
     let mut slow = [(); 4].map(|()| broker.wire());

@@ -18,6 +18,9 @@ use crate::storage::tail::TailBatch;
 /// processor's cache long ago.
 const EVICTED_LOOK_EVERY: usize = 16;
 
+/// While the writer has not reached a segment with a larger snapshot, `segment.ms` starts no further segment.
+const UNSAVED_SNAPSHOT_BYTES_MAX: usize = 1 << 20;
+
 /// One batch, validated, with its base offset and leader epoch set in its bytes.
 #[derive(Debug, Clone)]
 pub struct AppendBatch {
@@ -188,9 +191,17 @@ impl<F: DiskFile> LogState<F> {
             Some(first) => batch.max_timestamp.0.saturating_sub(first.0),
             None => now.0.saturating_sub(segment.created.0),
         };
+        // Tiny batches can each ask for a roll by their timestamps, and each roll holds a snapshot until it is saved.
+        let has_large_snapshot = || {
+            let unsaved = segment.snapshot.borrow();
+            unsaved
+                .as_ref()
+                .is_some_and(|it| it.len() > UNSAVED_SNAPSHOT_BYTES_MAX)
+        };
+        let is_writer_behind = self.written.segment_base < segment.base;
         let relative = batch.last_offset.0.saturating_sub(segment.base.0);
         size_bytes + batch.bytes.len() as u64 > self.config.segment_bytes.min(i32::MAX as u64)
-            || age_ms > self.config.segment_ms
+            || (age_ms > self.config.segment_ms && !(is_writer_behind && has_large_snapshot()))
             || index.is_full(self.config.segment_index_bytes)
             || relative > i64::from(i32::MAX)
     }

@@ -199,9 +199,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let segments = candidates.iter().map(|candidate| candidate.segment.clone());
             let segments: Vec<_> = segments.collect();
             for nth in 0..segments.len() {
-                let newest = self.inner.greatest_timestamp(&segments, nth);
-                let newest = newest.await.map_err(io::Error::other)?;
-                if now.0.saturating_sub(newest.0) < rules.min_lag_ms {
+                let cutoff = TimestampMs(now.0.saturating_sub(rules.min_lag_ms - 1));
+                if !self.inner.is_older(&segments, nth, cutoff).await? {
                     candidates.truncate(nth);
                     break;
                 }

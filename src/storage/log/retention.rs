@@ -127,7 +127,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// Whether all records of the `nth` segment are older than `cutoff`. Those without a timestamp count from the
     /// segment's last append.
-    async fn is_older(
+    pub(super) async fn is_older(
         &self,
         segments: &[Rc<Segment<D::File>>],
         nth: usize,
@@ -218,8 +218,6 @@ fn record_time(index: &SegmentIndex) -> Option<TimestampMs> {
 impl<F: DiskFile> LogState<F> {
     /// What is appended from now on goes to a new segment; `snapshot` is the derived state up to here.
     pub(super) fn begin_segment(&mut self, snapshot: Vec<u8>, now: TimestampMs) {
-        // Where rolls outrun the writer, only the newest snapshot is kept: each may take many megabytes.
-        self.active().snapshot.take();
         let segment = Segment::new(self.log_end, now);
         *segment.snapshot.borrow_mut() = Some(snapshot);
         self.segments.push_back(Rc::new(segment));
