@@ -23,12 +23,12 @@ pub fn decompressor<'a>(
     bytes: &'a [u8],
 ) -> io::Result<Box<dyn Read + 'a>> {
     let stream = Decoder::new(compression, bytes, &|| false)?;
-    let stream = stream.take(DECOMPRESSED_BYTES_MAX);
-    Ok(match compression {
+    let stream: Box<dyn Read + 'a> = match compression {
         // libzstd ignores the window size of a frame that fits the buffer, and stored batches may depend on that.
         Compression::Zstd => Box::new(BufReader::with_capacity(32 << 10, stream)),
         _ => Box::new(stream),
-    })
+    };
+    Ok(Box::new(stream.take(DECOMPRESSED_BYTES_MAX)))
 }
 
 /// Whether decoding `packed_bytes` takes a few milliseconds at most, if the caller limits the output.
