@@ -1,6 +1,7 @@
 //! A partition: the pure parts (state, producers, epochs) tied to the log.
 
 mod cost;
+mod leader;
 mod moving;
 #[cfg(test)]
 mod tests;
@@ -9,31 +10,25 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::epochs::{EpochEnd, LeaderEpochs};
 use super::error::PartitionError;
 use super::list_offsets::{self, ListedOffset, Plan};
-use super::producers::verification::{Guard, Opening};
-use super::producers::{ActiveProducer, AppendedBatch, Verdict};
+use super::producers::ActiveProducer;
 use super::replayed::Replayed;
 use super::state::{Assignment, Isolation, LogRange, PartitionState};
 use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
-use crate::config::{CompressionType, TimestampType, TopicConfig};
+use crate::config::TopicConfig;
 use crate::io::disk::{Disk, DiskFile, Extent};
-use crate::protocol::batch::{self, BatchHeader, Compression};
-use crate::protocol::ingest::{Ingest, Ingested};
-use crate::protocol::marker::EndMarker;
-use crate::protocol::records::{RecordsError, ValidBatch, ValidationRules};
 use crate::storage::commit::format::Entry;
 use crate::storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
     encode_partition_metadata, place_file, replace_file,
 };
 use crate::storage::{
-    AbortedTransaction, AppendBatch, AppendError, Compacted, CompactionRules, CoreStorage, Log,
-    LogConfig, LogEvents, LogIdentity, LogSetup, OpenError, PartitionCheckpoint, ReadError,
-    Retention,
+    AbortedTransaction, Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents,
+    LogIdentity, LogSetup, OpenError, PartitionCheckpoint, ReadError, Retention,
 };
 
 pub use cost::Cost;
@@ -224,25 +219,6 @@ impl<D: Disk> Partition<D> {
         self.replayed.borrow().producers.contains(producer_id)
     }
 
-    /// Whether the log has this batch already.
-    pub(crate) fn is_retry(&self, header: &BatchHeader) -> bool {
-        matches!(self.check_producer(header), Ok(Verdict::Duplicate(_)))
-    }
-
-    fn check_producer(&self, header: &BatchHeader) -> Result<Verdict, PartitionError> {
-        let is_transactional = header.attributes.is_transactional();
-        if !header.has_producer() && !is_transactional {
-            return Ok(Verdict::Accept);
-        }
-        let producers = &self.replayed.borrow().producers;
-        producers.check(
-            header.producer(),
-            header.base_sequence,
-            header.last_sequence(),
-            is_transactional,
-        )
-    }
-
     /// Drops the state of a producer that has written nothing here but a marker.
     pub(crate) fn forget_producer(&self, producer_id: ProducerId) {
         self.replayed.borrow_mut().producers.forget(producer_id);
@@ -275,206 +251,6 @@ impl<D: Disk> Partition<D> {
             return Err(PartitionError::NotEnoughReplicas { in_sync, required });
         }
         Ok(())
-    }
-
-    /// Validates a batch and puts it at the end of the log, in memory. `frame_bytes` is the size of
-    /// the allocation that `records` is a part of. Nothing is durable yet: see
-    /// [`Partition::wait_committed`].
-    ///
-    /// # Errors
-    /// The records are refused, or the log takes nothing now; nothing changed.
-    pub fn produce(
-        &self,
-        records: BytesMut,
-        produce_version: i16,
-        now: TimestampMs,
-    ) -> Result<Produced, PartitionError> {
-        let ingested = self.ingest(produce_version, now).run(records)?;
-        self.append_ingested(ingested, now)
-    }
-
-    /// The first half of [`Partition::produce`], which any thread can run.
-    pub(crate) fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
-        let config = self.config.borrow();
-        let rules = ValidationRules {
-            produce_version,
-            batch_bytes_max: config.max_message_bytes as usize,
-            keys_required: config.cleanup_policy.compact,
-            log_append_time: is_log_append_time(&config),
-            timestamp_before_ms_max: saturated(config.message_timestamp_before_max_ms),
-            timestamp_after_ms_max: saturated(config.message_timestamp_after_max_ms),
-            now,
-        };
-        let compression = stored_compression(&config);
-        let level = compression.and_then(|codec| compression_level(&config, codec));
-        Ingest {
-            rules,
-            compression,
-            level,
-        }
-    }
-
-    /// The second half of [`Partition::produce`].
-    pub(crate) fn append_ingested(
-        &self,
-        ingested: Ingested,
-        now: TimestampMs,
-    ) -> Result<Produced, PartitionError> {
-        self.state.borrow().check_leadership(LeaderEpoch::UNKNOWN)?;
-        let Ingested {
-            records,
-            valid,
-            log_append_time,
-        } = ingested;
-        let config = self.config.borrow();
-        let header = valid.header;
-        if let Verdict::Duplicate(known) = self.check_producer(&header)? {
-            let (first, last) = (known.base_offset(), known.last_offset);
-            return Ok(self.produced(first, last, &config, known.timestamp, 0, 0));
-        }
-        let bytes = records.len() as u64;
-        let base_offset = self.append(records, &valid, log_append_time, now)?;
-        let last_offset = base_offset.plus(i64::from(header.last_offset_delta));
-        let record_count = u64::try_from(header.record_count).unwrap_or(0);
-        Ok(self.produced(base_offset, last_offset, &config, now, record_count, bytes))
-    }
-
-    /// Puts a batch that the broker itself has built at the end of the log, in memory, and returns
-    /// the offset behind it. The limits for producers do not bound it. One that is part of a transaction
-    /// opens it where it is the first: who wrote it has verified that.
-    ///
-    /// # Errors
-    /// The log takes nothing now; nothing changed.
-    pub fn append_own(
-        &self,
-        records: BytesMut,
-        now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
-        self.check_in_sync()?;
-        let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;
-        let valid = ValidBatch {
-            header,
-            max_timestamp: header.max_timestamp,
-            max_timestamp_delta: 0,
-        };
-        let base_offset = self.append(records, &valid, false, now)?;
-        Ok(base_offset.plus(i64::from(header.last_offset_delta)).next())
-    }
-
-    /// What the coordinator must confirm before a batch that opens a transaction is taken; nothing where it
-    /// needs not be asked. When it has, [`Partition::confirm`] is called, and the batch appended.
-    pub fn begin_verification(&self, opening: Opening, now: TimestampMs) -> Option<Guard> {
-        let producers = &mut self.replayed.borrow_mut().producers;
-        producers.begin_verification(opening, now)
-    }
-
-    /// The coordinator has said that the partition is in the transaction.
-    ///
-    /// # Errors
-    /// That transaction has ended meanwhile.
-    pub fn confirm(&self, guard: Guard) -> Result<(), PartitionError> {
-        self.replayed.borrow_mut().producers.confirm(guard)
-    }
-
-    /// Puts the end of a transaction at the end of the log, in memory, and returns the offset behind it.
-    /// Readers see the transaction's end when that is committed.
-    ///
-    /// # Errors
-    /// The producer or the coordinator has been replaced, or the log takes nothing now; nothing changed.
-    pub fn end_transaction(
-        &self,
-        marker: &EndMarker,
-        now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
-        self.check_in_sync()?;
-        self.replayed.borrow().producers.check_marker(marker)?;
-        let records = marker.encode(now);
-        let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;
-        let offset = self.place(records, &header, now, false, now)?;
-        let producers = &mut self.replayed.borrow_mut().producers;
-        if let Some(first_offset) = producers.end(marker, offset, now, now) {
-            let mut state = self.state.borrow_mut();
-            state.transaction_ended(first_offset, offset);
-        }
-        Ok(offset.next())
-    }
-
-    fn produced(
-        &self,
-        base_offset: Offset,
-        last_offset: Offset,
-        config: &TopicConfig,
-        now: TimestampMs,
-        record_count: u64,
-        bytes: u64,
-    ) -> Produced {
-        Produced {
-            base_offset,
-            last_offset,
-            log_append_time: if is_log_append_time(config) {
-                now
-            } else {
-                TimestampMs::NONE
-            },
-            log_start_offset: self.state.borrow().log_start(),
-            record_count,
-            bytes,
-        }
-    }
-
-    /// Gives a valid batch its place, and notes what follows from it.
-    fn append(
-        &self,
-        records: BytesMut,
-        valid: &ValidBatch,
-        log_append_time: bool,
-        now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
-        let header = &valid.header;
-        let max_timestamp = if log_append_time {
-            now
-        } else {
-            valid.max_timestamp
-        };
-        let base_offset = self.place(records, header, max_timestamp, log_append_time, now)?;
-        if header.has_producer() {
-            let appended = appended_batch(header, base_offset, max_timestamp);
-            let producers = &mut self.replayed.borrow_mut().producers;
-            if producers.update(appended, now) {
-                self.state.borrow_mut().transaction_began(base_offset);
-            }
-        }
-        Ok(base_offset)
-    }
-
-    /// Sets offset, epoch and timestamp in the batch's bytes, and puts these into the log.
-    fn place(
-        &self,
-        mut records: BytesMut,
-        header: &BatchHeader,
-        max_timestamp: TimestampMs,
-        log_append_time: bool,
-        now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
-        let base_offset = self.log.log_end_offset();
-        let leader_epoch = self.state.borrow().leader_epoch();
-        let last_offset = base_offset.plus(i64::from(header.last_offset_delta));
-        batch::assign(&mut records, base_offset, leader_epoch);
-        // The client's own words count unless they are wrong or the broker's clock is asked for.
-        let is_stamped = header.attributes.is_log_append_time();
-        if log_append_time || is_stamped || header.max_timestamp != max_timestamp {
-            batch::set_max_timestamp(&mut records, max_timestamp, log_append_time);
-        }
-        let batch = AppendBatch {
-            bytes: records.freeze(),
-            base_offset,
-            last_offset,
-            max_timestamp,
-            leader_epoch,
-        };
-        self.log.append(batch, now).map_err(append_error)?;
-        self.state.borrow_mut().appended(last_offset.next());
-        Ok(base_offset)
     }
 
     /// Resolves when records below `end` are committed: on stable media (or with the device, where
@@ -829,31 +605,6 @@ async fn prepare_folder<D: Disk>(disk: &D, setup: &PartitionSetup) -> Result<Lea
     }
 }
 
-/// In which compression the topic has its batches; `None` for the producer's own.
-fn stored_compression(config: &TopicConfig) -> Option<Compression> {
-    match config.compression_type {
-        CompressionType::Producer => None,
-        CompressionType::Uncompressed => Some(Compression::None),
-        CompressionType::Gzip => Some(Compression::Gzip),
-        CompressionType::Snappy => Some(Compression::Snappy),
-        CompressionType::Lz4 => Some(Compression::Lz4),
-        CompressionType::Zstd => Some(Compression::Zstd),
-    }
-}
-
-/// Where the topic asks for one.
-fn compression_level(config: &TopicConfig, compression: Compression) -> Option<i32> {
-    match compression {
-        Compression::Gzip => Some(config.compression_gzip_level),
-        Compression::Zstd => Some(config.compression_zstd_level),
-        Compression::None | Compression::Snappy | Compression::Lz4 => None,
-    }
-}
-
-fn is_log_append_time(config: &TopicConfig) -> bool {
-    config.message_timestamp_type == TimestampType::LogAppendTime
-}
-
 fn saturated(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -915,35 +666,6 @@ fn log_config(config: &TopicConfig, former: LogConfig) -> LogConfig {
         flush_ms: saturated(config.flush_ms),
         is_compacted: config.cleanup_policy.compact,
         ..former
-    }
-}
-
-fn appended_batch(
-    header: &BatchHeader,
-    base_offset: Offset,
-    timestamp: TimestampMs,
-) -> AppendedBatch {
-    debug_assert_ne!(header.producer_id, ProducerId::NONE);
-    AppendedBatch {
-        producer_id: header.producer_id,
-        epoch: header.producer_epoch,
-        last_sequence: header.last_sequence(),
-        base_offset,
-        last_offset: base_offset.plus(i64::from(header.last_offset_delta)),
-        timestamp,
-        is_transactional: header.attributes.is_transactional(),
-    }
-}
-
-fn append_error(error: AppendError) -> PartitionError {
-    match error {
-        AppendError::TooLarge { len, segment_bytes } => PartitionError::LargerThanSegment {
-            bytes: len,
-            segment_bytes,
-        },
-        AppendError::OutOfOrder { .. } | AppendError::Log(_) => {
-            PartitionError::Storage(error.to_string())
-        }
     }
 }
 

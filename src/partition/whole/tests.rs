@@ -8,10 +8,11 @@ use super::*;
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TopicId};
 use crate::io::sim_disk::{SimDisk, SimRandom};
 use crate::io::sim_executor::SimExecutor;
-use crate::protocol::batch::Attributes;
+use crate::partition::producers::verification::Opening;
+use crate::protocol::batch::{Attributes, BatchHeader, Compression};
 use crate::protocol::builder::BatchBuilder;
 use crate::protocol::contents::BatchContents;
-use crate::protocol::marker::TransactionResult;
+use crate::protocol::marker::{EndMarker, TransactionResult};
 
 const NOW: TimestampMs = TimestampMs(1_000);
 const STEPS: usize = 90;
