@@ -9,15 +9,16 @@ pub mod error;
 pub mod list_offsets;
 pub mod producers;
 pub mod replayed;
+pub mod replica;
 pub mod state;
 pub mod transactions;
-pub mod whole;
 
 pub use epochs::{EpochEnd, LeaderEpochs};
 pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;
 pub use producers::{ActiveProducer, AppendedBatch, ProducerStates, RememberedBatch, Verdict};
-pub use state::PartitionState;
-pub use whole::{
+pub use replica as whole;
+pub use replica::{
     Cost, Partition, PartitionParts, PartitionRead, PartitionSetup, Produced, ReadInfo,
 };
+pub use state::PartitionState;
