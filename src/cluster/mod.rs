@@ -9,6 +9,7 @@
 pub mod entries;
 pub mod image;
 pub mod records;
+pub(crate) mod reports;
 
 pub mod balance;
 pub mod controller;

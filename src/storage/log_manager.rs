@@ -14,6 +14,7 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::checkpoint::{self, CheckpointEntry};
@@ -30,7 +31,7 @@ pub use startup::Found;
 const MOVES_BITS: u32 = u16::BITS;
 
 /// A partition, by what never changes its meaning.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PartitionKey {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,

@@ -1,0 +1,45 @@
+//! What a node's replicas tell the controller.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{LeaderEpoch, NodeId, Offset};
+use crate::storage::log_manager::PartitionKey;
+
+/// Rises with each registration of a node, so with each start of its process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct BrokerEpoch(pub i64);
+
+/// Random for each start of a process, which recognizes its own registration by it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Incarnation(pub u64);
+
+/// A leader's request for another ISR (Kafka's AlterPartition). It has no response: the leader repeats it until an
+/// image has a higher partition epoch, which the controller raises for a refusal too.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IsrChange {
+    pub key: PartitionKey,
+    pub leader: NodeId,
+    pub leader_epoch: LeaderEpoch,
+    pub partition_epoch: i32,
+    /// The leader included.
+    pub isr: Vec<(NodeId, BrokerEpoch)>,
+}
+
+/// Where a replica's log ends. The greater one is the more complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LogEnd {
+    /// Of the last record.
+    pub epoch: LeaderEpoch,
+    pub offset: Offset,
+}
+
+/// The replicas of a node that need the controller's attention. Sent with the registration and each heartbeat.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaReport {
+    /// Could not be opened.
+    pub offline: Vec<PartitionKey>,
+    /// Had records, but their folder was missing at startup. Counts at registration only.
+    pub lost: Vec<PartitionKey>,
+    /// Of the partitions without a leader, with the leader epoch in which they have none.
+    pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
+}
