@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::base::NodeId;
 
+use super::cluster::ClusterConfig;
 use super::cores::CoreSelection;
 use super::endpoint::Endpoint;
 use super::error::Problem;
@@ -86,7 +87,10 @@ impl BrokerConfig {
         let admin = problems.collect(admin_endpoint(&settings));
         let cores = problems.collect(cores(&settings));
         let topic_defaults = TopicDefaults::from_broker(&settings);
-        check_alone(&settings, &mut problems);
+        if let (Some(node_id), Some(_)) = (node_id, &listeners) {
+            problems.collect(ClusterConfig::from_settings(&settings, node_id));
+        }
+        check_roles_and_replicas(&settings, &mut problems);
         check_log(&settings, &topic_defaults, &mut problems);
         check_budget(&settings, &mut problems);
         let (Some(node_id), Some(data_dir), Some((listen, advertised)), Some(admin), Some(cores)) =
@@ -174,6 +178,12 @@ impl BrokerConfig {
     /// In the order of `listeners`; never empty.
     pub(crate) fn client_listeners(&self) -> Vec<ClientListener> {
         client_listeners(&self.settings).expect("`from_settings` checked the listeners")
+    }
+
+    /// Parses the settings on each call: keep the result.
+    pub(crate) fn cluster(&self) -> ClusterConfig {
+        ClusterConfig::from_settings(&self.settings, self.node_id)
+            .expect("`from_settings` checked the cluster settings")
     }
 
     pub(crate) fn producer_state_bytes(&self) -> usize {
@@ -285,19 +295,8 @@ fn listeners(settings: &BrokerSettings) -> Result<(Endpoint, Option<Endpoint>), 
     Ok((first.bind, first.advertised))
 }
 
-/// This broker stands alone: what would make it part of a cluster is refused.
-fn check_alone(settings: &BrokerSettings, problems: &mut Problems) {
+fn check_roles_and_replicas(settings: &BrokerSettings, problems: &mut Problems) {
     let reader = Reader(|name: &str| settings.value(name));
-    for key in [
-        "controller.quorum.voters",
-        "controller.quorum.bootstrap.servers",
-    ] {
-        let members = reader.list(key).len();
-        if members > 1 {
-            let sentence = format!("names {members} nodes; a cluster is not supported yet");
-            problems.0.push(Problem::unusable(key, sentence));
-        }
-    }
     let roles = reader.list("process.roles");
     if !roles.is_empty() && !roles.iter().any(|role| role == "broker") {
         let sentence = "has no `broker`; a controller alone is not supported yet";

@@ -1,5 +1,6 @@
 //! Named listeners: `listeners`, matched with `advertised.listeners` and `listener.security.protocol.map`.
 
+use super::cluster::ControllerListener;
 use super::endpoint::{Endpoint, Listener, parse_listeners};
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
@@ -72,6 +73,59 @@ pub(super) fn client_listeners(settings: &BrokerSettings) -> Result<Vec<ClientLi
         })
     };
     bound.into_iter().map(with_advertised).collect()
+}
+
+/// The first listener of `controller.listener.names`. `listed` is this node's address in the voter list.
+pub(super) fn controller_listener(
+    settings: &BrokerSettings,
+    listed: Option<&Endpoint>,
+) -> Result<ControllerListener, Problem> {
+    let key = "controller.listener.names";
+    let names = text(settings, key).to_ascii_uppercase();
+    let Some(name) = names.split(',').map(str::trim).find(|it| !it.is_empty()) else {
+        let sentence = "is required in a cluster; set it to CONTROLLER and add CONTROLLER://HOST:PORT to `listeners`";
+        return Err(Problem::unusable(key, sentence));
+    };
+    let unusable = |sentence: String| Err(Problem::unusable(LISTENERS, sentence));
+    let address_in = |key| -> Result<_, Problem> {
+        let found = entries(settings, key)?
+            .into_iter()
+            .find(|it| it.name == name);
+        Ok(found.map(|listener| listener.endpoint))
+    };
+    let Some(bind) = address_in(LISTENERS)? else {
+        return unusable(format!(
+            "has no listener {name}, which every node of a cluster needs; add {name}://HOST:PORT"
+        ));
+    };
+    // As in Kafka, a controller listener that the map leaves out is PLAINTEXT.
+    let protocol = protocol_of(name, &text(settings, "listener.security.protocol.map"));
+    if let Some(protocol) = protocol.filter(|protocol| protocol != "PLAINTEXT") {
+        return unusable(format!(
+            "has a listener of protocol {protocol}; only PLAINTEXT is supported yet"
+        ));
+    }
+    let advertised = listed
+        .cloned()
+        .or(address_in(ADVERTISED)?)
+        .unwrap_or_else(|| bind.clone());
+    if bind.port == 0 || advertised.port == 0 {
+        return unusable(format!(
+            "needs a fixed port for {name}, because other nodes remember it"
+        ));
+    }
+    if client_listeners(settings)?.iter().any(|it| it.bind == bind) {
+        return unusable(format!(
+            "has two listeners on {bind}; give each its own port"
+        ));
+    }
+    if advertised.is_wildcard() {
+        return unusable(format!(
+            "has the wildcard address `{advertised}`, which no node can connect to; \
+             add {name}://HOST:PORT to `{ADVERTISED}`"
+        ));
+    }
+    Ok(ControllerListener { bind, advertised })
 }
 
 /// The value of `listeners` under `--listen`, which moves the first client listener to `endpoint`. A list that

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::broker::BrokerConfig;
+use super::cluster;
 use super::error::{ConfigError, Located, Problem};
 use super::file;
 use super::layers::{BrokerSettings, Entries};
@@ -231,6 +232,11 @@ impl Loading {
                         .static_entries
                         .insert("log.dirs".to_owned(), text);
                     config.data_dir = data_dir;
+                }
+                let warning = cluster::single_voter_warning(&config.settings, config.node_id);
+                if let (Some(warning), Some(place)) = (warning, self.places.remove(cluster::VOTERS))
+                {
+                    self.warnings.push(place.locate(warning));
                 }
                 Ok((config, self.warnings))
             }

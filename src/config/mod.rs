@@ -11,6 +11,7 @@
 
 pub mod alter;
 pub mod broker;
+pub(crate) mod cluster;
 pub mod cores;
 pub mod describe;
 pub mod endpoint;

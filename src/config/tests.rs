@@ -210,8 +210,8 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
             "ringmain.toml:1: `log.dirs` names 2 directories; one is supported",
         ),
         (
-            "controller.quorum.voters = \"1@a:9093,2@b:9093\"",
-            "ringmain.toml:1: `controller.quorum.voters` names 2 nodes; a cluster is not supported yet",
+            "controller.quorum.bootstrap.servers = \"a:9093,b:9093\"",
+            "ringmain.toml:1: `controller.quorum.bootstrap.servers` cannot form a cluster; list the voters in `controller.quorum.voters` as ID@HOST:PORT",
         ),
         (
             "process.roles = \"controller\"",

@@ -134,6 +134,6 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["producer.purgatory.purge.interval.requests", Int, "1000", Any, Medium, ReadOnly,
       Inert(PURGATORY),
       "How many parked Produce requests trigger a purge."],
-    ["unclean.leader.election.enable", Boolean, "false", Any, High, ClusterWide, Inert(REPLICATION),
+    ["unclean.leader.election.enable", Boolean, "false", Any, High, ClusterWide, Effective,
       "Default of the topic setting `unclean.leader.election.enable`."],
 };

@@ -1,0 +1,211 @@
+//! The settings of the metadata quorum and of replication.
+//!
+//! A node is clustered if `controller.quorum.voters` names two or more nodes. Otherwise it opens no controller
+//! listener and is not held to the rules for peers, so Kafka's single-node files work as they are.
+
+use std::time::Duration;
+
+use super::endpoint::Endpoint;
+use super::error::Problem;
+use super::layers::{BrokerSettings, Reader};
+use super::listeners::{client_listeners, controller_listener};
+use crate::base::NodeId;
+
+#[cfg(test)]
+mod tests;
+
+pub(super) const VOTERS: &str = "controller.quorum.voters";
+const ROLES: &str = "process.roles";
+const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
+const SESSION: &str = "broker.session.timeout.ms";
+const ELECTION: &str = "controller.quorum.election.timeout.ms";
+const LAG: &str = "replica.lag.time.max.ms";
+const SOCKET: &str = "replica.socket.timeout.ms";
+const CHECKPOINT: &str = "replica.high.watermark.checkpoint.interval.ms";
+
+/// Shorter timers would keep a core busy.
+const TIMER_MS_MIN: u64 = 10;
+/// Keeps sums of durations from overflowing.
+const TIMER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// All of it is fixed at startup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ClusterConfig {
+    /// In the configured order; empty on a single node.
+    pub voters: Vec<(NodeId, Endpoint)>,
+    /// `None` on a single node.
+    pub controller_listener: Option<ControllerListener>,
+    /// An index into `BrokerConfig::client_listeners`.
+    pub inter_broker_listener: usize,
+    pub heartbeat_interval: Duration,
+    pub session_timeout: Duration,
+    pub election_timeout: Duration,
+    /// `None` does not move leadership back to preferred replicas.
+    pub leader_rebalance_interval: Option<Duration>,
+    pub controlled_shutdown: bool,
+    pub replica_lag_max: Duration,
+    pub replica_socket_timeout: Duration,
+    pub replica_fetch_backoff: Duration,
+    pub high_watermark_checkpoint_interval: Duration,
+    pub replica_fetch_bytes_max: usize,
+    pub replica_fetch_response_bytes_max: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ControllerListener {
+    pub bind: Endpoint,
+    /// Where peers connect. For a voter it is its entry in the voter list.
+    pub advertised: Endpoint,
+}
+
+impl ClusterConfig {
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.controller_listener.is_some()
+    }
+
+    pub(super) fn from_settings(settings: &BrokerSettings, node: NodeId) -> Result<Self, Problem> {
+        let reader = Reader(|name: &str| settings.value(name));
+        let millis = |key| {
+            Duration::from_millis(reader.limit(key).unwrap_or(0).max(TIMER_MS_MIN)).min(TIMER_MAX)
+        };
+        let rebalance =
+            Duration::from_secs(reader.unsigned("leader.imbalance.check.interval.seconds"));
+        let mut config = Self {
+            voters: voters(settings)?,
+            controller_listener: None,
+            inter_broker_listener: 0,
+            heartbeat_interval: millis(HEARTBEAT),
+            session_timeout: millis(SESSION),
+            election_timeout: millis(ELECTION),
+            leader_rebalance_interval: reader
+                .boolean("auto.leader.rebalance.enable")
+                .then_some(rebalance.min(TIMER_MAX)),
+            controlled_shutdown: reader.boolean("controlled.shutdown.enable"),
+            replica_lag_max: millis(LAG),
+            replica_socket_timeout: millis(SOCKET),
+            replica_fetch_backoff: millis("replica.fetch.backoff.ms"),
+            high_watermark_checkpoint_interval: millis(CHECKPOINT),
+            replica_fetch_bytes_max: reader.unsigned("replica.fetch.max.bytes"),
+            replica_fetch_response_bytes_max: reader.unsigned("replica.fetch.response.max.bytes"),
+        };
+        if !config.voters.is_empty() {
+            let own = config.voters.iter().find(|(id, _)| *id == node);
+            check_role(settings, node, own.is_some())?;
+            check_timers(settings)?;
+            let listed = own.map(|(_, address)| address);
+            config.controller_listener = Some(controller_listener(settings, listed)?);
+            config.inter_broker_listener = inter_broker_listener(settings)?;
+        }
+        Ok(config)
+    }
+}
+
+/// For a file whose only voter is another node: its author probably expects this node to join that one.
+pub(super) fn single_voter_warning(settings: &BrokerSettings, node: NodeId) -> Option<String> {
+    let [entry] = &Reader(|name: &str| settings.value(name)).list(VOTERS)[..] else {
+        return None;
+    };
+    let (id, _) = parse_voter(entry)?;
+    (id != node).then(|| {
+        format!(
+            "`{VOTERS}` names only node {id}, so node {node} runs alone and does not join it; \
+         a cluster needs at least two voters, and three to survive a failure"
+        )
+    })
+}
+
+fn voters(settings: &BrokerSettings) -> Result<Vec<(NodeId, Endpoint)>, Problem> {
+    let reader = Reader(|name: &str| settings.value(name));
+    let entries = reader.list(VOTERS);
+    if entries.len() < 2 {
+        let key = "controller.quorum.bootstrap.servers";
+        if reader.list(key).len() > 1 {
+            let sentence =
+                format!("cannot form a cluster; list the voters in `{VOTERS}` as ID@HOST:PORT");
+            return Err(Problem::unusable(key, sentence));
+        }
+        return Ok(Vec::new());
+    }
+    let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
+    for entry in &entries {
+        let sentence = match parse_voter(entry) {
+            None => format!(
+                "expects ID@HOST:PORT such as 1@10.0.0.1:9093, found `{}`",
+                entry.escape_debug()
+            ),
+            Some((id, address)) if address.is_wildcard() || address.port == 0 => format!(
+                "gives node {id} the address `{address}`, which no node can connect to; name its host and port"
+            ),
+            Some((id, _)) if voters.iter().any(|(other, _)| *other == id) => {
+                format!("names node {id} twice; give each node its own `node.id`")
+            }
+            Some((_, address)) if voters.iter().any(|(_, other)| *other == address) => {
+                format!("names {address} twice; give each node its own address")
+            }
+            Some(voter) => {
+                voters.push(voter);
+                continue;
+            }
+        };
+        return Err(Problem::unusable(VOTERS, sentence));
+    }
+    Ok(voters)
+}
+
+fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
+    let (id, address) = entry.split_once('@')?;
+    let id = id.parse().ok().filter(|id| *id >= 0)?;
+    Some((NodeId(id), address.parse().ok()?))
+}
+
+fn check_role(settings: &BrokerSettings, node: NodeId, is_listed: bool) -> Result<(), Problem> {
+    let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
+    let sentence = match (roles.iter().any(|role| role == "controller"), is_listed) {
+        (true, false) => format!(
+            "does not name this node ({node}); correct `node.id`, or set `{ROLES}` to `broker` to join without a vote"
+        ),
+        (false, true) => format!(
+            "names this node ({node}), but `{ROLES}` has no `controller`; add that role, or choose another `node.id`"
+        ),
+        _ => return Ok(()),
+    };
+    Err(Problem::unusable(VOTERS, sentence))
+}
+
+fn check_timers(settings: &BrokerSettings) -> Result<(), Problem> {
+    let reader = Reader(|name: &str| settings.value(name));
+    for key in [HEARTBEAT, SESSION, ELECTION, LAG, SOCKET, CHECKPOINT] {
+        if reader.limit(key).unwrap_or(0) < TIMER_MS_MIN {
+            return Err(Problem::unusable(
+                key,
+                format!("has to be {TIMER_MS_MIN} or more"),
+            ));
+        }
+    }
+    let (heartbeat, session) = (reader.integer(HEARTBEAT), reader.integer(SESSION));
+    if session <= heartbeat {
+        let sentence = format!(
+            "({session}) has to be more than `{HEARTBEAT}` ({heartbeat}), or healthy brokers would be fenced"
+        );
+        return Err(Problem::unusable(SESSION, sentence));
+    }
+    Ok(())
+}
+
+fn inter_broker_listener(settings: &BrokerSettings) -> Result<usize, Problem> {
+    let key = "inter.broker.listener.name";
+    let Some(name) = Reader(|name: &str| settings.value(name)).text(key) else {
+        return Ok(0);
+    };
+    let listeners = client_listeners(settings)?;
+    let names: Vec<&str> = listeners.iter().map(|listener| &*listener.name).collect();
+    let index = names.iter().position(|it| it.eq_ignore_ascii_case(&name));
+    index.ok_or_else(|| {
+        let sentence = format!(
+            "is `{}`; choose one of the client listeners: {}",
+            name.escape_debug(),
+            names.join(", ")
+        );
+        Problem::unusable(key, sentence)
+    })
+}

@@ -1,0 +1,86 @@
+use std::path::Path;
+
+use super::*;
+use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};
+
+const NODE_1: &str = "
+listeners = 'PLAINTEXT://a:1,CONTROLLER://:2,INTERNAL://a:3'
+listener.security.protocol.map = 'PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT'
+controller.listener.names = 'CONTROLLER'
+inter.broker.listener.name = 'internal'
+controller.quorum.voters = '2@b:2,1@a:2,3@c:2'";
+
+fn load(changes: &str) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
+    let files = [(Path::new("base"), NODE_1), (Path::new("changes"), changes)];
+    BrokerConfig::from_texts(&files, Overrides::default())
+}
+
+#[test]
+fn a_voter_is_reached_at_its_entry_in_the_voter_list() {
+    let (config, warnings) = load("").unwrap();
+    assert_eq!(warnings, []);
+    let cluster = config.cluster();
+    assert_eq!(cluster.voters[0], (NodeId(2), "b:2".parse().unwrap()));
+    assert_eq!(cluster.inter_broker_listener, 1);
+    let listener = cluster.controller_listener.unwrap();
+    assert_eq!(listener.bind.to_string(), ":2");
+    assert_eq!(listener.advertised.to_string(), "a:2");
+}
+
+#[test]
+fn a_broker_without_a_vote_is_reached_at_its_advertised_address() {
+    let text = "node.id = 4\nprocess.roles = 'broker'\nadvertised.listeners = 'CONTROLLER://d:2'";
+    let listener = load(text).unwrap().0.cluster().controller_listener;
+    assert_eq!(listener.unwrap().advertised.to_string(), "d:2");
+}
+
+#[test]
+fn one_voter_is_a_single_node_whatever_the_other_cluster_settings_say() {
+    for (voters, warning_count) in [("", 0), ("1@a:2", 0), ("nonsense", 0), ("2@b:2", 1)] {
+        let text =
+            format!("{VOTERS} = '{voters}'\n{SESSION} = -1\ninter.broker.listener.name = 'X'");
+        let (config, warnings) = load(&text).unwrap();
+        assert!(!config.cluster().is_clustered(), "{voters}");
+        assert_eq!(warnings.len(), warning_count, "{voters}");
+    }
+}
+
+#[test]
+fn each_mistake_is_named() {
+    let voters = |list| format!("{VOTERS} = '{list}'");
+    for (changes, expected) in [
+        (&*voters("1@a:2,b:2"), "expects ID@HOST:PORT"),
+        (&voters("1@a:2,-2@b:2"), "found `-2@b:2`"),
+        (&voters("1@a:2,1@b:2"), "names node 1 twice"),
+        (&voters("1@a:2,2@a:2"), "names a:2 twice"),
+        (&voters("1@a:2,2@0.0.0.0:2"), "no node can connect"),
+        ("node.id = 4", "does not name this node (4)"),
+        ("process.roles = 'broker'", "has no `controller`"),
+        (
+            "node.id = 4\nprocess.roles = 'broker'",
+            "add CONTROLLER://HOST:PORT to `advertised.listeners`",
+        ),
+        ("listeners = 'INTERNAL://a:3'", "has no listener CONTROLLER"),
+        (
+            "listeners = 'INTERNAL://a:3,CONTROLLER://a:0'",
+            "fixed port",
+        ),
+        (
+            "listeners = 'INTERNAL://a:3,CONTROLLER://a:3'",
+            "two listeners on a:3",
+        ),
+        (
+            "listener.security.protocol.map = 'PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:SSL'",
+            "only PLAINTEXT",
+        ),
+        (
+            "inter.broker.listener.name = 'CONTROLLER'",
+            "client listeners: PLAINTEXT, INTERNAL",
+        ),
+        ("broker.session.timeout.ms = 500", "would be fenced"),
+        ("replica.lag.time.max.ms = -1", "10 or more"),
+    ] {
+        let message = load(changes).expect_err(changes).to_string();
+        assert!(message.contains(expected), "{changes}: {message}");
+    }
+}
