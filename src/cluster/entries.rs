@@ -8,15 +8,23 @@
 //!  {"record":{"producer-ids-allocated":{"next_producer_id":1000}}}]
 //! ```
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use super::image::Overrides;
+use super::image::{OutOfSync, Overrides, PartitionChange, PartitionImage, Registration};
 use super::records::MetadataRecord;
+use crate::base::{NodeId, TopicId};
+use crate::storage::log_manager::PartitionKey;
 
 /// One change of the metadata image; it takes one offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
+#[allow(
+    private_interfaces,
+    reason = "other crates only pass the controller's entries on"
+)]
 pub enum MetadataEntry {
     Record(MetadataRecord),
     /// All configs of a group, which need not exist. An empty map removes them.
@@ -24,6 +32,18 @@ pub enum MetadataEntry {
         group: String,
         overrides: Overrides,
     },
+    /// A process has registered, or has begun its controlled shutdown.
+    RegistrationReplaced {
+        node: NodeId,
+        registration: Box<Registration>,
+    },
+    /// New leaders, ISRs or ELRs for partitions of one topic.
+    PartitionsChanged {
+        id: TopicId,
+        changes: Vec<PartitionChange>,
+    },
+    /// The controller's static settings that elections depend on, which hold for all nodes from now on.
+    ElectionDefaultsSet(Overrides),
 }
 
 impl MetadataEntry {
@@ -31,11 +51,29 @@ impl MetadataEntry {
         records.iter().cloned().map(Self::Record).collect()
     }
 
+    /// One entry for each topic.
+    pub(crate) fn from_partitions(
+        states: impl IntoIterator<Item = (PartitionKey, PartitionImage, OutOfSync)>,
+    ) -> Vec<Self> {
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        for (key, partition, out_of_sync) in states {
+            let out_of_sync = Some(out_of_sync).filter(|it| !it.is_empty());
+            topics
+                .entry(key.topic_id)
+                .or_default()
+                .push(PartitionChange(key.partition, partition, out_of_sync));
+        }
+        topics
+            .into_iter()
+            .map(|(id, changes)| Self::PartitionsChanged { id, changes })
+            .collect()
+    }
+
     /// The batch as plain records, if it has nothing else.
     pub(crate) fn as_records(entries: &[Self]) -> Option<Vec<MetadataRecord>> {
         let records = entries.iter().map(|entry| match entry {
             Self::Record(record) => Some(record.clone()),
-            Self::GroupConfigsReplaced { .. } => None,
+            _ => None,
         });
         records.collect()
     }

@@ -12,9 +12,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
+use crate::storage::log_manager::PartitionKey;
 
 use super::entries::MetadataEntry;
 use super::records::MetadataRecord;
+
+mod replication;
+
+pub(crate) use replication::{
+    ELECTION_SETTINGS, NO_LEADER, OutOfSync, PartitionChange, Registration,
+};
 
 /// Settings that somebody set, by Kafka's name. Defaults are not among them.
 pub type Overrides = BTreeMap<String, String>;
@@ -33,6 +40,9 @@ pub struct MetadataImage {
     next_producer_id: ProducerId,
     feature_levels: Arc<BTreeMap<String, i16>>,
     group_overrides: Arc<BTreeMap<Arc<str>, Arc<Overrides>>>,
+    registrations: Arc<BTreeMap<NodeId, Registration>>,
+    out_of_sync: Arc<BTreeMap<PartitionKey, Arc<OutOfSync>>>,
+    election_defaults: Option<Arc<Overrides>>,
 }
 
 /// A broker as clients reach it.
@@ -45,7 +55,7 @@ pub struct BrokerImage {
     pub port: u16,
     /// Kafka's `broker.rack`.
     pub rack: Option<String>,
-    /// Fenced brokers lead nothing and get no new replicas.
+    /// Fenced brokers are not elected and join no ISR.
     pub fenced: bool,
 }
 
@@ -90,7 +100,7 @@ impl PartitionImage {
     /// A new partition: all replicas in sync, the first one leads, epochs at 0.
     pub fn new(replicas: Vec<NodeId>) -> Self {
         Self {
-            leader: replicas.first().copied().unwrap_or(NodeId(-1)),
+            leader: replicas.first().copied().unwrap_or(NO_LEADER),
             isr: replicas.clone(),
             replicas,
             leader_epoch: LeaderEpoch(0),
@@ -157,6 +167,9 @@ impl MetadataImage {
             next_producer_id: ProducerId(0),
             feature_levels: Arc::default(),
             group_overrides: Arc::default(),
+            registrations: Arc::default(),
+            out_of_sync: Arc::default(),
+            election_defaults: None,
         }
     }
 
@@ -304,6 +317,20 @@ impl MetadataImage {
                     }
                     self.version += 1;
                 }
+                MetadataEntry::RegistrationReplaced { node, registration } => {
+                    Arc::make_mut(&mut self.registrations)
+                        .insert(*node, Registration::clone(registration));
+                    self.version += 1;
+                }
+                MetadataEntry::PartitionsChanged { id, changes } => {
+                    self.change_partitions(*id, changes)?;
+                    self.version += 1;
+                }
+                MetadataEntry::ElectionDefaultsSet(defaults) => {
+                    self.election_defaults = Some(Arc::new(defaults.clone()));
+                    self.prune_out_of_sync(None);
+                    self.version += 1;
+                }
             }
         }
         Ok(())
@@ -339,6 +366,7 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.topics_by_name).remove(&topic.name);
                 Arc::make_mut(&mut self.topics_by_id).remove(id);
                 self.partition_count -= topic.partitions.len();
+                self.prune_out_of_sync(Some(*id));
             }
             MetadataRecord::PartitionsAdded { id, partitions } => {
                 let mut topic = TopicImage::clone(&*self.existing_topic(*id)?);
@@ -349,6 +377,7 @@ impl MetadataImage {
                 let mut topic = TopicImage::clone(&*self.existing_topic(*id)?);
                 topic.overrides = overrides.clone();
                 self.put_topic(topic)?;
+                self.prune_out_of_sync(Some(*id));
             }
             MetadataRecord::BrokerConfigsReplaced { broker, overrides } => match broker {
                 Some(id) if overrides.is_empty() => {
@@ -357,7 +386,10 @@ impl MetadataImage {
                 Some(id) => {
                     Arc::make_mut(&mut self.broker_overrides).insert(*id, overrides.clone());
                 }
-                None => self.broker_default_overrides = Arc::new(overrides.clone()),
+                None => {
+                    self.broker_default_overrides = Arc::new(overrides.clone());
+                    self.prune_out_of_sync(None);
+                }
             },
             MetadataRecord::ProducerIdsAllocated { next_producer_id } => {
                 if *next_producer_id < self.next_producer_id {
@@ -385,10 +417,13 @@ impl MetadataImage {
             }
         });
         let records = self.to_records().into_iter().map(MetadataEntry::Record);
-        records.chain(groups).collect()
+        records
+            .chain(groups)
+            .chain(self.replication_entries())
+            .collect()
     }
 
-    /// The plain records among [`MetadataImage::to_entries`]: all but the configs of groups.
+    /// The plain records among [`MetadataImage::to_entries`].
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let brokers = self
             .brokers

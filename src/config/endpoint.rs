@@ -6,9 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::str::FromStr;
 
 use rustix::net::sockopt::ipv6_v6only;
+use serde::{Deserialize, Serialize};
 
 /// A host name or address and a TCP port.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Without the brackets of an IPv6 address. Empty means every interface, as in Kafka.
     pub host: String,

@@ -1,0 +1,237 @@
+//! What the image holds for replication: registrations, eligible leader replicas, and the defaults that elections use.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ApplyError, MetadataImage, Overrides, PartitionImage, TopicImage};
+use crate::base::{NodeId, PartitionIndex, TopicId};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::reports::{BrokerEpoch, Incarnation};
+use crate::config::Endpoint;
+use crate::storage::log_manager::PartitionKey;
+
+pub(crate) const NO_LEADER: NodeId = NodeId(-1);
+
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
+
+/// The broker settings that elections depend on. All nodes of a cluster take them from the metadata.
+pub(crate) const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UNCLEAN_ELECTION];
+
+/// The process that last registered under a node id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Registration {
+    pub epoch: BrokerEpoch,
+    pub incarnation: Incarnation,
+    pub directory_id: String,
+    pub is_shutting_down: bool,
+    /// The advertised address of each listener, by name.
+    pub listeners: BTreeMap<String, Endpoint>,
+    pub inter_broker: Endpoint,
+    /// `None` for a node that accepts no peers.
+    pub controller: Option<Endpoint>,
+}
+
+/// What is known about a partition's replicas outside its ISR.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OutOfSync {
+    /// The ELR (KIP-966): the high watermark has not moved since they left the ISR.
+    pub eligible: Vec<NodeId>,
+    /// The eligible ones that have restarted without a clean stop.
+    pub crashed: Vec<NodeId>,
+    /// Their nodes could not open them.
+    pub offline: Vec<NodeId>,
+}
+
+impl OutOfSync {
+    pub fn is_empty(&self) -> bool {
+        self.eligible.is_empty() && self.offline.is_empty()
+    }
+
+    pub fn clear_eligible(&mut self) {
+        self.eligible.clear();
+        self.crashed.clear();
+    }
+}
+
+/// The whole new state of a partition. A tuple, because an entry may hold very many.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PartitionChange(
+    pub PartitionIndex,
+    pub PartitionImage,
+    pub Option<OutOfSync>,
+);
+
+impl MetadataImage {
+    pub(crate) fn registration(&self, node: NodeId) -> Option<&Registration> {
+        self.registrations.get(&node)
+    }
+
+    /// Whether the broker is registered, not fenced and not shutting down.
+    pub(crate) fn is_active(&self, node: NodeId) -> bool {
+        self.broker(node).is_some_and(|broker| !broker.fenced)
+            && self
+                .registration(node)
+                .is_none_or(|it| !it.is_shutting_down)
+    }
+
+    pub(crate) fn partition(&self, key: PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
+        let topic = self.topic_by_id(key.topic_id)?;
+        Some((topic, topic.partition(key.partition)?))
+    }
+
+    /// The effective `min.insync.replicas`: at least 1, at most the number of replicas.
+    pub(crate) fn min_in_sync(&self, topic: &TopicImage, partition: &PartitionImage) -> usize {
+        let configured = self.election_setting(topic, MIN_IN_SYNC, MIN_IN_SYNC);
+        let configured: usize = configured.and_then(|text| text.parse().ok()).unwrap_or(1);
+        configured.min(partition.replicas.len()).max(1)
+    }
+
+    pub(crate) fn allows_unclean_election(&self, topic: &TopicImage) -> bool {
+        self.election_setting(topic, UNCLEAN_ELECTION, UNCLEAN_ELECTION)
+            .is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    }
+
+    /// Whether a crash may cost a replica records that it has acknowledged.
+    pub(crate) fn has_relaxed_flushing(&self, topic: &TopicImage) -> bool {
+        self.election_setting(topic, "flush.messages", FLUSH_MESSAGES)
+            .is_some_and(|text| text.parse() != Ok(1_u64))
+    }
+
+    fn election_setting<'a>(
+        &'a self,
+        topic: &'a TopicImage,
+        topic_name: &str,
+        broker_name: &str,
+    ) -> Option<&'a str> {
+        let text = topic
+            .overrides
+            .get(topic_name)
+            .or_else(|| self.broker_default_overrides.get(broker_name))
+            .or_else(|| self.election_defaults()?.get(broker_name))?;
+        Some(text.trim())
+    }
+
+    /// What replaces the [`ELECTION_SETTINGS`] of every node's file. `None` until a second broker registers.
+    pub(crate) fn election_defaults(&self) -> Option<&Overrides> {
+        self.election_defaults.as_deref()
+    }
+
+    pub(crate) fn out_of_sync(&self, key: PartitionKey) -> Option<&OutOfSync> {
+        self.out_of_sync.get(&key).map(|it| &**it)
+    }
+
+    pub(crate) fn eligible_leaders(&self, key: PartitionKey) -> Vec<NodeId> {
+        self.out_of_sync(key)
+            .map(|it| it.eligible.clone())
+            .unwrap_or_default()
+    }
+
+    /// The replicas on fenced brokers, and those that could not be opened.
+    pub(crate) fn offline_replicas(&self, key: PartitionKey) -> Vec<NodeId> {
+        let reported = self.out_of_sync(key).map_or(&[][..], |it| &it.offline);
+        let replicas = self.partition(key).map_or(&[][..], |(_, it)| &it.replicas);
+        let is_offline = |node: &NodeId| {
+            reported.contains(node) || self.broker(*node).is_none_or(|it| it.fenced)
+        };
+        replicas.iter().copied().filter(is_offline).collect()
+    }
+
+    pub(super) fn change_partitions(
+        &mut self,
+        topic_id: TopicId,
+        changes: &[PartitionChange],
+    ) -> Result<(), ApplyError> {
+        let mut topic = TopicImage::clone(&*self.existing_topic(topic_id)?);
+        for PartitionChange(index, partition, _) in changes {
+            let slot = usize::try_from(*index)
+                .ok()
+                .and_then(|it| topic.partitions.get_mut(it));
+            slot.ok_or(ApplyError::UnknownTopicId(topic_id))?
+                .clone_from(partition);
+        }
+        for &PartitionChange(partition, _, ref out_of_sync) in changes {
+            self.set_out_of_sync(
+                PartitionKey {
+                    topic_id,
+                    partition,
+                },
+                out_of_sync.clone().unwrap_or_default(),
+            );
+        }
+        self.put_topic(topic)
+    }
+
+    fn set_out_of_sync(&mut self, key: PartitionKey, state: OutOfSync) {
+        if !state.is_empty() {
+            Arc::make_mut(&mut self.out_of_sync).insert(key, Arc::new(state));
+        } else if self.out_of_sync.contains_key(&key) {
+            Arc::make_mut(&mut self.out_of_sync).remove(&key);
+        }
+    }
+
+    /// Follows a deletion or a change of configs, of one topic or of all. Where the ISR now meets its minimum the high
+    /// watermark moves again, so the ELR ends. Elsewhere it stays valid, and a leaderless partition needs it.
+    pub(super) fn prune_out_of_sync(&mut self, topic: Option<TopicId>) {
+        let states = match topic {
+            Some(topic_id) => {
+                let key = |partition| PartitionKey {
+                    topic_id,
+                    partition,
+                };
+                self.out_of_sync.range(key(0)..=key(PartitionIndex::MAX))
+            }
+            None => self.out_of_sync.range(..),
+        };
+        let mut pruned = Vec::new();
+        for (key, state) in states {
+            let offline = match self.partition(*key) {
+                Some((topic, it)) if it.isr.len() < self.min_in_sync(topic, it) => continue,
+                Some(_) => state.offline.clone(),
+                None => Vec::new(),
+            };
+            pruned.push((
+                *key,
+                OutOfSync {
+                    offline,
+                    ..OutOfSync::default()
+                },
+            ));
+        }
+        for (key, state) in pruned {
+            self.set_out_of_sync(key, state);
+        }
+    }
+
+    /// This file's part of a snapshot. It follows the topics and all configs.
+    pub(super) fn replication_entries(&self) -> Vec<MetadataEntry> {
+        let defaults = self
+            .election_defaults()
+            .cloned()
+            .map(MetadataEntry::ElectionDefaultsSet);
+        let registrations =
+            self.registrations
+                .iter()
+                .map(|(node, it)| MetadataEntry::RegistrationReplaced {
+                    node: *node,
+                    registration: Box::new(it.clone()),
+                });
+        let changes = self.out_of_sync.iter().filter_map(|(key, state)| {
+            Some((
+                *key,
+                self.partition(*key)?.1.clone(),
+                OutOfSync::clone(state),
+            ))
+        });
+        defaults
+            .into_iter()
+            .chain(registrations)
+            .chain(MetadataEntry::from_partitions(changes))
+            .collect()
+    }
+}
