@@ -19,6 +19,7 @@ use super::errors::{ResponseError, alter_code, controller_code, text};
 use super::{Broker, repeated};
 use crate::cluster::controller::group_configs::{GroupEdits, GroupRefusals};
 use crate::cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
+use crate::cluster::image::ELECTION_SETTINGS;
 use crate::cluster::{Command, ConfigResource, ControllerError, ControllerErrorKind, Reply};
 use crate::config::alter::{self, Altered, BrokerScope, Change};
 use crate::config::describe::{
@@ -229,6 +230,18 @@ fn edit(config: Arc<BrokerConfig>, resource: &ConfigResource, wish: Wish) -> Con
     };
     ConfigEdit::from_fn(move |present| {
         let altered = alter_broker(&config, scope, present, &wish).map_err(refused)?;
+        if scope == BrokerScope::ThisBroker
+            && config.cluster().is_clustered()
+            && let Some(name) = ELECTION_SETTINGS.into_iter().find(|name| {
+                altered
+                    .entries
+                    .get(*name)
+                    .is_some_and(|it| present.get(*name) != Some(it))
+            })
+        {
+            return Err(ControllerErrorKind::InvalidConfig.with(format!("{name} must be the same on all brokers; set it as the default for all brokers, or on a topic.")));
+        }
+
         for warning in altered.warnings {
             warn!("{warning}");
         }

@@ -331,7 +331,7 @@ impl BrokerService {
                 request.encode(&log_dirs::alter_replica_log_dirs(broker, request.decode()?))
             }
             ApiKey::ElectLeaders => {
-                request.encode(&replicas::elect_leaders(broker, request.decode()?))
+                request.encode(&replicas::hold_elections(broker, request.decode()?).await)
             }
             ApiKey::AlterPartitionReassignments => request.encode(
                 &replicas::alter_partition_reassignments(broker, request.decode()?),

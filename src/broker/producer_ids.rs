@@ -84,6 +84,10 @@ pub(super) async fn next_id(broker: &Broker) -> Result<ProducerId, ResponseError
         match broker.control.submit(Command::AllocateProducerIds).await {
             Ok(Reply::ProducerIds(block)) => broker.producer_ids.refill(block),
             Ok(_) => return Err(ResponseError::UnknownServerError),
+            // Producers retry this code.
+            Err(error) if controller_code(&error) == ResponseError::NotController => {
+                return Err(ResponseError::CoordinatorLoadInProgress);
+            }
             Err(error) => return Err(controller_code(&error)),
         }
     }

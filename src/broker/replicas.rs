@@ -1,7 +1,8 @@
 //! ElectLeaders, AlterPartitionReassignments and ListPartitionReassignments: who has which partition.
 //!
-//! Each partition has one replica, which leads it. So no election is needed, the only reassignment
-//! that the controller's rules allow is the one that is there, and none is ever in progress.
+//! Replicas cannot be moved yet: the only reassignment accepted is the present assignment, and none is ever in progress.
+
+use std::collections::BTreeSet;
 
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -17,59 +18,161 @@ use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
 use crate::base::{NodeId, PartitionIndex};
 use crate::cluster::controller::check_replicas;
+use crate::cluster::controller::elect_leaders::{
+    ElectionResult, ElectionResults, ElectionType, decide,
+};
+use crate::cluster::{MetadataImage, PartitionImage};
+use crate::storage::log_manager::PartitionKey;
 
 type Refusal = (ResponseError, String);
 
-fn find(broker: &Broker, topic: &str, partition: PartitionIndex) -> Result<(), Refusal> {
-    let key = broker.key_by_name(topic, partition);
-    key.map(|_| ()).ok_or_else(|| {
-        let message = format!("There is no partition {partition} of a topic '{topic}'.");
-        (ResponseError::UnknownTopicOrPartition, message)
-    })
+fn find<'a>(
+    image: &'a MetadataImage,
+    topic: &str,
+    partition: PartitionIndex,
+) -> Result<(PartitionKey, &'a PartitionImage), Refusal> {
+    let found = image.topic(topic).and_then(|it| {
+        Some((
+            PartitionKey {
+                topic_id: it.id,
+                partition,
+            },
+            it.partition(partition)?,
+        ))
+    });
+    found.ok_or_else(|| unknown(topic, partition))
 }
 
-pub fn elect_leaders(broker: &Broker, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    /// Preferred and unclean.
-    const ELECTION_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
-    let is_known = ELECTION_TYPES.contains(&request.election_type);
-    let elect = |topic: &TopicName, partition: PartitionIndex| {
-        let (code, message) = match find(broker, topic, partition) {
-            _ if !is_known => {
-                let message = format!("There is no election type {}.", request.election_type);
-                (ResponseError::InvalidRequest, message)
-            }
-            Ok(()) => {
-                let message = "The partition has the leader that it should have.".to_owned();
-                (ResponseError::ElectionNotNeeded, message)
-            }
-            Err(refusal) => refusal,
-        };
-        PartitionResult::default()
-            .with_partition_id(partition)
-            .with_error_code(code.code())
-            .with_error_message(Some(text(&message)))
+fn unknown(topic: &str, partition: PartitionIndex) -> Refusal {
+    let message = format!("There is no partition {partition} of a topic '{topic}'.");
+    (ResponseError::UnknownTopicOrPartition, message)
+}
+
+/// Holds the elections, and answers when this node's shards know the new leaders.
+pub(super) async fn hold_elections(
+    broker: &Broker,
+    request: ElectLeadersRequest,
+) -> ElectLeadersResponse {
+    let image = broker.image();
+    let results = match wanted_elections(&image, &request) {
+        Ok((kind, partitions)) => broker
+            .control
+            .elect_leaders(kind, partitions)
+            .await
+            .map_err(|error| (controller_code(&error), error.message)),
+        Err(refusal) => Err(refusal),
     };
-    let results = match request.topic_partitions {
+    election_response(&image, request, &results)
+}
+
+/// Answers from the image alone, which is enough on a single node. If a leader would have to change, the answer is
+/// NOT_CONTROLLER.
+pub fn elect_leaders(broker: &Broker, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    let image = broker.image();
+    let results = wanted_elections(&image, &request).and_then(|(kind, partitions)| {
+        let (_, results) = decide(&image, kind, partitions.as_ref());
+        if results.values().any(|it| *it == ElectionResult::Elected) {
+            return Err((
+                ResponseError::NotController,
+                "The election needs the controller.".to_owned(),
+            ));
+        }
+        Ok(results)
+    });
+    election_response(&image, request, &results)
+}
+
+fn wanted_elections(
+    image: &MetadataImage,
+    request: &ElectLeadersRequest,
+) -> Result<(ElectionType, Option<BTreeSet<PartitionKey>>), Refusal> {
+    let kind = match request.election_type {
+        0 => ElectionType::Preferred,
+        1 => ElectionType::Unclean,
+        other => {
+            return Err((
+                ResponseError::InvalidRequest,
+                format!("There is no election type {other}."),
+            ));
+        }
+    };
+    let partitions = request.topic_partitions.as_ref().map(|topics| {
+        topics
+            .iter()
+            .flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .filter_map(|it| Some(find(image, &topic.topic, *it).ok()?.0))
+            })
+            .collect()
+    });
+    Ok((kind, partitions))
+}
+
+fn election_response(
+    image: &MetadataImage,
+    request: ElectLeadersRequest,
+    results: &Result<ElectionResults, Refusal>,
+) -> ElectLeadersResponse {
+    let result_of = |topic: &str, partition| {
+        let results = results.as_ref().map_err(Clone::clone)?;
+        let (code, message) = match results.get(&find(image, topic, partition)?.0) {
+            None => return Err(unknown(topic, partition)),
+            Some(ElectionResult::Elected) => return Ok(()),
+            Some(ElectionResult::NotNeeded) => (
+                ResponseError::ElectionNotNeeded,
+                "The partition has the leader that it should have.",
+            ),
+            Some(ElectionResult::PreferredNotAvailable) => (
+                ResponseError::PreferredLeaderNotAvailable,
+                "The preferred replica is not in the ISR.",
+            ),
+            Some(ElectionResult::NoneAvailable) => (
+                ResponseError::EligibleLeadersNotAvailable,
+                "No replica of the partition is online.",
+            ),
+        };
+        Err((code, message.to_owned()))
+    };
+    let answer = |topic: TopicName, partitions: Vec<PartitionIndex>| {
+        let partitions = partitions.into_iter().map(|partition| {
+            let refusal = result_of(&topic, partition).err();
+            PartitionResult::default()
+                .with_partition_id(partition)
+                .with_error_code(refusal.as_ref().map_or(0, |(code, _)| code.code()))
+                .with_error_message(refusal.map(|(_, message)| text(&message)))
+        });
+        ReplicaElectionResult::default()
+            .with_partition_result(partitions.collect())
+            .with_topic(topic.clone())
+    };
+    let topics = match request.topic_partitions {
         Some(topics) => topics
             .into_iter()
-            .map(|topic| {
-                let partitions = topic.partitions.iter().map(|it| elect(&topic.topic, *it));
-                ReplicaElectionResult::default()
-                    .with_partition_result(partitions.collect())
-                    .with_topic(topic.topic.clone())
-            })
+            .map(|it| answer(it.topic, it.partitions))
             .collect(),
         // Where all are asked for, partitions that need no election are left out.
-        None => broker
-            .image()
+        None => image
             .topics()
-            .map(|topic| ReplicaElectionResult::default().with_topic(TopicName(text(&topic.name))))
+            .map(|topic| {
+                let key = |partition| PartitionKey {
+                    topic_id: topic.id,
+                    partition,
+                };
+                let decided = results
+                    .iter()
+                    .flat_map(|it| it.range(key(0)..=key(PartitionIndex::MAX)));
+                answer(
+                    TopicName(text(&topic.name)),
+                    decided.map(|(key, _)| key.partition).collect(),
+                )
+            })
             .collect(),
     };
-    let refusal = (!is_known).then_some(ResponseError::InvalidRequest);
     ElectLeadersResponse::default()
-        .with_error_code(refusal.map_or(0, |error| error.code()))
-        .with_replica_election_results(results)
+        .with_error_code(results.as_ref().err().map_or(0, |(code, _)| code.code()))
+        .with_replica_election_results(topics)
 }
 
 pub fn alter_partition_reassignments(
@@ -105,14 +208,19 @@ fn reassign(
     partition: PartitionIndex,
     replicas: Option<Vec<BrokerId>>,
 ) -> Result<(), Refusal> {
-    find(broker, topic, partition)?;
+    let image = broker.image();
+    let (_, present) = find(&image, topic, partition)?;
     let Some(replicas) = replicas else {
         let message = "The partition is not being reassigned.".to_owned();
         return Err((ResponseError::NoReassignmentInProgress, message));
     };
     let replicas: Vec<NodeId> = replicas.into_iter().map(|it| NodeId(it.0)).collect();
-    check_replicas(&broker.image(), &replicas)
-        .map_err(|error| (controller_code(&error), error.message))
+    check_replicas(&image, &replicas).map_err(|error| (controller_code(&error), error.message))?;
+    if replicas != present.replicas {
+        let message = "Ringmain cannot reassign partitions yet; choose the replicas when you create the topic.";
+        return Err((ResponseError::InvalidReplicaAssignment, message.to_owned()));
+    }
+    Ok(())
 }
 
 pub fn list_partition_reassignments(

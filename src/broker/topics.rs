@@ -54,6 +54,10 @@ impl Broker {
             Some(Err(error)) if controller_code(&error) == ResponseError::TopicAlreadyExists => {
                 Ok(())
             }
+            // Clients retry this code in Metadata.
+            Some(Err(error)) if controller_code(&error) == ResponseError::NotController => {
+                Err(ResponseError::LeaderNotAvailable)
+            }
             Some(Err(error)) => Err(controller_code(&error)),
             Some(Ok(_)) => Ok(()),
             None => Err(ResponseError::UnknownServerError),
@@ -109,9 +113,14 @@ impl Broker {
         }
     }
 
-    /// Fewer replicas are better than no groups and transactions; Kafka refuses that.
+    /// Fewer replicas are better than no groups and transactions; Kafka refuses that. Fenced brokers count, and so
+    /// do voters that have not registered yet: the topic would keep its few replicas for good.
     fn possible_replicas(&self, wanted: i16) -> i16 {
-        let broker_count = self.image().brokers().len();
+        let broker_count = self
+            .image()
+            .brokers()
+            .len()
+            .max(self.config().cluster().voters.len());
         wanted.min(i16::try_from(broker_count).unwrap_or(i16::MAX))
     }
 }

@@ -9,51 +9,38 @@
 //! who was told that a topic exists finds it on any connection. Commands that queued up meanwhile
 //! share one append.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::controller::group_configs::{self, GroupEdits, GroupRefusals};
+use super::controller::elect_leaders::{ElectionResults, ElectionType};
+use super::controller::group_configs::{GroupEdits, GroupRefusals};
 use super::controller::{
     Command, ConfigChange, ConfigResult, ControllerContext, ControllerError, ControllerErrorKind,
-    Decision, DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
-    PartitionGrowthResult, ProducerIdBlock, Reply, TopicSelector, decide,
+    DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
+    PartitionGrowthResult, ProducerIdBlock, Reply, TopicSelector,
 };
-use super::entries::{MetadataEntry, encode_entries};
 use super::image::{BrokerImage, MetadataImage};
-use super::records::MetadataRecord;
-use super::store::{BATCH_BYTES_MAX, MetadataStore, StoreError};
+use super::store::{MetadataStore, StoreError};
 use crate::io::ring::across_threads;
+use crate::storage::log_manager::PartitionKey;
+
+mod batch;
+
+pub(crate) use batch::{Batch, Request};
 
 /// The commands that may wait. Beyond it, [`ControlHandle::submit`] waits.
-const QUEUED_COMMANDS_MAX: usize = 1024;
-
-/// The commands that share one append, and the bytes of records after which no further one joins.
-const GROUP_COMMANDS_MAX: usize = 256;
-const GROUP_BYTES_MAX: usize = 1 << 20;
+pub(super) const QUEUED_COMMANDS_MAX: usize = 1024;
 
 type Answer<T = Reply> = Result<T, ControllerError>;
 
-enum Request {
-    Command(Command, flume::Sender<Answer>),
-    AlterGroupConfigs {
-        edits: GroupEdits,
-        validate_only: bool,
-        reply: flume::Sender<Answer<GroupRefusals>>,
-    },
-}
-
-/// Sends a request's answer, or instead the error of its append.
-type Respond = Box<dyn FnOnce(Option<&ControllerError>) + Send>;
-
-fn respond<T: Send + 'static>(reply: flume::Sender<Answer<T>>, answer: Answer<T>) -> Respond {
-    Box::new(move |error| {
-        // Nobody may be waiting any more.
-        let _ = reply.send(error.cloned().map_or(answer, Err));
-    })
-}
-
 /// The receiving end, for [`run`].
 pub struct ControlReceiver(flume::Receiver<Request>);
+
+impl ControlReceiver {
+    pub(crate) fn requests(&self) -> &flume::Receiver<Request> {
+        &self.0
+    }
+}
 
 /// Sends commands to the control loop, from any executor or thread.
 #[derive(Clone)]
@@ -81,6 +68,20 @@ impl ControlHandle {
         self.call(|reply| Request::AlterGroupConfigs {
             edits,
             validate_only,
+            reply,
+        })
+        .await
+    }
+
+    /// `None` asks for all partitions. Resolves as [`ControlHandle::submit`] does.
+    pub(crate) async fn elect_leaders(
+        &self,
+        kind: ElectionType,
+        partitions: Option<BTreeSet<PartitionKey>>,
+    ) -> Answer<ElectionResults> {
+        self.call(|reply| Request::ElectLeaders {
+            kind,
+            partitions,
             reply,
         })
         .await
@@ -191,7 +192,7 @@ impl ControlHandle {
     }
 }
 
-fn stopping() -> ControllerError {
+pub(super) fn stopping() -> ControllerError {
     ControllerErrorKind::NotController.with("The controller is stopping.")
 }
 
@@ -217,18 +218,25 @@ where
 {
     let mut image = Arc::new(image);
     while let Ok(first) = receiver.0.recv_async().await {
-        let group = Group::collect(
-            &image,
-            first,
-            &receiver.0,
-            &mut context,
-            store.supports_entries(),
-        );
+        let mut group = Batch::new(&image);
+        let mut next = Some(first);
+        while let Some(request) = next {
+            if matches!(request, Request::AlterGroupConfigs { .. }) && !store.supports_entries() {
+                let message = "This metadata store cannot hold group configs.";
+                request.refuse(ControllerErrorKind::InvalidRequest.with(message));
+            } else {
+                group.decide(&request, &mut context);
+            }
+            next = group
+                .has_room()
+                .then(|| receiver.0.try_recv().ok())
+                .flatten();
+        }
         // A snapshot drops the log's frames of format 2, so that earlier releases can start again.
         let ends_group_configs = image.configured_groups().next().is_some()
             && group.image.configured_groups().next().is_none();
-        if !group.records.is_empty() {
-            if let Err(error) = store.append_entries(&group.records) {
+        if !group.entries.is_empty() {
+            if let Err(error) = store.append_entries(&group.entries) {
                 let kind = ControllerErrorKind::StorageError;
                 group.refuse(&kind.with(error.to_string()));
                 if error.is_refusal() {
@@ -237,12 +245,10 @@ where
                 }
                 return Err(error);
             }
-            image = Arc::new(group.image);
+            image = Arc::new(group.image.clone());
             publish(image.clone()).await;
         }
-        for respond in group.answers {
-            respond(None);
-        }
+        group.answer();
         if store.is_snapshot_due() || ends_group_configs {
             match store.snapshot(&image) {
                 Ok(()) => tracing::debug!(version = image.version(), "metadata snapshot written"),
@@ -254,104 +260,6 @@ where
         }
     }
     Ok(())
-}
-
-/// Commands that share one append.
-struct Group {
-    /// The image after the records.
-    image: MetadataImage,
-    records: Vec<MetadataEntry>,
-    answers: Vec<Respond>,
-}
-
-impl Group {
-    fn collect(
-        image: &MetadataImage,
-        first: Request,
-        receiver: &flume::Receiver<Request>,
-        context: &mut ControllerContext,
-        supports_entries: bool,
-    ) -> Self {
-        let mut group = Self {
-            image: image.clone(),
-            records: Vec::new(),
-            answers: Vec::new(),
-        };
-        let mut bytes = 0;
-        let mut next = Some(first);
-        while let Some(request) = next {
-            let answer = match request {
-                Request::Command(command, reply) => {
-                    respond(reply, group.decide(command, context, &mut bytes))
-                }
-                Request::AlterGroupConfigs { reply, .. } if !supports_entries => {
-                    let message = "This metadata store cannot hold group configs.";
-                    respond(
-                        reply,
-                        Err(ControllerErrorKind::InvalidRequest.with(message)),
-                    )
-                }
-                Request::AlterGroupConfigs {
-                    edits,
-                    validate_only,
-                    reply,
-                } => {
-                    let (entries, refusals) = group_configs::decide(&group.image, edits);
-                    let entries = if validate_only { Vec::new() } else { entries };
-                    respond(reply, group.add(entries, &mut bytes).map(|()| refusals))
-                }
-            };
-            group.answers.push(answer);
-            // A topic that is made anew is to find its former partitions gone.
-            let ends = matches!(
-                group.records.last(),
-                Some(MetadataEntry::Record(MetadataRecord::TopicDeleted { .. }))
-            );
-            let has_room = group.answers.len() < GROUP_COMMANDS_MAX && bytes < GROUP_BYTES_MAX;
-            let has_room = has_room && !ends;
-            next = has_room.then(|| receiver.try_recv().ok()).flatten();
-        }
-        group
-    }
-
-    /// Decides a command on the image that those before it in the group have made.
-    fn decide(
-        &mut self,
-        command: Command,
-        context: &mut ControllerContext,
-        bytes: &mut usize,
-    ) -> Answer {
-        let Decision { records, reply } = decide(&self.image, command, context)?;
-        self.add(MetadataEntry::from_records(&records), bytes)?;
-        Ok(reply)
-    }
-
-    fn add(&mut self, records: Vec<MetadataEntry>, bytes: &mut usize) -> Answer<()> {
-        if records.is_empty() {
-            return Ok(());
-        }
-        let len = encode_entries(&records).len();
-        // Together with those before it, which are below GROUP_BYTES_MAX, it must fit a batch.
-        if len > BATCH_BYTES_MAX - 2 * GROUP_BYTES_MAX {
-            return Err(ControllerErrorKind::PolicyViolation.with(format!(
-                "The change takes {len} bytes of metadata, which is too many for one request."
-            )));
-        }
-        self.image = self.image.with_entries(&records).map_err(|error| {
-            tracing::error!(%error, "the controller decided records that do not fit");
-            ControllerErrorKind::UnknownServerError.with(error.to_string())
-        })?;
-        *bytes += len;
-        self.records.extend(records);
-        Ok(())
-    }
-
-    /// Answers all with the error: who had no records of its own may have seen those of others.
-    fn refuse(self, error: &ControllerError) {
-        for respond in self.answers {
-            respond(Some(error));
-        }
-    }
 }
 
 #[cfg(test)]

@@ -37,7 +37,8 @@ pub use core::Shard;
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};
 
 use crate::cluster::MetadataImage;
-use crate::config::{BrokerConfig, Problem};
+use crate::cluster::image::ELECTION_SETTINGS;
+use crate::config::{BrokerConfig, BrokerSettings, Problem};
 
 /// The broker's settings in force: those that it was started with under those that were set while
 /// it ran.
@@ -48,10 +49,34 @@ pub fn broker_config(
     image: &MetadataImage,
     config: &BrokerConfig,
 ) -> Result<BrokerConfig, Vec<Problem>> {
+    let settings = broker_settings(image, config);
+    let mut config = config.clone();
+    config.settings.static_entries = settings.static_entries;
     config.with_dynamic(
-        image.broker_default_overrides().clone(),
-        image.broker_overrides(config.node_id).clone(),
+        settings.dynamic_default_entries,
+        settings.dynamic_broker_entries,
     )
+}
+
+/// The layers that `image` puts in force. In a cluster, no node has its own value of what elections depend on.
+fn broker_settings(image: &MetadataImage, config: &BrokerConfig) -> BrokerSettings {
+    let mut settings = BrokerSettings {
+        static_entries: config.settings.static_entries.clone(),
+        dynamic_default_entries: image.broker_default_overrides().clone(),
+        dynamic_broker_entries: image.broker_overrides(config.node_id).clone(),
+    };
+    if let Some(defaults) = image.election_defaults() {
+        for name in ELECTION_SETTINGS {
+            settings.dynamic_broker_entries.remove(name);
+            settings.static_entries.remove(name);
+            settings.static_entries.extend(
+                defaults
+                    .get(name)
+                    .map(|text| (name.to_owned(), text.clone())),
+            );
+        }
+    }
+    settings
 }
 
 /// Ends the process at once after a failed write or flush: what the device holds is unknown, so

@@ -204,10 +204,7 @@ impl Partitions {
     /// Takes over what was set for the broker while it runs. True where that changed.
     fn follow_settings(&self, image: &MetadataImage) -> bool {
         let present = self.config();
-        let settings = &present.settings;
-        if settings.dynamic_default_entries == *image.broker_default_overrides()
-            && settings.dynamic_broker_entries == *image.broker_overrides(present.node_id)
-        {
+        if present.settings == super::broker_settings(image, &present) {
             return false;
         }
         match super::broker_config(image, &present) {

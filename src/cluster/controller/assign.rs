@@ -1,56 +1,168 @@
 //! Which brokers hold the replicas of new partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{NodeId, TopicId};
+use crate::base::NodeId;
 
 use super::super::image::{MetadataImage, PartitionImage};
 use super::error::{ControllerError, ControllerErrorKind};
-use super::usable_brokers;
 
-/// Partitions `first_partition`, … , `count` of them, striped over the unfenced brokers: each
-/// partition begins one broker further than the last. Where a topic begins follows from its id, so
-/// that topics of one partition spread too.
-pub(super) fn place_replicas(
-    image: &MetadataImage,
-    topic_id: TopicId,
-    first_partition: usize,
-    count: usize,
-    replication_factor: usize,
-) -> Result<Vec<PartitionImage>, ControllerError> {
-    let brokers = usable_brokers(image);
-    let refuse = |reason: &str| {
+/// Places the partitions of one request. Each topic is even by itself; the partitions that do not divide evenly go to
+/// the brokers with the fewest. Inactive brokers get replicas only where the active ones are too few.
+pub(super) struct Placer {
+    active: Vec<NodeId>,
+    inactive: Vec<NodeId>,
+    cluster: Load,
+}
+
+#[derive(Default)]
+struct Load {
+    /// Partitions by preferred leader.
+    leaders: BTreeMap<NodeId, usize>,
+    replicas: BTreeMap<NodeId, usize>,
+    /// Partitions by preferred leader and follower. Even pairs spread a failed broker's leaderships.
+    pairs: BTreeMap<(NodeId, NodeId), usize>,
+}
+
+impl Load {
+    fn add(&mut self, leader: NodeId, replica: NodeId) {
+        *self.replicas.entry(replica).or_default() += 1;
+        if replica == leader {
+            *self.leaders.entry(leader).or_default() += 1;
+        } else {
+            *self.pairs.entry((leader, replica)).or_default() += 1;
+        }
+    }
+
+    fn add_partitions(&mut self, partitions: &[PartitionImage]) {
+        for partition in partitions {
+            for replica in &partition.replicas {
+                self.add(partition.replicas[0], *replica);
+            }
+        }
+    }
+}
+
+impl Placer {
+    pub fn new(image: &MetadataImage) -> Self {
+        let (active, inactive) = image
+            .brokers()
+            .map(|it| it.id)
+            .partition(|id| image.is_active(*id));
+        let mut cluster = Load::default();
+        if image.brokers().len() > 1 {
+            for topic in image.topics() {
+                cluster.add_partitions(&topic.partitions);
+            }
+        }
+        Self {
+            active,
+            inactive,
+            cluster,
+        }
+    }
+
+    /// `count` more partitions for a topic that has `present`.
+    pub fn place(
+        &mut self,
+        present: &[PartitionImage],
+        count: usize,
+        replication_factor: usize,
+    ) -> Result<Vec<PartitionImage>, ControllerError> {
+        self.check(replication_factor)?;
+        let mut topic = Load::default();
+        topic.add_partitions(present);
+        let in_sync = replication_factor.min(self.active.len());
+        let striped = count - count % self.active.len();
+        let mut placed = Vec::with_capacity(count);
+        for index in 0..count {
+            let replicas = if index < striped {
+                self.stripe(index, in_sync)
+            } else {
+                Vec::from_iter(self.next_leader(&topic))
+            };
+            for replica in &replicas {
+                topic.add(replicas[0], *replica);
+                self.cluster.add(replicas[0], *replica);
+            }
+            placed.push(replicas);
+        }
+        let complete = |mut replicas: Vec<NodeId>| {
+            while replicas.len() < replication_factor
+                && let Some(follower) = self.next_follower(&topic, &replicas)
+            {
+                topic.add(replicas[0], follower);
+                self.cluster.add(replicas[0], follower);
+                replicas.push(follower);
+            }
+            let mut partition = PartitionImage::new(replicas);
+            partition.isr.truncate(in_sync);
+            partition
+        };
+        Ok(placed.into_iter().map(complete).collect())
+    }
+
+    fn check(&self, replication_factor: usize) -> Result<(), ControllerError> {
+        let registered = self.active.len() + self.inactive.len();
+        let reason = if self.active.is_empty() {
+            "All brokers are currently fenced.".to_owned()
+        } else if replication_factor > registered {
+            format!(
+                "The target replication factor of {replication_factor} cannot be reached because \
+                 only {registered} broker(s) are registered."
+            )
+        } else {
+            return Ok(());
+        };
         Err(ControllerErrorKind::InvalidReplicationFactor.with(format!(
             "Unable to replicate the partition {replication_factor} time(s): {reason}"
         )))
-    };
-    if brokers.is_empty() {
-        return refuse("All brokers are currently fenced.");
     }
-    let registered = image.brokers().len();
-    if replication_factor > registered {
-        return refuse(&format!(
-            "The target replication factor of {replication_factor} cannot be reached because \
-             only {registered} broker(s) are registered."
-        ));
+
+    /// In each round every broker leads once. Rounds differ in the distance to the followers, and in their first
+    /// broker: cores take partitions in turn too, and a broker's leaders must not all land on one core.
+    fn stripe(&self, index: usize, replicas: usize) -> Vec<NodeId> {
+        let brokers = self.active.len();
+        let leader = index + index / brokers;
+        let shift = self
+            .cluster
+            .leaders
+            .values()
+            .sum::<usize>()
+            .saturating_sub(index % brokers)
+            / brokers;
+        let followers = (1..replicas).map(|nth| leader + 1 + (shift + nth - 1) % (brokers - 1));
+        std::iter::once(leader)
+            .chain(followers)
+            .map(|it| self.active[it % brokers])
+            .collect()
     }
-    if replication_factor > brokers.len() {
-        return refuse(&format!(
-            "The target replication factor of {replication_factor} cannot be reached because \
-             only {} broker(s) are unfenced.",
-            brokers.len()
-        ));
-    }
-    let start = (topic_id.0.as_u128() % brokers.len() as u128) as usize;
-    Ok((first_partition..first_partition.saturating_add(count))
-        .map(|partition| {
-            let stripe = start + partition % brokers.len();
-            let replicas = (0..replication_factor)
-                .map(|replica| brokers[(stripe + replica) % brokers.len()])
-                .collect();
-            PartitionImage::new(replicas)
+
+    fn next_leader(&self, topic: &Load) -> Option<NodeId> {
+        self.active.iter().copied().min_by_key(|it| {
+            (
+                topic.leaders.get(it),
+                self.cluster.leaders.get(it),
+                self.cluster.replicas.get(it),
+            )
         })
-        .collect())
+    }
+
+    fn next_follower(&self, topic: &Load, replicas: &[NodeId]) -> Option<NodeId> {
+        let pool = if replicas.len() < self.active.len() {
+            &self.active
+        } else {
+            &self.inactive
+        };
+        pool.iter()
+            .copied()
+            .filter(|it| !replicas.contains(it))
+            .min_by_key(|it| {
+                let shared = self.cluster.pairs.get(&(replicas[0], *it)).unwrap_or(&0);
+                let held = self.cluster.replicas.get(it).unwrap_or(&0);
+                (topic.replicas.get(it), held + shared, held)
+            })
+    }
 }
 
 /// Whether these brokers may be the replicas of a partition.
@@ -99,7 +211,7 @@ pub(super) fn place_as_told(
     let isr: Vec<NodeId> = replicas
         .iter()
         .copied()
-        .filter(|id| image.broker(*id).is_some_and(|broker| !broker.fenced))
+        .filter(|id| image.is_active(*id))
         .collect();
     let Some(leader) = isr.first().copied() else {
         return refuse(format!(

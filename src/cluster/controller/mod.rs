@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{NodeId, ProducerId, TopicId};
+use crate::base::{ProducerId, TopicId};
 use crate::protocol::versions::FeatureRange;
 
 use super::image::{BrokerImage, MetadataImage, Overrides};
@@ -24,6 +24,14 @@ mod features;
 pub(crate) mod group_configs;
 mod partitions;
 mod topics;
+
+pub(crate) mod active;
+pub(crate) mod draft;
+pub(crate) mod elect_leaders;
+mod failover;
+mod isr;
+pub(crate) mod registration;
+pub(crate) mod sessions;
 
 pub use assign::check_replicas;
 pub use configs::{ConfigChange, ConfigEdit, ConfigResource, ConfigResult};
@@ -214,15 +222,6 @@ fn allocate_producer_ids(image: &MetadataImage) -> Result<Decision, ControllerEr
             count: PRODUCER_ID_BLOCK_COUNT,
         }),
     })
-}
-
-/// The brokers that may get replicas, in order.
-fn usable_brokers(image: &MetadataImage) -> Vec<NodeId> {
-    image
-        .brokers()
-        .filter(|broker| !broker.fenced)
-        .map(|broker| broker.id)
-        .collect()
 }
 
 /// The keys that come more than once.

@@ -6,7 +6,7 @@ use crate::base::NodeId;
 
 use super::super::image::{MetadataImage, PartitionImage};
 use super::super::records::MetadataRecord;
-use super::assign::{place_as_told, place_replicas};
+use super::assign::{Placer, place_as_told};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::topics::cluster_full;
 use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates};
@@ -47,6 +47,7 @@ pub(super) fn create_partitions(
             .cluster_partitions_max
             .saturating_sub(image.partition_count()),
     };
+    let mut placer = Placer::new(image);
     let mut answered = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();
@@ -57,7 +58,7 @@ pub(super) fn create_partitions(
             }
             Err(ControllerErrorKind::duplicate_topic_name())
         } else {
-            grow(image, &growth, &mut budget, defaults)
+            grow(image, &growth, &mut budget, &mut placer, defaults)
         };
         results.push(PartitionGrowthResult {
             name: growth.name,
@@ -80,6 +81,7 @@ fn grow(
     image: &MetadataImage,
     growth: &PartitionGrowth,
     budget: &mut Budget,
+    placer: &mut Placer,
     defaults: Defaults,
 ) -> Result<MetadataRecord, ControllerError> {
     let topic = image
@@ -125,7 +127,7 @@ fn grow(
     }
     let replication_factor = topic.partitions.first().map_or(1, |p| p.replicas.len());
     let partitions: Vec<PartitionImage> = match &growth.assignments {
-        None => place_replicas(image, topic.id, present, additional, replication_factor)?,
+        None => placer.place(&topic.partitions, additional, replication_factor)?,
         Some(assignments) => assignments
             .iter()
             .zip(i64::from(growth.count) - additional as i64..)

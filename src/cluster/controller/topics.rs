@@ -8,7 +8,7 @@ use crate::base::{NodeId, TopicId};
 
 use super::super::image::{MetadataImage, Overrides, PartitionImage};
 use super::super::records::MetadataRecord;
-use super::assign::{place_as_told, place_replicas};
+use super::assign::{Placer, place_as_told};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::{ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates};
 
@@ -115,6 +115,7 @@ pub(super) fn create_topics(
     let too_many = partitions_asked(&topics, context.defaults) > PARTITIONS_PER_REQUEST_MAX;
     let collisions = CollisionIndex::of(image, &topics);
     let mut partition_count = image.partition_count();
+    let mut placer = Placer::new(image);
     let mut answered = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();
@@ -128,7 +129,14 @@ pub(super) fn create_topics(
             Err(ControllerErrorKind::PolicyViolation
                 .with("Excessively large number of partitions per request."))
         } else {
-            create_topic(image, &topic, &collisions, partition_count, context)
+            create_topic(
+                image,
+                &topic,
+                &collisions,
+                partition_count,
+                &mut placer,
+                context,
+            )
         };
         let result = result.map(|(created, record)| {
             partition_count += created.num_partitions as usize;
@@ -151,6 +159,7 @@ fn create_topic(
     topic: &NewTopic,
     collisions: &CollisionIndex,
     partition_count: usize,
+    placer: &mut Placer,
     context: &mut ControllerContext,
 ) -> Result<(CreatedTopic, MetadataRecord), ControllerError> {
     if topic.name == CLUSTER_METADATA_TOPIC_NAME {
@@ -175,7 +184,7 @@ fn create_topic(
             break id;
         }
     };
-    let partitions = partitions_of(image, topic, id, context.defaults)?;
+    let partitions = partitions_of(image, topic, placer, context.defaults)?;
     if partition_count.saturating_add(partitions.len()) > context.defaults.cluster_partitions_max {
         return Err(cluster_full(context.defaults));
     }
@@ -236,7 +245,7 @@ fn overrides_of(
 fn partitions_of(
     image: &MetadataImage,
     topic: &NewTopic,
-    id: TopicId,
+    placer: &mut Placer,
     defaults: Defaults,
 ) -> Result<Vec<PartitionImage>, ControllerError> {
     if !topic.assignments.is_empty() {
@@ -264,7 +273,7 @@ fn partitions_of(
             ControllerErrorKind::InvalidPartitions
                 .with("Number of partitions was set to an invalid non-positive value.")
         })?;
-    place_replicas(image, id, 0, num_partitions, replication_factor)
+    placer.place(&[], num_partitions, replication_factor)
 }
 
 fn assigned_partitions(

@@ -1,6 +1,7 @@
 use super::super::image::PartitionImage;
 use super::ControllerErrorKind as Kind;
 use super::*;
+use crate::base::NodeId;
 use uuid::Uuid;
 
 mod configs;

@@ -304,9 +304,9 @@ fn replicas_stripe_over_the_unfenced_brokers() {
             .iter()
             .all(|p| p.isr == p.replicas && p.replicas[0] == p.leader)
     );
-    let (_, results) = create(&image_of_four(), vec![sized(1, 4)]);
-    let text = "cannot be reached because only 3 broker(s) are unfenced.";
-    assert_refused(&4, &results[0].result, Kind::InvalidReplicationFactor, text);
+    let (_, results) = create(&image_of_four(), vec![sized(1, 5)]);
+    let text = "cannot be reached because only 4 broker(s) are registered.";
+    assert_refused(&5, &results[0].result, Kind::InvalidReplicationFactor, text);
 }
 
 #[test]

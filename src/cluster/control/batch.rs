@@ -1,0 +1,160 @@
+//! Requests that are decided one after the other and share one append.
+
+use std::collections::BTreeSet;
+
+use super::Answer;
+use crate::cluster::controller::draft::Drafts;
+use crate::cluster::controller::elect_leaders::{self, ElectionResults, ElectionType};
+use crate::cluster::controller::group_configs::{self, GroupEdits, GroupRefusals};
+use crate::cluster::controller::{
+    Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide,
+};
+use crate::cluster::entries::{MetadataEntry, encode_entries};
+use crate::cluster::image::MetadataImage;
+use crate::cluster::records::MetadataRecord;
+use crate::cluster::store::BATCH_BYTES_MAX;
+use crate::storage::log_manager::PartitionKey;
+
+/// The commands that share one append, and the bytes of records after which no further one joins.
+const GROUP_COMMANDS_MAX: usize = 256;
+const GROUP_BYTES_MAX: usize = 1 << 20;
+
+/// Each channel has room for its one answer.
+pub(crate) enum Request {
+    Command(Command, flume::Sender<Answer>),
+    AlterGroupConfigs {
+        edits: GroupEdits,
+        validate_only: bool,
+        reply: flume::Sender<Answer<GroupRefusals>>,
+    },
+    ElectLeaders {
+        kind: ElectionType,
+        partitions: Option<BTreeSet<PartitionKey>>,
+        reply: flume::Sender<Answer<ElectionResults>>,
+    },
+}
+
+impl Request {
+    pub(crate) fn refuse(&self, error: ControllerError) {
+        match self {
+            Self::Command(_, reply) => drop(reply.try_send(Err(error))),
+            Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::ElectLeaders { reply, .. } => drop(reply.try_send(Err(error))),
+        }
+    }
+}
+
+/// Sends a request's answer, or instead the error of its append.
+type Respond = Box<dyn FnOnce(Option<&ControllerError>) + Send>;
+
+fn respond<T: Send + 'static>(reply: &flume::Sender<Answer<T>>, answer: Answer<T>) -> Respond {
+    let reply = reply.clone();
+    Box::new(move |error| {
+        // Nobody may be waiting any more.
+        let _ = reply.try_send(error.cloned().map_or(answer, Err));
+    })
+}
+
+/// Dropping it answers nobody, so its requests can be decided again.
+pub(crate) struct Batch {
+    /// The image after the entries.
+    pub image: MetadataImage,
+    pub entries: Vec<MetadataEntry>,
+    bytes: usize,
+    answers: Vec<Respond>,
+    elections: Vec<Drafts>,
+}
+
+impl Batch {
+    pub fn new(image: &MetadataImage) -> Self {
+        Self {
+            image: image.clone(),
+            entries: Vec::new(),
+            bytes: 0,
+            answers: Vec::new(),
+            elections: Vec::new(),
+        }
+    }
+
+    pub fn has_room(&self) -> bool {
+        // A topic that is made anew is to find its former partitions gone.
+        let ends = matches!(
+            self.entries.last(),
+            Some(MetadataEntry::Record(MetadataRecord::TopicDeleted { .. }))
+        );
+        self.answers.len() < GROUP_COMMANDS_MAX && self.bytes < GROUP_BYTES_MAX && !ends
+    }
+
+    /// Decides a request on the image that those before it have made.
+    pub fn decide(&mut self, request: &Request, context: &mut ControllerContext) {
+        let answer = match request {
+            Request::Command(command, reply) => {
+                let answer = decide(&self.image, command.clone(), context).and_then(
+                    |Decision { records, reply }| {
+                        self.add(records.into_iter().map(MetadataEntry::Record).collect())
+                            .map(|()| reply)
+                    },
+                );
+                respond(reply, answer)
+            }
+            Request::AlterGroupConfigs {
+                edits,
+                validate_only,
+                reply,
+            } => {
+                let (entries, refusals) = group_configs::decide(&self.image, edits.clone());
+                let entries = if *validate_only { Vec::new() } else { entries };
+                respond(reply, self.add(entries).map(|()| refusals))
+            }
+            Request::ElectLeaders {
+                kind,
+                partitions,
+                reply,
+            } => {
+                let (drafts, results) =
+                    elect_leaders::decide(&self.image, *kind, partitions.as_ref());
+                let added = self.add(drafts.entries());
+                self.elections.extend(added.is_ok().then_some(drafts));
+                respond(reply, added.map(|()| results))
+            }
+        };
+        self.answers.push(answer);
+    }
+
+    fn add(&mut self, entries: Vec<MetadataEntry>) -> Answer<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let len = encode_entries(&entries).len();
+        // Together with those before it, which are below GROUP_BYTES_MAX, it must fit a batch.
+        if len > BATCH_BYTES_MAX - 2 * GROUP_BYTES_MAX {
+            return Err(ControllerErrorKind::PolicyViolation.with(format!(
+                "The change takes {len} bytes of metadata, which is too many for one request."
+            )));
+        }
+        self.image = self.image.with_entries(&entries).map_err(|error| {
+            tracing::error!(%error, "the controller decided records that do not fit");
+            ControllerErrorKind::UnknownServerError.with(error.to_string())
+        })?;
+        self.bytes += len;
+        self.entries.extend(entries);
+        Ok(())
+    }
+
+    /// To be called when the entries are durable and all shards have them.
+    pub fn answer(self) {
+        for drafts in &self.elections {
+            drafts.log(&self.image);
+        }
+        for respond in self.answers {
+            respond(None);
+        }
+    }
+
+    /// Answers all with the error: who had no records of its own may have seen those of others.
+    pub fn refuse(self, error: &ControllerError) {
+        for respond in self.answers {
+            respond(Some(error));
+        }
+    }
+}

@@ -1,0 +1,389 @@
+//! The active controller: registers, fences and unfences brokers, and elects leaders.
+//!
+//! One exists for each term in which this node leads the quorum. Its inputs only change what it has heard.
+//! [`Controller::decide`] compares that with the image, so a decision that was not applied is simply made again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tracing::{error, info};
+
+use super::draft::Drafts;
+use super::elect_leaders::{self, ElectionType};
+use super::failover::{Deadlines, Failover};
+use super::registration::{RegistrationReply, RegistrationRequest, Restart};
+use super::sessions::{Heartbeat, Session, Sessions};
+use super::{features, isr};
+use crate::base::NodeId;
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::{BrokerImage, MetadataImage, Overrides, Registration};
+use crate::cluster::records::MetadataRecord;
+use crate::cluster::reports::IsrChange;
+use crate::config::Endpoint;
+use crate::protocol::versions::FeatureRange;
+use crate::storage::log_manager::PartitionKey;
+
+/// Registration requests that may wait. Further ones are dropped, and their senders repeat them.
+const PENDING_REGISTRATIONS_MAX: usize = 256;
+
+#[derive(Debug, Clone)]
+pub(crate) struct ControllerSettings {
+    /// `None` on a single node, whose session never expires.
+    pub session_timeout: Option<Duration>,
+    pub leader_rebalance_interval: Option<Duration>,
+    /// From this node's file; recorded when the second broker registers.
+    pub election_defaults: Overrides,
+    pub features: &'static [FeatureRange],
+}
+
+#[derive(Debug)]
+pub(crate) struct Controller {
+    settings: ControllerSettings,
+    /// Time since it became active, without its own pauses.
+    clock: Duration,
+    sessions: Sessions,
+    /// The one heard last comes last.
+    pending: Vec<PendingRegistration>,
+    isr_changes: BTreeMap<PartitionKey, IsrChange>,
+    deadlines: Deadlines,
+    /// The image version in which no partition needed a failover, and until when that holds without news.
+    settled: Option<(i64, Duration)>,
+    rebalanced_at: Duration,
+}
+
+#[derive(Debug)]
+struct PendingRegistration {
+    request: RegistrationRequest,
+    first_heard_at: Duration,
+    last_heard_at: Duration,
+}
+
+/// What to log once a decision is applied.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    brokers: Vec<(NodeId, String)>,
+    partitions: Drafts,
+}
+
+impl Changes {
+    pub fn log(&self, image: &MetadataImage) {
+        for (node, change) in &self.brokers {
+            info!(%node, "{change}");
+        }
+        self.partitions.log(image);
+    }
+}
+
+impl Controller {
+    pub fn new(settings: ControllerSettings) -> Self {
+        Self {
+            settings,
+            clock: Duration::ZERO,
+            sessions: Sessions::new(),
+            pending: Vec::new(),
+            isr_changes: BTreeMap::new(),
+            deadlines: Deadlines::new(),
+            settled: None,
+            rebalanced_at: Duration::ZERO,
+        }
+    }
+
+    /// Lets time pass. A long step means that this process was paused and heard nobody, so little of it counts.
+    pub fn advance(&mut self, elapsed: Duration) {
+        let Some(timeout) = self.settings.session_timeout else {
+            return;
+        };
+        self.clock += elapsed.min(timeout / 6);
+        for session in self.sessions.values_mut() {
+            if self.clock > session.renewed_at + timeout
+                && session.expire("no heartbeat within the session timeout")
+            {
+                self.settled = None;
+            }
+        }
+        self.pending
+            .retain(|it| self.clock <= it.last_heard_at + timeout);
+    }
+
+    pub fn handle_heartbeat(&mut self, image: &MetadataImage, heartbeat: Heartbeat) {
+        self.open_sessions(image);
+        let fenced_in = image
+            .broker(heartbeat.node)
+            .is_some_and(|it| it.fenced)
+            .then(|| image.version());
+        if let Some(session) = self.sessions.get_mut(&heartbeat.node)
+            && session.renew(heartbeat, fenced_in, self.clock)
+        {
+            self.settled = None;
+        }
+    }
+
+    /// Fencing a live broker by mistake costs only a failover: safety rests on epochs.
+    pub fn handle_connection_refused(&mut self, image: &MetadataImage, address: &Endpoint) {
+        self.open_sessions(image);
+        for (node, session) in &mut self.sessions {
+            if image
+                .registration(*node)
+                .is_some_and(|it| it.controller.as_ref() == Some(address))
+                && session.expire("its controller port refuses connections")
+            {
+                self.settled = None;
+            }
+        }
+    }
+
+    pub fn handle_isr_changes(&mut self, image: &MetadataImage, changes: Vec<IsrChange>) {
+        let current = changes.into_iter().filter(|it| isr::is_current(image, it));
+        self.isr_changes.extend(current.map(|it| (it.key, it)));
+    }
+
+    /// Returns a reply, and where to send it, if the node id may still be in use.
+    pub fn handle_registration(
+        &mut self,
+        image: &MetadataImage,
+        request: RegistrationRequest,
+    ) -> Option<(Endpoint, RegistrationReply)> {
+        self.open_sessions(image);
+        let (node, incarnation) = (request.node, request.incarnation);
+        let holder = image.registration(node);
+        if node.0 < 0 || holder.is_some_and(|it| it.incarnation == incarnation) {
+            return None;
+        }
+        let earlier = self
+            .pending
+            .iter()
+            .position(|it| (it.request.node, it.request.incarnation) == (node, incarnation));
+        let first_heard_at = earlier.map_or(self.clock, |index| {
+            self.pending.remove(index).first_heard_at
+        });
+        let mut reply = None;
+        if let Some(session) = self.sessions.get_mut(&node).filter(|it| it.is_alive()) {
+            match holder
+                .and_then(|it| it.controller.clone())
+                .zip(self.settings.session_timeout)
+            {
+                Some((holder, timeout)) if request.probed != Some(session.epoch) => {
+                    if session.is_heard() && session.renewed_at > first_heard_at + timeout {
+                        return Some((
+                            request.controller?,
+                            RegistrationReply::Duplicate { holder },
+                        ));
+                    }
+                    reply = Some((holder, RegistrationReply::Probe(session.epoch)));
+                }
+                _ => {
+                    session.expire("another process has its address");
+                    self.settled = None;
+                }
+            }
+        }
+        if self.pending.len() < PENDING_REGISTRATIONS_MAX {
+            self.pending.push(PendingRegistration {
+                request,
+                first_heard_at,
+                last_heard_at: self.clock,
+            });
+        }
+        reply
+    }
+
+    /// Each registration starts with a whole session timeout, under a new controller too.
+    fn open_sessions(&mut self, image: &MetadataImage) {
+        for broker in image.brokers() {
+            if let Some(registration) = image.registration(broker.id)
+                && self
+                    .sessions
+                    .get(&broker.id)
+                    .is_none_or(|it| it.epoch != registration.epoch)
+            {
+                self.sessions
+                    .insert(broker.id, Session::new(registration.epoch, self.clock));
+            }
+        }
+    }
+
+    /// The entries that `image` needs now, to be applied together or not at all.
+    pub fn decide(&mut self, image: &MetadataImage) -> Option<(Vec<MetadataEntry>, Changes)> {
+        self.open_sessions(image);
+        let (mut entries, mut changes) = (Vec::new(), Changes::default());
+        let restarts = self.decide_brokers(image, &mut entries, &mut changes);
+        let with_brokers;
+        let image = if entries.is_empty() {
+            image
+        } else {
+            self.settled = None;
+            with_brokers = image
+                .with_entries(&entries)
+                .inspect_err(
+                    |error| error!(%error, "the controller decided records that do not fit"),
+                )
+                .ok()?;
+            &with_brokers
+        };
+        let needs_failover = self.settled.is_none_or(|(version, until)| {
+            !self.is_single_node() && (version != image.version() || self.clock >= until)
+        });
+        if needs_failover {
+            changes.partitions = Failover {
+                image,
+                sessions: &self.sessions,
+                restarts: &restarts,
+                deadlines: &mut self.deadlines,
+                now: self.clock,
+            }
+            .decide();
+        }
+        self.isr_changes
+            .retain(|_, change| isr::is_current(image, change));
+        for change in self.isr_changes.values() {
+            isr::decide(image, change, &mut changes.partitions);
+        }
+        entries.extend(changes.partitions.entries());
+        if !entries.is_empty() {
+            return Some((entries, changes));
+        }
+        if needs_failover {
+            let next = self
+                .deadlines
+                .values()
+                .copied()
+                .filter(|it| *it > self.clock)
+                .min();
+            self.settled = Some((image.version(), next.unwrap_or(Duration::MAX)));
+        }
+        self.rebalance(image)
+    }
+
+    fn is_single_node(&self) -> bool {
+        self.settings.session_timeout.is_none()
+    }
+
+    fn rebalance(&mut self, image: &MetadataImage) -> Option<(Vec<MetadataEntry>, Changes)> {
+        if self.clock <= self.rebalanced_at + self.settings.leader_rebalance_interval? {
+            return None;
+        }
+        let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None);
+        let entries = partitions.entries();
+        if entries.is_empty() {
+            self.rebalanced_at = self.clock;
+            return None;
+        }
+        Some((
+            entries,
+            Changes {
+                partitions,
+                ..Changes::default()
+            },
+        ))
+    }
+
+    fn decide_brokers(
+        &mut self,
+        image: &MetadataImage,
+        entries: &mut Vec<MetadataEntry>,
+        changes: &mut Changes,
+    ) -> BTreeMap<NodeId, Restart> {
+        self.pending.retain(|it| {
+            image
+                .registration(it.request.node)
+                .is_none_or(|holder| holder.incarnation != it.request.incarnation)
+        });
+        let accepted: BTreeMap<NodeId, &RegistrationRequest> = self
+            .pending
+            .iter()
+            .filter(|it| self.may_register(image, &it.request))
+            .map(|it| (it.request.node, &it.request))
+            .collect();
+        let mut restarts = BTreeMap::new();
+        // After all nodes have crashed, those that leave an ISR one by one would make a node that may never return its
+        // last member. So a new controller first learns who is there, and all become eligible together.
+        let is_unknown = |(node, it): (&NodeId, &Session)| {
+            it.is_alive() && !it.is_heard() && image.is_active(*node)
+        };
+        if !accepted.is_empty() && !self.is_single_node() && self.sessions.iter().any(is_unknown) {
+            return restarts;
+        }
+        for (node, request) in accepted {
+            let (registered, restart) = request.accept(image, self.is_single_node());
+            entries.extend(registered);
+            let change = match restart {
+                Restart {
+                    has_new_directory: true,
+                    ..
+                } => "broker registered with a new data directory",
+                Restart {
+                    has_crashed: true, ..
+                } => "broker registered after an unclean stop",
+                _ => "broker registered",
+            };
+            if !self.is_single_node() {
+                changes.brokers.push((node, change.to_owned()));
+            }
+            restarts.insert(node, restart);
+        }
+        if !restarts.is_empty() {
+            entries.extend(
+                features::first_levels(image, self.settings.features).map(MetadataEntry::Record),
+            );
+            let new_brokers = restarts
+                .keys()
+                .filter(|node| image.broker(**node).is_none())
+                .count();
+            if image.election_defaults().is_none() && image.brokers().len() + new_brokers > 1 {
+                entries.push(MetadataEntry::ElectionDefaultsSet(
+                    self.settings.election_defaults.clone(),
+                ));
+            }
+        }
+        for broker in image.brokers().filter(|it| !restarts.contains_key(&it.id)) {
+            if let Some((entry, change)) = self.next_state(image, broker) {
+                entries.push(entry);
+                changes.brokers.push((broker.id, change));
+            }
+        }
+        restarts
+    }
+
+    fn may_register(&self, image: &MetadataImage, request: &RegistrationRequest) -> bool {
+        let session = self.sessions.get(&request.node);
+        let is_fenced = image.broker(request.node).is_none_or(|it| it.fenced);
+        request.replaces == session.map(|it| it.epoch)
+            && session.is_none_or(|it| !it.is_alive())
+            && (is_fenced || self.is_single_node() || !request.has_new_directory(image))
+    }
+
+    fn next_state(
+        &self,
+        image: &MetadataImage,
+        broker: &BrokerImage,
+    ) -> Option<(MetadataEntry, String)> {
+        let (session, registration) = (
+            self.sessions.get(&broker.id)?,
+            image.registration(broker.id)?,
+        );
+        let set_fenced = |fenced| {
+            MetadataEntry::Record(MetadataRecord::BrokerRegistered(BrokerImage {
+                fenced,
+                ..broker.clone()
+            }))
+        };
+        if let Some(reason) = session.expiry {
+            (!broker.fenced).then(|| (set_fenced(true), format!("broker fenced: {reason}")))
+        } else if registration.is_shutting_down {
+            None
+        } else if session.wants_shutdown {
+            let registration = Box::new(Registration {
+                is_shutting_down: true,
+                ..registration.clone()
+            });
+            let entry = MetadataEntry::RegistrationReplaced {
+                node: broker.id,
+                registration,
+            };
+            Some((entry, "broker is in controlled shutdown".to_owned()))
+        } else {
+            (broker.fenced && session.has_caught_up())
+                .then(|| (set_fenced(false), "broker unfenced".to_owned()))
+        }
+    }
+}

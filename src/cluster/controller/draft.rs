@@ -1,0 +1,206 @@
+//! Changes of partitions while they are being decided: the rules that tie leader, ISR, ELR and epochs together.
+
+use std::collections::BTreeMap;
+
+use tracing::{debug, info, warn};
+
+use crate::base::{LeaderEpoch, NodeId};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::{MetadataImage, NO_LEADER, OutOfSync, PartitionImage, TopicImage};
+use crate::storage::log_manager::PartitionKey;
+
+/// The partitions of one decision that get a log line each at INFO. The others are counted, and logged at DEBUG.
+const LOGGED_PARTITIONS_MAX: usize = 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Election {
+    InSync,
+    Preferred,
+    Eligible,
+    Crashed,
+    Unclean,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct PartitionDraft {
+    pub partition: PartitionImage,
+    pub out_of_sync: OutOfSync,
+    min_in_sync: usize,
+    former_epoch: LeaderEpoch,
+    election: Option<Election>,
+}
+
+impl PartitionDraft {
+    pub fn new(
+        image: &MetadataImage,
+        key: PartitionKey,
+        topic: &TopicImage,
+        partition: &PartitionImage,
+    ) -> Self {
+        Self {
+            partition: partition.clone(),
+            out_of_sync: image.out_of_sync(key).cloned().unwrap_or_default(),
+            min_in_sync: image.min_in_sync(topic, partition),
+            former_epoch: partition.leader_epoch,
+            election: None,
+        }
+    }
+
+    /// Replicas that leave an ISR below its minimum become eligible. A leader that leaves it leads no more.
+    pub fn set_isr(&mut self, is_member: impl Fn(NodeId) -> bool) {
+        let replicas = self.partition.replicas.iter().copied();
+        let isr: Vec<NodeId> = replicas.clone().filter(|node| is_member(*node)).collect();
+        if isr.len() >= self.min_in_sync {
+            self.out_of_sync.clear_eligible();
+        } else {
+            let is_complete = |node: &NodeId| {
+                self.partition.isr.contains(node) || self.out_of_sync.eligible.contains(node)
+            };
+            self.out_of_sync.eligible = replicas
+                .filter(|node| is_complete(node) && !isr.contains(node))
+                .collect();
+            self.out_of_sync.crashed.retain(|node| !isr.contains(node));
+        }
+        if self.partition.leader != NO_LEADER && !isr.contains(&self.partition.leader) {
+            self.set_leader(NO_LEADER);
+        }
+        self.partition.isr = isr;
+    }
+
+    /// For a replica outside the ISR that may have lost records.
+    pub fn disqualify(&mut self, node: NodeId) {
+        self.out_of_sync.eligible.retain(|it| *it != node);
+        self.out_of_sync.crashed.retain(|it| *it != node);
+    }
+
+    pub fn mark_crashed(&mut self, node: NodeId) {
+        if self.out_of_sync.eligible.contains(&node) && !self.out_of_sync.crashed.contains(&node) {
+            self.out_of_sync.crashed.push(node);
+        }
+    }
+
+    pub fn elect(&mut self, leader: NodeId) {
+        let election = if self.partition.isr.contains(&leader) {
+            if self.partition.leader == NO_LEADER {
+                Election::InSync
+            } else {
+                Election::Preferred
+            }
+        } else if self.out_of_sync.crashed.contains(&leader) {
+            Election::Crashed
+        } else if self.out_of_sync.eligible.contains(&leader) {
+            Election::Eligible
+        } else {
+            Election::Unclean
+        };
+        if !self.partition.isr.contains(&leader) {
+            self.set_isr(|node| node == leader);
+        }
+        if election == Election::Unclean {
+            self.out_of_sync.clear_eligible();
+        }
+        self.set_leader(leader);
+        self.election = Some(election);
+    }
+
+    fn set_leader(&mut self, leader: NodeId) {
+        self.partition.leader = leader;
+        self.partition.leader_epoch = LeaderEpoch(self.former_epoch.0.saturating_add(1));
+    }
+
+    fn describe(&self) -> &'static str {
+        match self.election {
+            Some(Election::InSync) => "elected a leader from the ISR",
+            Some(Election::Preferred) => "elected the preferred leader",
+            Some(Election::Eligible) => "elected an eligible leader replica",
+            Some(Election::Crashed) => "elected an eligible leader replica that had crashed",
+            Some(Election::Unclean) => "unclean leader election: acknowledged records may be lost",
+            None if self.partition.leader != NO_LEADER => "ISR updated",
+            None if self.out_of_sync.eligible.is_empty() => {
+                "no leader, and no replica is known to be complete: an unclean election is needed"
+            }
+            None => "no leader until an eligible replica returns",
+        }
+    }
+
+    fn may_have_lost_records(&self) -> bool {
+        self.election == Some(Election::Unclean)
+            || (self.partition.leader == NO_LEADER && self.out_of_sync.eligible.is_empty())
+    }
+}
+
+/// The partitions that one decision changes.
+#[derive(Debug, Default)]
+pub(crate) struct Drafts(BTreeMap<PartitionKey, PartitionDraft>);
+
+impl Drafts {
+    pub(super) fn contains(&self, key: PartitionKey) -> bool {
+        self.0.contains_key(&key)
+    }
+
+    /// Raises the partition epoch, also where nothing else changes.
+    pub(super) fn insert(&mut self, key: PartitionKey, mut draft: PartitionDraft) {
+        draft.partition.partition_epoch = draft.partition.partition_epoch.saturating_add(1);
+        self.0.insert(key, draft);
+    }
+
+    pub fn entries(&self) -> Vec<MetadataEntry> {
+        let states = self
+            .0
+            .iter()
+            .map(|(key, it)| (*key, it.partition.clone(), it.out_of_sync.clone()));
+        MetadataEntry::from_partitions(states)
+    }
+
+    /// To be called once the entries are applied. Possible losses are always named.
+    pub fn log(&self, image: &MetadataImage) {
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+        let mut unnamed = BTreeMap::<&str, usize>::new();
+        for (count, (key, draft)) in self.0.iter().enumerate() {
+            let line = || {
+                format!(
+                    "{} partition={}-{} leader={} leader_epoch={} isr={:?} elr={:?}",
+                    draft.describe(),
+                    image
+                        .topic_by_id(key.topic_id)
+                        .map_or("", |it| &it.name)
+                        .escape_debug(),
+                    key.partition,
+                    draft.partition.leader,
+                    draft.partition.leader_epoch,
+                    ids(&draft.partition.isr),
+                    ids(&draft.out_of_sync.eligible),
+                )
+            };
+            if draft.may_have_lost_records() {
+                warn!("{}", line());
+            } else if count < LOGGED_PARTITIONS_MAX {
+                info!("{}", line());
+            } else {
+                debug!("{}", line());
+                *unnamed.entry(draft.describe()).or_default() += 1;
+            }
+        }
+        for (change, more_partitions) in unnamed {
+            info!(more_partitions, "{change}");
+        }
+    }
+}
+
+/// All partitions, in the order of their topics' names.
+pub(super) fn all_partitions(
+    image: &MetadataImage,
+) -> impl Iterator<Item = (PartitionKey, &TopicImage, &PartitionImage)> {
+    image.topics().flat_map(|topic| {
+        topic.partitions.iter().zip(0..).map(|(state, partition)| {
+            (
+                PartitionKey {
+                    topic_id: topic.id,
+                    partition,
+                },
+                &**topic,
+                state,
+            )
+        })
+    })
+}

@@ -1,0 +1,80 @@
+//! Elections on request: ElectLeaders, and the periodic return to preferred leaders.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::draft::{Drafts, PartitionDraft, all_partitions};
+use crate::base::NodeId;
+use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage};
+use crate::storage::log_manager::PartitionKey;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ElectionType {
+    Preferred,
+    /// For partitions without a leader, whatever `unclean.leader.election.enable` says.
+    Unclean,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ElectionResult {
+    Elected,
+    NotNeeded,
+    PreferredNotAvailable,
+    NoneAvailable,
+}
+
+/// Unknown partitions are left out. If all partitions were asked for, so are those that need no election.
+pub(crate) type ElectionResults = BTreeMap<PartitionKey, ElectionResult>;
+
+/// `None` asks for all partitions.
+pub(crate) fn decide(
+    image: &MetadataImage,
+    kind: ElectionType,
+    wanted: Option<&BTreeSet<PartitionKey>>,
+) -> (Drafts, ElectionResults) {
+    let (mut drafts, mut results) = (Drafts::default(), ElectionResults::new());
+    for (key, topic, partition) in all_partitions(image) {
+        if wanted.is_some_and(|wanted| !wanted.contains(&key)) {
+            continue;
+        }
+        let result = match candidate(image, kind, key, partition) {
+            Ok(leader) => {
+                let mut draft = PartitionDraft::new(image, key, topic, partition);
+                draft.elect(leader);
+                drafts.insert(key, draft);
+                ElectionResult::Elected
+            }
+            Err(ElectionResult::NotNeeded) if wanted.is_none() => continue,
+            Err(result) => result,
+        };
+        results.insert(key, result);
+    }
+    (drafts, results)
+}
+
+fn candidate(
+    image: &MetadataImage,
+    kind: ElectionType,
+    key: PartitionKey,
+    partition: &PartitionImage,
+) -> Result<NodeId, ElectionResult> {
+    let preferred = partition.replicas.first().copied();
+    match kind {
+        ElectionType::Preferred if preferred == Some(partition.leader) => {
+            Err(ElectionResult::NotNeeded)
+        }
+        ElectionType::Preferred => preferred
+            .filter(|node| partition.isr.contains(node) && image.is_active(*node))
+            .ok_or(ElectionResult::PreferredNotAvailable),
+        ElectionType::Unclean if partition.leader != NO_LEADER => Err(ElectionResult::NotNeeded),
+        ElectionType::Unclean => {
+            let state = image.out_of_sync(key).cloned().unwrap_or_default();
+            partition
+                .replicas
+                .iter()
+                .copied()
+                .filter(|node| image.is_active(*node) && !state.offline.contains(node))
+                .min_by_key(|node| (!state.eligible.contains(node), state.crashed.contains(node)))
+                .ok_or(ElectionResult::NoneAvailable)
+        }
+    }
+}

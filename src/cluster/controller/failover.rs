@@ -1,0 +1,235 @@
+//! Brings all partitions in line with the state of the brokers: who leaves the ISR and ELR, and who is elected.
+//!
+//! It looks at the state and not at events, so a new controller or a changed config needs no code of its own.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::draft::{Drafts, PartitionDraft, all_partitions};
+use super::registration::Restart;
+use super::sessions::{Session, Sessions};
+use crate::base::{LeaderEpoch, NodeId};
+use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
+use crate::storage::log_manager::PartitionKey;
+
+/// How long an election by log end waits for further replicas after the first one has answered.
+const LOG_END_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// When each election by log end stops waiting.
+pub(super) type Deadlines = BTreeMap<(PartitionKey, LeaderEpoch), Duration>;
+
+pub(super) struct Failover<'a> {
+    /// Has the brokers' changes of this decision already, so no broker that fails with another one is elected.
+    pub image: &'a MetadataImage,
+    pub sessions: &'a Sessions,
+    /// The nodes that register in this decision.
+    pub restarts: &'a BTreeMap<NodeId, Restart>,
+    pub deadlines: &'a mut Deadlines,
+    pub now: Duration,
+}
+
+impl Failover<'_> {
+    pub fn decide(mut self) -> Drafts {
+        let image = self.image;
+        self.deadlines.retain(|(key, epoch), _| {
+            image
+                .partition(*key)
+                .is_some_and(|(_, it)| it.leader_epoch == *epoch)
+        });
+        let mut drafts = Drafts::default();
+        // The leaderships that each node gains, so that those of a failed node spread.
+        let mut gained = BTreeMap::<NodeId, usize>::new();
+        for (key, topic, partition) in all_partitions(image) {
+            if self.is_healthy(key, partition) {
+                continue;
+            }
+            let mut draft = PartitionDraft::new(image, key, topic, partition);
+            let former = draft.out_of_sync.clone();
+            self.remove_failed(key, partition, &mut draft);
+            if draft.partition.leader == NO_LEADER {
+                let candidates = self.candidates(key, topic, &draft).into_iter();
+                let rank = |node: &NodeId| {
+                    (
+                        partition.replicas.first() != Some(node),
+                        gained.get(node).copied(),
+                    )
+                };
+                if let Some(leader) = candidates.min_by_key(rank) {
+                    *gained.entry(leader).or_default() += 1;
+                    draft.elect(leader);
+                }
+            }
+            if draft.partition != *partition || draft.out_of_sync != former {
+                drafts.insert(key, draft);
+            }
+        }
+        drafts
+    }
+
+    fn is_healthy(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
+        partition.leader != NO_LEADER
+            && self.image.out_of_sync(key).is_none()
+            && partition
+                .isr
+                .iter()
+                .all(|node| self.stays_in_sync(*node, partition))
+            && self.offline(key, partition).is_empty()
+    }
+
+    fn stays_in_sync(&self, node: NodeId, partition: &PartitionImage) -> bool {
+        let restart = self.restarts.get(&node);
+        if partition.replicas.len() > 1 {
+            return restart.is_none() && self.image.is_active(node);
+        }
+        // No other log can differ from a single replica's, so it keeps its epochs through a restart.
+        match restart {
+            Some(restart) => !restart.has_new_directory,
+            None => self.image.is_active(node) || self.is_running(node),
+        }
+    }
+
+    /// Also true for a broker that is still fenced after its registration.
+    fn is_running(&self, node: NodeId) -> bool {
+        self.restarts.contains_key(&node)
+            || (self.sessions.get(&node).is_some_and(Session::is_alive)
+                && self
+                    .image
+                    .registration(node)
+                    .is_some_and(|it| !it.is_shutting_down))
+    }
+
+    fn offline(&self, key: PartitionKey, partition: &PartitionImage) -> Vec<NodeId> {
+        if partition.replicas.len() == 1 {
+            return Vec::new();
+        }
+        let is_offline = |node: &NodeId| {
+            let registered = self.restarts.get(node).map(|it| &it.offline);
+            match registered.or_else(|| self.sessions.get(node)?.offline()) {
+                Some(reported) => reported.contains(&key),
+                None => self
+                    .image
+                    .out_of_sync(key)
+                    .is_some_and(|it| it.offline.contains(node)),
+            }
+        };
+        partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(is_offline)
+            .collect()
+    }
+
+    fn remove_failed(
+        &self,
+        key: PartitionKey,
+        partition: &PartitionImage,
+        draft: &mut PartitionDraft,
+    ) {
+        let offline = self.offline(key, partition);
+        draft.set_isr(|node| {
+            partition.isr.contains(&node)
+                && self.stays_in_sync(node, partition)
+                && !offline.contains(&node)
+        });
+        for node in &offline {
+            draft.disqualify(*node);
+        }
+        draft.out_of_sync.offline = offline;
+        for (node, restart) in self.restarts {
+            if restart.has_new_directory
+                || (partition.replicas.len() > 1 && restart.lost.contains(&key))
+            {
+                draft.disqualify(*node);
+            } else if restart.has_crashed {
+                draft.mark_crashed(*node);
+            }
+        }
+    }
+
+    /// The replicas of the best rank; none while the election has to wait.
+    fn candidates(
+        &mut self,
+        key: PartitionKey,
+        topic: &TopicImage,
+        draft: &PartitionDraft,
+    ) -> Vec<NodeId> {
+        let (partition, state) = (&draft.partition, &draft.out_of_sync);
+        if !partition.isr.is_empty() {
+            return partition.isr.clone();
+        }
+        // Electing a dead broker could end the ELR, so a new controller first waits to hear from it.
+        let is_available = |node: &NodeId| {
+            self.image.is_active(*node)
+                && !state.offline.contains(node)
+                && (self.restarts.contains_key(node)
+                    || self.sessions.get(node).is_some_and(Session::is_heard))
+        };
+        let available: Vec<NodeId> = partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(is_available)
+            .collect();
+        let eligible: Vec<NodeId> = state
+            .eligible
+            .iter()
+            .copied()
+            .filter(is_available)
+            .collect();
+        let clean: Vec<NodeId> = eligible
+            .iter()
+            .copied()
+            .filter(|node| !state.crashed.contains(node))
+            .collect();
+        let allows_unclean = self.image.allows_unclean_election(topic);
+        let election = (key, partition.leader_epoch);
+        if !clean.is_empty() {
+            clean
+        } else if !eligible.is_empty() {
+            let may_time_out = allows_unclean || !self.image.has_relaxed_flushing(topic);
+            self.longest_logs(election, eligible, state.eligible.len(), may_time_out)
+        } else if allows_unclean {
+            let expected = partition
+                .replicas
+                .iter()
+                .filter(|node| self.is_running(**node) && !state.offline.contains(node));
+            self.longest_logs(election, available, expected.count(), true)
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Those of `nodes` whose logs end last, once `expected` replicas have answered or the wait is over.
+    fn longest_logs(
+        &mut self,
+        (key, epoch): (PartitionKey, LeaderEpoch),
+        nodes: Vec<NodeId>,
+        expected: usize,
+        may_time_out: bool,
+    ) -> Vec<NodeId> {
+        if expected == 1 {
+            return nodes;
+        }
+        let answer = |node| Some((node, self.sessions.get(&node)?.log_end(key, epoch)?));
+        let mut answers: Vec<_> = nodes.into_iter().filter_map(answer).collect();
+        answers.sort_by_key(|(_, end)| Reverse(*end));
+        let Some(&(_, longest)) = answers.first() else {
+            self.deadlines.remove(&(key, epoch));
+            return Vec::new();
+        };
+        let deadline = *self
+            .deadlines
+            .entry((key, epoch))
+            .or_insert(self.now + LOG_END_WAIT_MAX);
+        if answers.len() < expected && !(may_time_out && self.now >= deadline) {
+            return Vec::new();
+        }
+        answers
+            .into_iter()
+            .take_while(|(_, end)| *end == longest)
+            .map(|(node, _)| node)
+            .collect()
+    }
+}

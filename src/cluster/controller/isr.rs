@@ -1,0 +1,42 @@
+//! The ISR changes that leaders ask for.
+
+use tracing::debug;
+
+use super::draft::{Drafts, PartitionDraft};
+use crate::cluster::image::MetadataImage;
+use crate::cluster::reports::IsrChange;
+
+/// Whether the change was made for the partition's present state. If not, a newer image has answered it.
+pub(super) fn is_current(image: &MetadataImage, change: &IsrChange) -> bool {
+    image.partition(change.key).is_some_and(|(_, it)| {
+        (it.leader, it.leader_epoch, it.partition_epoch)
+            == (change.leader, change.leader_epoch, change.partition_epoch)
+    })
+}
+
+/// Decides a current change. A refusal raises the partition epoch too, so that no late copy is accepted after the
+/// leader has stopped waiting for the proposed members.
+pub(super) fn decide(image: &MetadataImage, change: &IsrChange, drafts: &mut Drafts) {
+    let Some((topic, partition)) = image
+        .partition(change.key)
+        .filter(|_| !drafts.contains(change.key))
+    else {
+        return;
+    };
+    let mut draft = PartitionDraft::new(image, change.key, topic, partition);
+    let is_member = |node| change.isr.iter().any(|(member, _)| *member == node);
+    let all_qualify = change.isr.iter().all(|(node, epoch)| {
+        partition.replicas.contains(node)
+            && image.is_active(*node)
+            && image
+                .registration(*node)
+                .is_some_and(|it| it.epoch == *epoch)
+            && !draft.out_of_sync.offline.contains(node)
+    });
+    if all_qualify && is_member(partition.leader) {
+        draft.set_isr(is_member);
+    } else {
+        debug!(?change, "refused an ISR change");
+    }
+    drafts.insert(change.key, draft);
+}

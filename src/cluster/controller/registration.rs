@@ -1,0 +1,106 @@
+//! A process's request to be the broker with its node id, and what accepting it records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::NodeId;
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::{BrokerImage, MetadataImage, Registration};
+use crate::cluster::records::MetadataRecord;
+use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
+use crate::config::Endpoint;
+use crate::storage::log_manager::PartitionKey;
+
+/// What a broker registers with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BrokerIdentity {
+    pub directory_id: String,
+    /// The epoch of the last process on this directory, if it stopped cleanly.
+    pub previous_epoch: Option<BrokerEpoch>,
+    pub rack: Option<String>,
+    /// The advertised address of the first client listener.
+    pub advertised: Endpoint,
+    pub listeners: BTreeMap<String, Endpoint>,
+    pub inter_broker: Endpoint,
+}
+
+/// Repeated until the sender's image has its incarnation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RegistrationRequest {
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    pub identity: BrokerIdentity,
+    pub controller: Option<Endpoint>,
+    /// The registration in the sender's image. No other is replaced, so a late request cannot displace a later process.
+    pub replaces: Option<BrokerEpoch>,
+    /// The registration whose probe the sender has received.
+    pub probed: Option<BrokerEpoch>,
+    pub report: ReplicaReport,
+}
+
+/// The answer to a request whose node id seems to be in use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RegistrationReply {
+    /// Goes to the address of the registered process. If the requester receives it there, that process is gone. This
+    /// tells a restart from a running copy of the directory.
+    Probe(BrokerEpoch),
+    /// The registered process kept sending heartbeats for a whole session timeout.
+    Duplicate { holder: Endpoint },
+}
+
+/// What a registration says about the node's replicas.
+#[derive(Debug)]
+pub(super) struct Restart {
+    pub has_new_directory: bool,
+    pub has_crashed: bool,
+    pub offline: BTreeSet<PartitionKey>,
+    pub lost: BTreeSet<PartitionKey>,
+}
+
+impl RegistrationRequest {
+    pub(super) fn has_new_directory(&self, image: &MetadataImage) -> bool {
+        image
+            .registration(self.node)
+            .is_some_and(|it| it.directory_id != self.identity.directory_id)
+    }
+
+    /// A single node is unfenced at once, and its metadata lies in the directory that it describes.
+    pub(super) fn accept(
+        &self,
+        image: &MetadataImage,
+        is_single_node: bool,
+    ) -> ([MetadataEntry; 2], Restart) {
+        let identity = self.identity.clone();
+        let restart = Restart {
+            has_new_directory: !is_single_node && self.has_new_directory(image),
+            has_crashed: identity.previous_epoch != self.replaces,
+            offline: self.report.offline.iter().copied().collect(),
+            lost: self.report.lost.iter().copied().collect(),
+        };
+        let broker = BrokerImage {
+            id: self.node,
+            host: identity.advertised.host,
+            port: identity.advertised.port,
+            rack: identity.rack,
+            fenced: !is_single_node,
+        };
+        let registration = Box::new(Registration {
+            epoch: BrokerEpoch(image.version()),
+            incarnation: self.incarnation,
+            directory_id: identity.directory_id,
+            is_shutting_down: false,
+            listeners: identity.listeners,
+            inter_broker: identity.inter_broker,
+            controller: self.controller.clone(),
+        });
+        let entries = [
+            MetadataEntry::Record(MetadataRecord::BrokerRegistered(broker)),
+            MetadataEntry::RegistrationReplaced {
+                node: self.node,
+                registration,
+            },
+        ];
+        (entries, restart)
+    }
+}

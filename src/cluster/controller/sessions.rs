@@ -1,0 +1,115 @@
+//! What the controller has heard from each registered broker. None of it is stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{LeaderEpoch, NodeId};
+use crate::cluster::reports::{BrokerEpoch, LogEnd, ReplicaReport};
+use crate::storage::log_manager::PartitionKey;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    pub node: NodeId,
+    pub epoch: BrokerEpoch,
+    /// Rises with each heartbeat, so that a late one is ignored.
+    pub sequence: u64,
+    /// The image that all of its shards have.
+    pub published_version: i64,
+    pub wants_shutdown: bool,
+    pub report: ReplicaReport,
+}
+
+pub(super) type Sessions = BTreeMap<NodeId, Session>;
+
+/// Times are on the controller's clock, which leaves out its own pauses.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub epoch: BrokerEpoch,
+    /// The last heartbeat; at first, the start of the session.
+    pub renewed_at: Duration,
+    /// Why the broker counts as gone. A heartbeat takes it back.
+    pub expiry: Option<&'static str>,
+    pub wants_shutdown: bool,
+    sequence: Option<u64>,
+    published_version: i64,
+    /// The version that a fenced broker must reach: the controller's when it first heard from it.
+    catch_up_to: Option<i64>,
+    offline: BTreeSet<PartitionKey>,
+    log_ends: BTreeMap<PartitionKey, (LeaderEpoch, LogEnd)>,
+}
+
+impl Session {
+    pub fn new(epoch: BrokerEpoch, now: Duration) -> Self {
+        Self {
+            epoch,
+            renewed_at: now,
+            expiry: None,
+            wants_shutdown: false,
+            sequence: None,
+            published_version: -1,
+            catch_up_to: None,
+            offline: BTreeSet::new(),
+            log_ends: BTreeMap::new(),
+        }
+    }
+
+    /// `fenced_in` is the controller's image version if the broker is fenced. True if elections may depend on the news.
+    pub fn renew(&mut self, heartbeat: Heartbeat, fenced_in: Option<i64>, now: Duration) -> bool {
+        if heartbeat.epoch != self.epoch || Some(heartbeat.sequence) <= self.sequence {
+            return false;
+        }
+        let offline = heartbeat.report.offline.into_iter().collect();
+        let log_ends = heartbeat
+            .report
+            .log_ends
+            .into_iter()
+            .map(|(key, epoch, end)| (key, (epoch, end)))
+            .collect();
+        let is_news = !self.is_heard() || self.offline != offline || self.log_ends != log_ends;
+        *self = Self {
+            wants_shutdown: heartbeat.wants_shutdown,
+            sequence: Some(heartbeat.sequence),
+            published_version: heartbeat.published_version,
+            catch_up_to: fenced_in.map(|version| self.catch_up_to.unwrap_or(version)),
+            offline,
+            log_ends,
+            ..Self::new(self.epoch, now)
+        };
+        is_news
+    }
+
+    /// True if it had not expired before.
+    pub fn expire(&mut self, reason: &'static str) -> bool {
+        let was_alive = self.is_alive();
+        self.expiry.get_or_insert(reason);
+        self.catch_up_to = None;
+        was_alive
+    }
+
+    pub fn is_alive(&self) -> bool {
+        self.expiry.is_none()
+    }
+
+    /// Whether it lives by a heartbeat, and not only because it is new.
+    pub fn is_heard(&self) -> bool {
+        self.is_alive() && self.sequence.is_some()
+    }
+
+    pub fn has_caught_up(&self) -> bool {
+        self.catch_up_to
+            .is_some_and(|version| self.published_version >= version)
+    }
+
+    /// `None` before the first heartbeat.
+    pub fn offline(&self) -> Option<&BTreeSet<PartitionKey>> {
+        self.sequence.map(|_| &self.offline)
+    }
+
+    /// Only a report from the leaderless epoch counts: before it the log could still change.
+    pub fn log_end(&self, key: PartitionKey, epoch: LeaderEpoch) -> Option<LogEnd> {
+        let (reported_in, end) = self.log_ends.get(&key)?;
+        (*reported_in == epoch).then_some(*end)
+    }
+}
