@@ -2,7 +2,7 @@
 //!
 //! ```json
 //! {
-//!   "format": 1,
+//!   "format": 2,
 //!   "node.id": 1,
 //!   "cluster.id": "MkU3OEVBNTcwNTJENDM2Qk",
 //!   "directory.id": "4L6g3nShT-eMCtK--X86sw"
@@ -20,10 +20,12 @@ use serde::{Deserialize, Serialize};
 use crate::base::{NodeId, TopicId};
 
 use super::directory_check::check_directory;
-use super::store::files::{RealFiles, publish_file};
+use super::store::files::{MetadataFiles, RealFiles, publish_file};
 
-/// The layout of the data directory that this version writes, and the only one that it reads.
-pub const DATA_FORMAT_VERSION: u32 = 1;
+/// The layout of the data directory that this version writes, and to which it migrates format 1.
+pub const DATA_FORMAT_VERSION: u32 = 2;
+/// Its metadata is a [`LocalMetadataStore`](super::store::LocalMetadataStore).
+const LOCAL_STORE_FORMAT: u32 = 1;
 
 pub(super) const IDENTITY_FILE_NAME: &str = "ringmain.json";
 pub(super) const LOCK_FILE_NAME: &str = ".lock";
@@ -81,7 +83,7 @@ pub enum DataDirectoryError {
     )]
     Unreadable { path: PathBuf, reason: String },
     #[error(
-        "{} is of format {found}, and this version knows format {DATA_FORMAT_VERSION} only; start \
+        "{} is of format {found}, and this version knows formats up to {DATA_FORMAT_VERSION}; start \
          the version that wrote it",
         path.display()
     )]
@@ -104,24 +106,11 @@ impl DataDirectory {
     ///
     /// Another broker's directory, or one whose identity or metadata is lost, is refused unchanged.
     pub fn open(path: &Path, node_id: NodeId) -> Result<Self, DataDirectoryError> {
-        check_directory(path)?;
-        if path.is_dir() {
-            // An unreadable identity is refused before the lock file is written.
-            read_identity(path)?;
-        }
-        create_directory(path)?;
-        let lock = lock_directory(path)?;
+        let lock = lock_for_node(path, node_id)?;
         let identity = match read_identity(path)? {
             Some(identity) => identity,
             None => create_identity(path, node_id)?,
         };
-        if identity.node_id != node_id {
-            return Err(DataDirectoryError::OtherNode {
-                path: path.to_owned(),
-                found: identity.node_id,
-                configured: node_id,
-            });
-        }
         Ok(Self {
             path: path.to_owned(),
             identity,
@@ -136,6 +125,27 @@ impl DataDirectory {
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
+}
+
+/// [`DataDirectory::open`] without making an identity: an empty node takes its cluster's. The lock goes with the file.
+pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDirectoryError> {
+    check_directory(path)?;
+    if path.is_dir() {
+        // An unreadable identity is refused before the lock file is written.
+        read_identity(path)?;
+    }
+    create_directory(path)?;
+    let lock = lock_directory(path)?;
+    if let Some(identity) = read_identity(path)?
+        && identity.node_id != node_id
+    {
+        return Err(DataDirectoryError::OtherNode {
+            path: path.to_owned(),
+            found: identity.node_id,
+            configured: node_id,
+        });
+    }
+    Ok(lock)
 }
 
 fn create_directory(path: &Path) -> Result<(), DataDirectoryError> {
@@ -216,8 +226,16 @@ struct IdentityFile {
 /// # Errors
 /// `ringmain.json` is there and cannot be read.
 pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectoryError> {
+    Ok(read_identity_on(&RealFiles, directory)?.map(|(identity, _)| identity))
+}
+
+/// With the directory's format.
+pub(super) fn read_identity_on(
+    files: &impl MetadataFiles,
+    directory: &Path,
+) -> Result<Option<(Identity, u32)>, DataDirectoryError> {
     let path = &directory.join(IDENTITY_FILE_NAME);
-    let bytes = match std::fs::read(path) {
+    let bytes = match files.read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {
@@ -236,7 +254,7 @@ pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectory
     let value: serde_json::Value =
         serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
-        Some(found) if found == u64::from(DATA_FORMAT_VERSION) => {}
+        Some(found) if (1..=u64::from(DATA_FORMAT_VERSION)).contains(&found) => {}
         Some(found) => {
             return Err(DataDirectoryError::UnknownFormat {
                 path: path.to_owned(),
@@ -251,23 +269,36 @@ pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectory
         id.parse::<TopicId>()
             .map_err(|error| unreadable(error.to_string()))?;
     }
-    Ok(Some(Identity {
-        node_id: NodeId(file.node_id),
-        cluster_id: file.cluster_id,
-        directory_id: file.directory_id,
-    }))
+    Ok(Some((
+        Identity {
+            node_id: NodeId(file.node_id),
+            cluster_id: file.cluster_id,
+            directory_id: file.directory_id,
+        },
+        file.format,
+    )))
 }
 
 fn create_identity(directory: &Path, node_id: NodeId) -> Result<Identity, DataDirectoryError> {
-    let path = directory.join(IDENTITY_FILE_NAME);
     let identity = Identity {
         node_id,
         cluster_id: random_kafka_uuid(),
         directory_id: random_kafka_uuid(),
     };
+    write_identity(&RealFiles, directory, &identity, LOCAL_STORE_FORMAT)?;
+    Ok(identity)
+}
+
+pub(super) fn write_identity(
+    files: &impl MetadataFiles,
+    directory: &Path,
+    identity: &Identity,
+    format: u32,
+) -> Result<(), DataDirectoryError> {
+    let path = directory.join(IDENTITY_FILE_NAME);
     let file = IdentityFile {
-        format: DATA_FORMAT_VERSION,
-        node_id: node_id.0,
+        format,
+        node_id: identity.node_id.0,
         cluster_id: identity.cluster_id.clone(),
         directory_id: identity.directory_id.clone(),
     };
@@ -275,14 +306,14 @@ fn create_identity(directory: &Path, node_id: NodeId) -> Result<Identity, DataDi
         .map_err(io::Error::from)
         .and_then(|mut bytes| {
             bytes.push(b'\n');
-            publish_file(&RealFiles, &path, &bytes)
+            publish_file(files, &path, &bytes)
         })
         .map_err(|error| DataDirectoryError::Io {
             action: "write",
             path,
             error,
         })?;
-    Ok(identity)
+    Ok(())
 }
 
 /// Kafka makes and prints all of its UUIDs as it does topic ids.

@@ -17,6 +17,7 @@ pub mod placement;
 
 pub(crate) mod directory_check;
 pub mod identity;
+pub(crate) mod quorum;
 pub mod store;
 
 pub mod control;

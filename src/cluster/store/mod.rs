@@ -1,4 +1,5 @@
-//! Metadata on stable media: a log of record batches, and snapshots that let the log stay short.
+//! The metadata of data directory format 1: a log of record batches, and snapshots that let the log stay short.
+//! A broker reads it once, to migrate it to the quorum's file.
 //!
 //! ```text
 //! <data-dir>/metadata/
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 
 use super::entries::MetadataEntry;
 use super::image::MetadataImage;
+use super::quorum;
 use super::records::MetadataRecord;
 
 pub mod files;
@@ -38,7 +40,7 @@ use frame::{
     FILE_HEADER_BYTES, FRAME_BYTES_MAX, FileHeader, FileKind, FrameTooLarge, encode_frame,
 };
 
-/// Where decided records become durable. The local log now, the quorum later.
+/// Where decided records become durable.
 pub trait MetadataStore {
     /// Makes a batch durable, all of it or nothing, and returns the offset after it. Records must
     /// not be applied before this has returned.
@@ -188,6 +190,9 @@ impl LocalMetadataStore<RealFiles> {
 /// # Errors
 /// A start would fail at it, too.
 pub fn read_image(data_dir: &Path, cluster_id: &str) -> Result<MetadataImage, StoreError> {
+    if quorum::directory::is_migrated(&RealFiles, data_dir) {
+        return quorum::directory::read_image(&RealFiles, data_dir, cluster_id);
+    }
     let policy = SnapshotPolicy::default();
     let opened = LocalMetadataStore::open_on(UntouchedFiles, data_dir, cluster_id, policy);
     opened.map(|(_, image)| image)
@@ -195,6 +200,9 @@ pub fn read_image(data_dir: &Path, cluster_id: &str) -> Result<MetadataImage, St
 
 /// Whether the store of a data directory has a log or snapshot that is longer than its header.
 pub(super) fn has_records(data_dir: &Path) -> io::Result<bool> {
+    if quorum::file::path_in(data_dir).exists() {
+        return Ok(true);
+    }
     let entries = match std::fs::read_dir(data_dir.join("metadata")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         entries => entries?,
@@ -220,6 +228,12 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
         policy: SnapshotPolicy,
     ) -> Result<(Self, MetadataImage), StoreError> {
         let directory = data_dir.join("metadata");
+        if quorum::directory::is_migrated(&files, data_dir) {
+            return Err(StoreError::TooNew {
+                path: directory,
+                version: 2,
+            });
+        }
         files
             .create_dir_all(&directory)
             .map_err(|error| io_error("create", &directory, error))?;
@@ -405,7 +419,7 @@ fn file_name(kind: FileKind, offset: i64) -> String {
     format!("{offset:020}.{extension}")
 }
 
-fn io_error(action: &'static str, path: &Path, error: io::Error) -> StoreError {
+pub(super) fn io_error(action: &'static str, path: &Path, error: io::Error) -> StoreError {
     StoreError::Io {
         action,
         path: path.to_owned(),
@@ -413,7 +427,7 @@ fn io_error(action: &'static str, path: &Path, error: io::Error) -> StoreError {
     }
 }
 
-fn is_disk_full(error: &io::Error) -> bool {
+pub(super) fn is_disk_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::WriteZero
@@ -421,6 +435,6 @@ fn is_disk_full(error: &io::Error) -> bool {
 }
 
 #[cfg(test)]
-mod sim;
+pub(crate) mod sim;
 #[cfg(test)]
 mod tests;

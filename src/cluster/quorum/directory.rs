@@ -1,0 +1,164 @@
+//! The quorum's part of a data directory: its first start, the migration from format 1, and reading it offline.
+//!
+//! A migration writes the old image as the snapshot of a quorum of one, switches `ringmain.json` to format 2 by a
+//! rename, and removes the old files. After a crash it starts again, or finishes the removal.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use raft::prelude::EntryType;
+use tracing::info;
+
+use super::file::{Contents, QuorumFile, path_in};
+use super::log::RaftLog;
+use super::state::{RaftId, State};
+use super::{QuorumError, QuorumSettings};
+use crate::cluster::identity::{DATA_FORMAT_VERSION, Identity, read_identity_on, write_identity};
+use crate::cluster::image::MetadataImage;
+use crate::cluster::store::{LocalMetadataStore, MetadataFiles, StoreError, io_error};
+use crate::storage::names::parse_file_name;
+
+/// The files of a node that belongs to a cluster.
+pub(super) struct Stored<F: MetadataFiles> {
+    pub identity: Identity,
+    pub file: QuorumFile<F>,
+}
+
+/// `None` for an empty directory, and after a first start that was interrupted. A migration uses `new_id`.
+pub(super) fn open<F: MetadataFiles + Clone>(
+    files: &F,
+    settings: &QuorumSettings,
+    new_id: RaftId,
+) -> Result<Option<(Stored<F>, Contents)>, QuorumError> {
+    let Some((identity, format)) = read_identity_on(files, &settings.data_dir)? else {
+        return Ok(None);
+    };
+    if format < DATA_FORMAT_VERSION {
+        migrate(files, settings, &identity, new_id)?;
+    }
+    let path = path_in(&settings.data_dir);
+    let bytes = match files.read(&path) {
+        Err(error)
+            if error.kind() == ErrorKind::NotFound
+                && format_1_files(files, &settings.data_dir).is_empty() =>
+        {
+            return Ok(None);
+        }
+        read => read.map_err(|error| io_error("read", &path, error))?,
+    };
+    let contents = decode(&path, &bytes, &identity.cluster_id)?;
+    // A killed process may have left the switch to format 2 unflushed.
+    files
+        .sync_dir(&settings.data_dir)
+        .map_err(|error| io_error("flush", &settings.data_dir, error))?;
+    for name in format_1_files(files, &settings.data_dir) {
+        let old = path.with_file_name(name);
+        files
+            .remove(&old)
+            .map_err(|error| io_error("remove", &old, error))?;
+    }
+    let file = QuorumFile::open(files, path, &bytes, &contents, settings.policy)?;
+    Ok(Some((Stored { identity, file }, contents)))
+}
+
+pub(super) fn create<F: MetadataFiles>(
+    files: &F,
+    settings: &QuorumSettings,
+    identity: Identity,
+    id: RaftId,
+    log: &RaftLog,
+) -> Result<Stored<F>, QuorumError> {
+    let directory = settings.data_dir.join("metadata");
+    files
+        .create_dir_all(&directory)
+        .map_err(|error| io_error("create", &directory, error))?;
+    write_identity(files, &settings.data_dir, &identity, DATA_FORMAT_VERSION)?;
+    let file = QuorumFile::create(files, path_in(&settings.data_dir), id, log, settings.policy)?;
+    Ok(Stored { identity, file })
+}
+
+fn migrate<F: MetadataFiles + Clone>(
+    files: &F,
+    settings: &QuorumSettings,
+    identity: &Identity,
+    id: RaftId,
+) -> Result<(), QuorumError> {
+    let path = path_in(&settings.data_dir);
+    // Without the old files, an old `ringmain.json` was restored into a directory that is migrated already.
+    if !format_1_files(files, &settings.data_dir).is_empty() || files.open(&path).is_err() {
+        let (_, image) = LocalMetadataStore::open_on(
+            files.clone(),
+            &settings.data_dir,
+            &identity.cluster_id,
+            settings.policy,
+        )?;
+        QuorumFile::create(
+            files,
+            path,
+            id,
+            &RaftLog::new(State::founded(id, settings.node, image)),
+            settings.policy,
+        )?;
+    }
+    write_identity(files, &settings.data_dir, identity, DATA_FORMAT_VERSION)?;
+    info!(
+        "migrated the data directory to format {DATA_FORMAT_VERSION}; earlier releases cannot open it any more"
+    );
+    Ok(())
+}
+
+fn format_1_files(files: &impl MetadataFiles, data_dir: &Path) -> Vec<String> {
+    let mut names = files
+        .list_dir(&data_dir.join("metadata"))
+        .unwrap_or_default();
+    names.retain(|name| parse_file_name(name).is_some());
+    names
+}
+
+/// Whether the metadata is in the quorum's file, and not in the files of format 1.
+pub(in crate::cluster) fn is_migrated(files: &impl MetadataFiles, data_dir: &Path) -> bool {
+    matches!(
+        read_identity_on(files, data_dir),
+        Ok(Some((_, DATA_FORMAT_VERSION)))
+    )
+}
+
+/// The image that a start would begin with, without a change to any file.
+pub(in crate::cluster) fn read_image(
+    files: &impl MetadataFiles,
+    data_dir: &Path,
+    cluster_id: &str,
+) -> Result<MetadataImage, StoreError> {
+    let path = path_in(data_dir);
+    let bytes = files
+        .read(&path)
+        .map_err(|error| io_error("read", &path, error))?;
+    let log = decode(&path, &bytes, cluster_id)?.log;
+    let mut state = log.state.clone();
+    for entry in log
+        .unapplied()
+        .iter()
+        .filter(|it| it.index <= log.hard_state.commit && it.entry_type == EntryType::EntryNormal)
+    {
+        state
+            .apply(&entry.data)
+            .map_err(|reason| StoreError::Inconsistent {
+                path: path.clone(),
+                reason,
+            })?;
+    }
+    Ok(MetadataImage::clone(&state.image))
+}
+
+fn decode(path: &Path, bytes: &[u8], cluster_id: &str) -> Result<Contents, StoreError> {
+    let contents = Contents::decode(path, bytes)?;
+    let found = contents.log.state.image.cluster_id();
+    if **found != *cluster_id {
+        return Err(StoreError::OtherCluster {
+            path: path.to_owned(),
+            expected: cluster_id.to_owned(),
+            found: found.to_string(),
+        });
+    }
+    Ok(contents)
+}

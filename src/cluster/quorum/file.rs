@@ -1,0 +1,295 @@
+//! `metadata/quorum.log`: a snapshot, the Raft entries and votes since, and zeros to write the next ones into.
+//!
+//! ```text
+//! file    "RMQUORUM" | version u16 | frame: Raft id, snapshot, update | frame: update | ... | zeros
+//! frame   FF 'R' 'M' 'F' | length u32 | CRC-32C u32 | postcard
+//! update  term, vote, commit index, entries (which replace those from their first index on)
+//! ```
+//! A new snapshot replaces the whole file by a rename. Each update is flushed before the next is written, so a bad
+//! frame is a torn write only if no whole frame follows it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use raft::prelude::{Entry, HardState};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::log::RaftLog;
+use super::messages::{StoredEntry, are_consecutive};
+use super::state::{COUNTER_MAX, RaftId, State, encode};
+use crate::cluster::store::files::{publish_file, temporary_path};
+use crate::cluster::store::{
+    Damage, MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, io_error, is_disk_full,
+};
+
+const MAGIC: &[u8; 8] = b"RMQUORUM";
+const VERSION: u16 = 1;
+/// Its first byte occurs in no text, so a client cannot put a frame into an entry.
+const FRAME_MARK: &[u8; 4] = b"\xFFRMF";
+const FRAME_HEADER_BYTES: usize = 12;
+/// The zeros that are kept, so that a node on a full disk can still start, vote and delete topics.
+const RESERVE_BYTES_MAX: u64 = 256 << 10;
+const RESERVE_BYTES_MIN: u64 = 4 << 10;
+
+pub(in crate::cluster) fn path_in(data_dir: &Path) -> PathBuf {
+    data_dir.join("metadata/quorum.log")
+}
+
+#[derive(Serialize, Deserialize)]
+struct Update {
+    term: u64,
+    vote: RaftId,
+    commit: u64,
+    entries: Vec<StoredEntry>,
+}
+
+impl Update {
+    fn new(hard_state: &HardState, entries: &[Entry]) -> Self {
+        Self {
+            term: hard_state.term,
+            vote: hard_state.vote,
+            commit: hard_state.commit,
+            entries: entries.iter().map(StoredEntry::from).collect(),
+        }
+    }
+
+    fn replay(self, log: &mut RaftLog) -> Result<(), Damage> {
+        let previous = self
+            .entries
+            .first()
+            .map_or(log.last(), |first| first.index.wrapping_sub(1));
+        let fits = (log.hard_state.commit..=log.last()).contains(&previous)
+            && are_consecutive(&self.entries, previous, 1..=self.term)
+            && (log.hard_state.commit..=previous + self.entries.len() as u64)
+                .contains(&self.commit)
+            && (log.hard_state.term..COUNTER_MAX).contains(&self.term);
+        if !fits {
+            return Err(Damage::UnreadableRecords(
+                "the entries do not continue the log".to_owned(),
+            ));
+        }
+        log.append(
+            &self
+                .entries
+                .into_iter()
+                .map(Entry::from)
+                .collect::<Vec<_>>(),
+        );
+        log.hard_state = HardState {
+            term: self.term,
+            vote: self.vote,
+            commit: self.commit,
+            ..HardState::default()
+        };
+        Ok(())
+    }
+}
+
+/// What a file holds.
+pub(super) struct Contents {
+    pub id: RaftId,
+    pub log: RaftLog,
+    snapshot_end: usize,
+    end: usize,
+}
+
+impl Contents {
+    pub fn decode(path: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
+        let damaged = |position: usize, damage| StoreError::Damaged {
+            path: path.to_owned(),
+            position: position as u64,
+            damage,
+        };
+        let version = bytes
+            .strip_prefix(MAGIC)
+            .and_then(<[u8]>::first_chunk)
+            .ok_or_else(|| damaged(0, Damage::WrongMagic))?;
+        let version = u16::from_be_bytes(*version);
+        if version != VERSION {
+            return Err(StoreError::TooNew {
+                path: path.to_owned(),
+                version,
+            });
+        }
+        let start = MAGIC.len() + 2;
+        let mut contents =
+            Self::of_first_frame(bytes, start).map_err(|damage| damaged(start, damage))?;
+        while let Some(payload) = payload_of(&bytes[contents.end..]) {
+            parse::<Update>(payload)
+                .and_then(|update| update.replay(&mut contents.log))
+                .map_err(|damage| damaged(contents.end, damage))?;
+            contents.end += FRAME_HEADER_BYTES + payload.len();
+        }
+        if (contents.end..bytes.len())
+            .any(|at| bytes[at] == FRAME_MARK[0] && payload_of(&bytes[at..]).is_some())
+        {
+            return Err(damaged(contents.end, Damage::WrongChecksum));
+        }
+        Ok(contents)
+    }
+
+    fn of_first_frame(bytes: &[u8], start: usize) -> Result<Self, Damage> {
+        let payload = payload_of(&bytes[start..]).ok_or(Damage::WrongChecksum)?;
+        let (id, state, update): (std::num::NonZeroU64, Vec<u8>, Update) = parse(payload)?;
+        let mut log = RaftLog::new(State::decode(&state).map_err(Damage::UnreadableRecords)?);
+        update.replay(&mut log)?;
+        let end = start + FRAME_HEADER_BYTES + payload.len();
+        Ok(Self {
+            id: id.get(),
+            log,
+            snapshot_end: end,
+            end,
+        })
+    }
+}
+
+pub(super) struct QuorumFile<F: MetadataFiles> {
+    path: PathBuf,
+    file: F::File,
+    policy: SnapshotPolicy,
+    snapshot_end: u64,
+    end: u64,
+    /// The end of the zeros.
+    allocated: u64,
+}
+
+impl<F: MetadataFiles> QuorumFile<F> {
+    /// Writes a new file in place of any old one. A full disk leaves the old one in use.
+    pub fn create(
+        files: &F,
+        path: PathBuf,
+        id: RaftId,
+        log: &RaftLog,
+        policy: SnapshotPolicy,
+    ) -> Result<Self, StoreError> {
+        let first = frame(&(
+            id,
+            log.state.encode(),
+            Update::new(&log.hard_state, log.unapplied()),
+        ));
+        let mut bytes = [MAGIC, &VERSION.to_be_bytes()[..], &first].concat();
+        let end = bytes.len() as u64;
+        bytes.resize((end + reserve_bytes(policy)) as usize, 0);
+        match publish_file(files, &path, &bytes) {
+            Ok(file) => Ok(Self {
+                path,
+                file,
+                policy,
+                snapshot_end: end,
+                end,
+                allocated: bytes.len() as u64,
+            }),
+            Err(error) if is_disk_full(&error) && was_not_replaced(files, &path, &bytes) => {
+                Err(StoreError::DiskFull { path })
+            }
+            Err(error) => Err(io_error("write", &path, error)),
+        }
+    }
+
+    /// Continues the file that `bytes` were read from.
+    pub fn open(
+        files: &F,
+        path: PathBuf,
+        bytes: &[u8],
+        contents: &Contents,
+        policy: SnapshotPolicy,
+    ) -> Result<Self, StoreError> {
+        let end = contents.end as u64;
+        let open = || {
+            let mut file = files.open(&path)?;
+            if let Some(last) = bytes[contents.end..].iter().rposition(|byte| *byte != 0) {
+                file.write_all_at(&vec![0; last + 1], end)?;
+            }
+            // A killed process may have left a frame, or the rename, unflushed.
+            file.sync_data()?;
+            files.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
+            io::Result::Ok(file)
+        };
+        let file = open().map_err(|error| io_error("open", &path, error))?;
+        Ok(Self {
+            path,
+            file,
+            policy,
+            snapshot_end: contents.snapshot_end as u64,
+            end,
+            allocated: bytes.len() as u64,
+        })
+    }
+
+    /// Makes sure that entries of so many bytes can be written. Only essential ones get the second half of the reserve.
+    pub fn reserve(&mut self, bytes: usize, is_essential: bool) -> Result<(), StoreError> {
+        let (needed, reserve) = (self.end + bytes as u64, reserve_bytes(self.policy));
+        if self.allocated >= needed + reserve / 2 {
+            return Ok(());
+        }
+        let zeros = vec![0; (needed + reserve - self.allocated) as usize];
+        match self.file.write_all_at(&zeros, self.allocated) {
+            Ok(()) => {
+                self.allocated = needed + reserve;
+                Ok(())
+            }
+            Err(error) if !is_disk_full(&error) => Err(io_error("write to", &self.path, error)),
+            Err(_) if is_essential && self.allocated >= needed + reserve / 16 => Ok(()),
+            Err(_) => Err(StoreError::DiskFull {
+                path: self.path.clone(),
+            }),
+        }
+    }
+
+    /// Durable when it returns. After an error the process must end.
+    pub fn append(&mut self, hard_state: &HardState, entries: &[Entry]) -> Result<(), StoreError> {
+        let frame = frame(&Update::new(hard_state, entries));
+        self.file
+            .write_all_at(&frame, self.end)
+            .map_err(|error| io_error("write to", &self.path, error))?;
+        self.file
+            .sync_data()
+            .map_err(|error| io_error("flush", &self.path, error))?;
+        self.end += frame.len() as u64;
+        self.allocated = self.allocated.max(self.end);
+        Ok(())
+    }
+
+    pub fn is_snapshot_due(&self, applied_count: usize) -> bool {
+        applied_count > 0
+            && (applied_count as u64 >= self.policy.records_max
+                || self.end - self.snapshot_end >= self.policy.log_bytes_max.max(self.snapshot_end))
+    }
+}
+
+fn reserve_bytes(policy: SnapshotPolicy) -> u64 {
+    policy
+        .log_bytes_max
+        .clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
+}
+
+/// Also frees the space of the attempt.
+fn was_not_replaced(files: &impl MetadataFiles, path: &Path, new: &[u8]) -> bool {
+    files.remove(&temporary_path(path)).is_ok() || files.read(path).is_ok_and(|found| found != new)
+}
+
+fn frame(value: &impl Serialize) -> Vec<u8> {
+    let payload = encode(value);
+    [
+        &FRAME_MARK[..],
+        &(payload.len() as u32).to_be_bytes(),
+        &crc32c::crc32c(&payload).to_be_bytes(),
+        &payload,
+    ]
+    .concat()
+}
+
+/// Of the whole frame at the start of `bytes`, if there is one.
+fn payload_of(bytes: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = bytes.strip_prefix(FRAME_MARK)?.split_first_chunk()?;
+    let (crc, rest) = rest.split_first_chunk()?;
+    rest.get(..u32::from_be_bytes(*length) as usize)
+        .filter(|payload| {
+            !payload.is_empty() && crc32c::crc32c(payload) == u32::from_be_bytes(*crc)
+        })
+}
+
+fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Damage> {
+    postcard::from_bytes(payload).map_err(|error| Damage::UnreadableRecords(error.to_string()))
+}

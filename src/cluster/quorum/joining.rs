@@ -1,0 +1,267 @@
+//! Forming a cluster without a format step, and telling a misconfigured node what is wrong.
+//!
+//! A node without a leader asks all listed voters to let it join. If all of them answer that they are empty too, the one
+//! with the lowest id founds a quorum of one. Everybody else writes nothing until a leader sends a snapshot.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::RngExt;
+use tracing::{info, warn};
+
+use super::log::RaftLog;
+use super::messages::{Body, Refusal, Sender};
+use super::state::{RaftId, State};
+use super::{Quorum, QuorumError, raw_node};
+use crate::base::{NodeId, TopicId};
+use crate::cluster::image::MetadataImage;
+use crate::cluster::store::MetadataFiles;
+use crate::config::Endpoint;
+
+const JOIN_INTERVAL: Duration = Duration::from_millis(100);
+/// A voter that has not replied for longer counts as unreachable.
+const REPLY_AGE_MAX: Duration = Duration::from_secs(2);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Joining {
+    next_request: Duration,
+    next_warning: Duration,
+    /// From the listed voters.
+    replies: BTreeMap<NodeId, Reply>,
+    /// On the leader: who asks for the id of a member, and since when.
+    pub claims: BTreeMap<NodeId, (RaftId, Duration)>,
+}
+
+struct Reply {
+    at: Duration,
+    is_empty: bool,
+    refusal: Option<Refusal>,
+}
+
+impl<F: MetadataFiles> Quorum<F> {
+    /// Why this node is not a full member of a working quorum.
+    pub fn waiting_for(&self) -> Option<String> {
+        if self.is_settled() {
+            let membership = &self.state().membership;
+            let is_listed = self.listed_address(self.settings.node).is_some();
+            return (is_listed && !membership.voters.contains(&self.id()))
+                .then(|| "catching up to become a voter".to_owned());
+        }
+        let problem = |(node, address): &(NodeId, Endpoint)| match self.reply_of(*node) {
+            None => Some(format!("node {node} at {address} does not answer")),
+            Some(Reply {
+                refusal: Some(refusal),
+                ..
+            }) => Some(format!(
+                "node {node} at {address} refuses: {}",
+                refusal.reason
+            )),
+            Some(reply) => (reply.is_empty && self.is_formed())
+                .then(|| format!("node {node} at {address} has lost its data and cannot vote")),
+        };
+        let problems: Vec<String> = self.other_voters().filter_map(problem).collect();
+        Some(match problems.is_empty() {
+            true => "waiting for a quorum: the voters have not elected a controller".to_owned(),
+            false => format!("waiting for a quorum: {}", problems.join("; ")),
+        })
+    }
+
+    fn is_settled(&self) -> bool {
+        self.leader().is_some() && self.is_formed()
+    }
+
+    pub(super) fn other_voters(&self) -> impl Iterator<Item = &(NodeId, Endpoint)> {
+        self.settings
+            .cluster
+            .voters
+            .iter()
+            .filter(|(node, _)| *node != self.settings.node)
+    }
+
+    fn reply_of(&self, node: NodeId) -> Option<&Reply> {
+        self.joining
+            .replies
+            .get(&node)
+            .filter(|reply| self.now <= reply.at + REPLY_AGE_MAX)
+    }
+
+    fn sorted_voters(&self) -> Vec<(NodeId, Endpoint)> {
+        let mut voters = self.settings.cluster.voters.clone();
+        voters.sort();
+        voters
+    }
+
+    pub(super) fn ask_to_join(&mut self) {
+        if self.is_settled() || self.now < self.joining.next_request {
+            return;
+        }
+        self.joining.next_request = self.now + JOIN_INTERVAL;
+        for (to, address) in self.other_voters().cloned().collect::<Vec<_>>() {
+            self.send_to(
+                address,
+                Body::Join {
+                    voters: self.sorted_voters(),
+                    to,
+                },
+            );
+        }
+    }
+
+    /// Why nothing from this sender counts.
+    pub(super) fn objection_to(&self, from: &Sender) -> Option<String> {
+        let (node, address) = (from.node, &from.address);
+        if let (Some(theirs), Some(ours)) = (&from.cluster_id, self.identity())
+            && *theirs != ours.cluster_id
+        {
+            return Some(format!(
+                "the data directory of node {node} has cluster id {theirs}, but node {} has cluster id {}; check log.dirs and controller.quorum.voters",
+                self.settings.node, ours.cluster_id
+            ));
+        }
+        let listed = self
+            .listed_address(node)
+            .filter(|listed| *listed != address)?;
+        Some(format!(
+            "duplicate node id: the process at {address} has node.id {node}, which controller.quorum.voters gives to {listed}; give each node its own node.id, and all the same voters"
+        ))
+    }
+
+    pub(super) fn handle_join(
+        &mut self,
+        from: &Sender,
+        voters: &[(NodeId, Endpoint)],
+        asked: NodeId,
+    ) -> Result<(), QuorumError> {
+        let (node, own_voters) = (self.settings.node, self.sorted_voters());
+        let mut reason = self.objection_to(from).or_else(|| {
+(asked != node).then(|| format!("controller.quorum.voters of node {} lists the address of node {node} for node {asked}; correct it", from.node))
+});
+        // Once a node is a member, the log decides who votes.
+        let is_member = reason.is_none()
+            && self.is_formed()
+            && self.state().membership.nodes.contains_key(&from.id);
+        if reason.is_none() && voters != own_voters {
+            let text = |voters: &[(NodeId, Endpoint)]| {
+                voters
+                    .iter()
+                    .map(|(id, address)| format!("{id}@{address}"))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            };
+            reason = Some(format!(
+                "controller.quorum.voters disagree: node {} has {}, but node {node} has {}; use the same list on all nodes",
+                from.node,
+                text(voters),
+                text(&own_voters)
+            ));
+        }
+        if reason.is_none() || is_member {
+            self.heard(from);
+            if self.is_sole_voter() && !self.is_leader() {
+                self.raft.campaign()?;
+            }
+            reason = reason.or(self.admit(from));
+        }
+        if let Some(reason) = &reason
+            && self.now >= self.joining.next_warning
+        {
+            self.joining.next_warning = self.now + WARNING_INTERVAL;
+            warn!(
+                reason = printable(reason),
+                "a node does not fit this cluster"
+            );
+        }
+        let refusal = reason.map(|reason| Refusal {
+            reason,
+            is_final: self.is_settled() && !is_member,
+        });
+        self.send_to(
+            from.address.clone(),
+            Body::JoinReply {
+                to: from.id,
+                asked,
+                refusal,
+            },
+        );
+        Ok(())
+    }
+
+    pub(super) fn handle_join_reply(
+        &mut self,
+        from: &Sender,
+        asked: NodeId,
+        refusal: Option<Refusal>,
+    ) -> Result<(), QuorumError> {
+        if self.is_settled() || self.listed_address(asked).is_none() {
+            return Ok(());
+        }
+        let refusal = refusal.map(|it| Refusal {
+            reason: printable(&it.reason),
+            ..it
+        });
+        self.joining.replies.insert(
+            asked,
+            Reply {
+                at: self.now,
+                is_empty: from.cluster_id.is_none(),
+                refusal,
+            },
+        );
+        let refusals: Vec<&Refusal> = self
+            .other_voters()
+            .filter_map(|(node, _)| self.reply_of(*node)?.refusal.as_ref())
+            .filter(|it| it.is_final)
+            .collect();
+        // One stranger at a voter's address must not stop a node that has data.
+        let needed = if self.stored.is_some() {
+            self.other_voters().count() / 2 + 1
+        } else {
+            1
+        };
+        if refusals.len() >= needed {
+            return Err(QuorumError::Refused(refusals[0].reason.clone()));
+        }
+        let is_first = self
+            .sorted_voters()
+            .first()
+            .is_some_and(|(node, _)| *node == self.settings.node);
+        let all_are_empty = self.other_voters().all(|(node, _)| {
+            self.reply_of(*node)
+                .is_some_and(|it| it.is_empty && it.refusal.is_none())
+        });
+        if is_first && all_are_empty && self.stored.is_none() && self.raft.raft.term == 0 {
+            self.found_cluster()?;
+            info!(cluster_id = %self.image().cluster_id(), "all voters are empty; founded a new cluster");
+        }
+        Ok(())
+    }
+
+    pub(super) fn found_cluster(&mut self) -> Result<(), QuorumError> {
+        let image = MetadataImage::empty(&self.new_uuid());
+        self.raft = raw_node(
+            self.id(),
+            RaftLog::new(State::founded(self.id(), self.settings.node, image)),
+        )?;
+        self.write_snapshot()
+    }
+
+    /// As Kafka makes them: none begins like a command line option.
+    pub(super) fn new_uuid(&mut self) -> String {
+        loop {
+            let id = TopicId(uuid::Builder::from_random_bytes(self.random.random()).into_uuid())
+                .to_string();
+            if !id.starts_with('-') {
+                return id;
+            }
+        }
+    }
+}
+
+/// A peer's text, for a log or a terminal.
+fn printable(text: &str) -> String {
+    text.chars()
+        .filter(|it| !it.is_control())
+        .take(2000)
+        .collect()
+}

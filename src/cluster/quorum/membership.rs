@@ -1,0 +1,136 @@
+//! The leader's changes of the membership. Every node joins as a learner. A listed voter is promoted when it has caught
+//! up, and replaces the voter that it was before its disk was wiped.
+
+use tracing::{info, warn};
+
+use super::messages::Sender;
+use super::state::{MembershipChange, RaftId, encode};
+use super::{MEMBERS_MAX, Quorum};
+use crate::base::NodeId;
+use crate::cluster::store::MetadataFiles;
+
+/// A learner may be so many entries behind and still be promoted.
+const PROMOTION_LAG_MAX: u64 = 8;
+
+impl<F: MetadataFiles> Quorum<F> {
+    /// Asks the voter that is furthest along, among those that `may_lead`, to take over. False if there is none.
+    pub fn transfer_leadership(&mut self, may_lead: impl Fn(NodeId) -> bool) -> bool {
+        let voters = self.state().membership.voters.iter().copied();
+        let successor = voters
+            .filter(|id| {
+                *id != self.id() && !self.is_silent(*id) && self.node_of(*id).is_some_and(&may_lead)
+            })
+            .max_by_key(|id| self.matched(*id));
+        if let Some(successor) = successor
+            && self.is_leader()
+            && self.raft.raft.lead_transferee.is_none()
+        {
+            self.raft.transfer_leader(successor);
+        }
+        successor.is_some()
+    }
+
+    /// Takes a step towards making the sender a learner. Returns why it cannot become one.
+    pub(super) fn admit(&mut self, from: &Sender) -> Option<String> {
+        let membership = &self.raft.store().state.membership;
+        if !self.is_leader() || from.id == 0 || membership.nodes.contains_key(&from.id) {
+            return None;
+        }
+        let (node, timeout) = (from.node, self.settings.cluster.election_timeout);
+        let holder = membership
+            .nodes
+            .iter()
+            .find(|(id, holds)| **holds == node && !self.is_silent(**id));
+        if let Some((&holder, _)) = holder {
+            let claim = self
+                .joining
+                .claims
+                .entry(node)
+                .or_insert((from.id, self.now));
+            if claim.0 != from.id {
+                *claim = (from.id, self.now);
+            }
+            // A wiped node that restarts quickly is no duplicate: its old self is not heard any more.
+            let is_duplicate = holder == self.raft.raft.id
+                || self.peers.get(&holder).is_some_and(|it| {
+                    it.heard_at > claim.1 + self.settings.cluster.session_timeout + timeout
+                });
+            return is_duplicate.then(|| format!("duplicate node id: node.id {node} is in use by a running node with another data directory; give each node its own node.id"));
+        }
+        let abandoned = membership.learners().find(|(_, holds)| *holds == node);
+        let change = match abandoned {
+            Some((id, _)) => MembershipChange::RemoveLearner(id),
+            None if membership.nodes.len() >= MEMBERS_MAX => {
+                return Some(format!("a cluster has at most {MEMBERS_MAX} nodes"));
+            }
+            None => MembershipChange::AddLearner(from.id, node),
+        };
+        if self.may_append() && membership.outgoing.is_empty() {
+            if abandoned.is_none() {
+                info!(%node, "adding a learner to the quorum");
+            }
+            self.propose_change(&change);
+        }
+        None
+    }
+
+    pub(super) fn change_membership(&mut self) {
+        if !self.may_append() {
+            return;
+        }
+        let membership = &self.state().membership;
+        if !membership.outgoing.is_empty() {
+            return self.propose_change(&MembershipChange::LeaveJoint);
+        }
+        let is_due = |(id, node): &(RaftId, NodeId)| {
+            let has_caught_up = self.matched(*id)
+                > self.state().index.saturating_sub(PROMOTION_LAG_MAX)
+                && !self.is_silent(*id);
+            self.listed_address(*node).is_some()
+                && has_caught_up
+                && membership
+                    .voter_of(*node)
+                    .is_none_or(|former| self.is_silent(former))
+        };
+        let (promote, nodes): (Vec<RaftId>, Vec<NodeId>) =
+            membership.learners().filter(is_due).unzip();
+        // The first voters come together: two of three would be less available than one.
+        if promote.is_empty() || (!self.is_formed() && promote.len() < self.other_voters().count())
+        {
+            return;
+        }
+        let remove = nodes
+            .iter()
+            .filter_map(|node| membership.voter_of(*node))
+            .collect();
+        info!(nodes = ?nodes.iter().map(|node| node.0).collect::<Vec<_>>(), "promoting learners to voters");
+        self.propose_change(&MembershipChange::EnterJoint { promote, remove });
+    }
+
+    fn propose_change(&mut self, change: &MembershipChange) {
+        if let Err(error) = self
+            .raft
+            .propose_conf_change(encode(change), change.to_raft())
+        {
+            warn!(%error, "cannot change the quorum's members now");
+        }
+    }
+
+    fn matched(&self, id: RaftId) -> u64 {
+        self.raft
+            .raft
+            .prs()
+            .get(id)
+            .map_or(0, |progress| progress.matched)
+    }
+
+    /// Only a leader hears the others regularly, so silence counts from the election.
+    fn is_silent(&self, id: RaftId) -> bool {
+        let elected_at = self.announced.2;
+        let heard_at = self
+            .peers
+            .get(&id)
+            .map_or(elected_at, |peer| peer.heard_at.max(elected_at));
+        id != self.id() && self.now > heard_at + 2 * self.settings.cluster.election_timeout
+    }
+}

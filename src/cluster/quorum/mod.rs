@@ -1,0 +1,407 @@
+//! The metadata quorum: one Raft group, by raft-rs, which no other module names. A single node is a quorum of one.
+//!
+//! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
+//! (first start and migration), this file, [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
+//! [`membership`] (learners and voters).
+//!
+//! Deliberately absent: clocks, sockets and threads. Calls block on the files.
+
+pub(super) mod directory;
+pub(super) mod file;
+mod joining;
+mod log;
+mod membership;
+mod messages;
+mod proposals;
+mod ready;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::prelude::MessageType;
+use raft::{RawNode, SnapshotStatus, StateRole};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::identity::{DataDirectoryError, Identity};
+use super::image::MetadataImage;
+use super::store::{MetadataFiles, SnapshotPolicy, StoreError};
+use crate::base::NodeId;
+use crate::config::Endpoint;
+use crate::config::cluster::ClusterConfig;
+use directory::Stored;
+use log::RaftLog;
+use messages::{Body, RaftMessage, Sender};
+use state::{RaftId, State};
+
+pub(crate) use messages::Message;
+pub(crate) use proposals::Outcome;
+
+const TICKS_PER_ELECTION: usize = 10;
+const TICKS_PER_HEARTBEAT: usize = 2;
+const APPEND_BYTES_MAX: u64 = 1 << 20;
+/// A snapshot that is not acknowledged within so many election timeouts is sent again.
+const SNAPSHOT_TIMEOUTS: u32 = 4;
+/// Nodes that a quorum may have. Further ones are not let in.
+const MEMBERS_MAX: usize = 1024;
+
+#[derive(Debug, Clone)]
+pub(crate) struct QuorumSettings {
+    pub node: NodeId,
+    pub data_dir: PathBuf,
+    pub cluster: ClusterConfig,
+    pub policy: SnapshotPolicy,
+    /// Different for each start: ids and election timeouts come from it.
+    pub seed: u64,
+}
+
+/// The process must end with this message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QuorumError {
+    #[error(transparent)]
+    Directory(#[from] DataDirectoryError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the metadata quorum cannot start: {0}")]
+    Raft(#[from] raft::Error),
+    #[error("this node cannot join the cluster: {0}")]
+    Refused(String),
+    #[error(
+        "this data directory belongs to a cluster of several nodes; start it with that cluster's controller.quorum.voters"
+    )]
+    NoVoters,
+    #[error(
+        "this node's metadata lacks entries that it has acknowledged, as after restoring an old copy; move its data directory away and start it empty, and it copies everything from the others"
+    )]
+    LostEntries,
+    #[error(
+        "a committed metadata entry cannot be applied ({0:?}); run the same release on all nodes"
+    )]
+    Unreadable(String),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct QuorumStatus {
+    pub term: u64,
+    pub leader: Option<NodeId>,
+    pub voters: Vec<NodeId>,
+    pub learners: Vec<NodeId>,
+}
+
+/// A node of this cluster, or an empty one, that was heard.
+struct Peer {
+    node: NodeId,
+    address: Endpoint,
+    heard_at: Duration,
+}
+
+pub(crate) struct Quorum<F: MetadataFiles> {
+    files: F,
+    settings: QuorumSettings,
+    random: StdRng,
+    raft: RawNode<RaftLog>,
+    /// `None` until an empty node has founded a cluster or received a snapshot.
+    stored: Option<Stored<F>>,
+    now: Duration,
+    next_tick: Duration,
+    election_ticks: usize,
+    /// The leader and term that were logged last, and when.
+    announced: (RaftId, u64, Duration),
+    peers: BTreeMap<RaftId, Peer>,
+    snapshots_sent: BTreeMap<RaftId, Duration>,
+    joining: joining::Joining,
+    proposals: proposals::Proposals,
+    outbox: Vec<(Endpoint, Message)>,
+}
+
+impl<F: MetadataFiles + Clone> Quorum<F> {
+    /// The caller holds the directory's lock. A single node is its own controller when this returns.
+    pub fn open(files: F, settings: QuorumSettings, now: Duration) -> Result<Self, QuorumError> {
+        let mut random = StdRng::seed_from_u64(settings.seed);
+        let new_id = random.random_range(1..=RaftId::MAX);
+        let (stored, raft) = match directory::open(&files, &settings, new_id)? {
+            Some((stored, contents)) => (Some(stored), raw_node(contents.id, contents.log)?),
+            None => (None, raw_node(new_id, RaftLog::new(State::empty()))?),
+        };
+        let mut quorum = Self {
+            files,
+            settings,
+            random,
+            raft,
+            stored,
+            now,
+            next_tick: now,
+            election_ticks: TICKS_PER_ELECTION,
+            announced: (0, 0, now),
+            peers: BTreeMap::new(),
+            snapshots_sent: BTreeMap::new(),
+            joining: Default::default(),
+            proposals: Default::default(),
+            outbox: Vec::new(),
+        };
+        quorum.process_ready()?;
+        if !quorum.is_clustered() {
+            if quorum.stored.is_none() {
+                quorum.found_cluster()?;
+            }
+            if !quorum.is_sole_voter() {
+                return Err(QuorumError::NoVoters);
+            }
+            quorum.raft.campaign()?;
+            quorum.process_ready()?;
+            // A promotion of other voters may have been in the log.
+            if !quorum.is_sole_voter() {
+                return Err(QuorumError::NoVoters);
+            }
+        }
+        Ok(quorum)
+    }
+}
+
+impl<F: MetadataFiles> Quorum<F> {
+    /// Lets time pass. A pause of the process counts as one Raft tick, so it starts no election by itself.
+    pub fn tick(&mut self, now: Duration) {
+        self.now = now;
+        if !self.is_clustered() || now < self.next_tick {
+            return;
+        }
+        let timeout = self.settings.cluster.election_timeout;
+        let period = timeout / TICKS_PER_ELECTION as u32;
+        self.next_tick = (self.next_tick + period).max(now + period / 2);
+        if self.raft.raft.election_elapsed == 0 {
+            self.election_ticks = self
+                .random
+                .random_range(TICKS_PER_ELECTION..2 * TICKS_PER_ELECTION);
+        }
+        self.raft
+            .raft
+            .set_randomized_election_timeout(self.election_ticks);
+        // A sole voter writes nothing until somebody wants to join: it may be in the wrong cluster.
+        if self.is_leader() || !self.is_sole_voter() {
+            self.raft.tick();
+        }
+        for (id, _) in self.snapshots_sent.extract_if(.., |_, sent_at| {
+            now > *sent_at + SNAPSHOT_TIMEOUTS * timeout
+        }) {
+            self.raft.report_snapshot(id, SnapshotStatus::Failure);
+        }
+        self.ask_to_join();
+    }
+
+    /// Follow it with [`Quorum::poll`].
+    pub fn handle_message(&mut self, Message { from, body }: Message) -> Result<(), QuorumError> {
+        match body {
+            Body::Join { voters, to } => self.handle_join(&from, &voters, to)?,
+            Body::JoinReply { to, asked, refusal } if to == self.id() => {
+                self.handle_join_reply(&from, asked, refusal)?
+            }
+            Body::JoinReply { .. } => {}
+            _ if self.objection_to(&from).is_some() => {}
+            Body::Raft(message) => self.step(&from, *message)?,
+            Body::Propose(proposal) => self.enqueue(from.id, proposal),
+            Body::Refuse { proposal, reason } => {
+                self.proposals.settle(proposal, Outcome::Refused(reason))
+            }
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, from: &Sender, message: RaftMessage) -> Result<(), QuorumError> {
+        let last_index = self.raft.raft.raft_log.last_index();
+        let Some(message) = Some(message)
+            .filter(|it| it.to == self.id())
+            .and_then(|it| it.checked(from.id, last_index))
+        else {
+            return Ok(());
+        };
+        self.heard(from);
+        match (message.msg_type, &mut self.stored) {
+            (MessageType::MsgHeartbeat, _)
+                if message.commit > last_index && message.term >= self.raft.raft.term =>
+            {
+                return Err(QuorumError::LostEntries);
+            }
+            (MessageType::MsgAppend, Some(stored)) => {
+                let bytes = message
+                    .entries
+                    .iter()
+                    .map(raft::util::entry_approximate_size)
+                    .sum();
+                match stored.file.reserve(bytes, true) {
+                    // The leader sends it again.
+                    Err(error) if error.is_refusal() => return Ok(()),
+                    reserved => reserved?,
+                }
+            }
+            // An empty node has no file to keep a vote in.
+            (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote, None) => return Ok(()),
+            _ => {}
+        }
+        // It fails only for a response from a node that is no member any more.
+        let _ = self.raft.step(message);
+        Ok(())
+    }
+
+    /// Flushes and applies what the calls before have led to, and returns the messages to send.
+    pub fn poll(&mut self) -> Result<Vec<(Endpoint, Message)>, QuorumError> {
+        loop {
+            self.process_ready()?;
+            self.send_proposal();
+            self.change_membership();
+            self.append_next_proposal()?;
+            if !self.raft.has_ready() {
+                return Ok(std::mem::take(&mut self.outbox));
+            }
+        }
+    }
+
+    pub fn image(&self) -> &Arc<MetadataImage> {
+        &self.state().image
+    }
+
+    /// `None` until an empty node has joined a cluster.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.stored.as_ref().map(|stored| &stored.identity)
+    }
+
+    /// The term in which this node leads a formed quorum, once it has applied all entries of earlier terms.
+    pub fn controller_term(&self) -> Option<u64> {
+        let term = self.raft.raft.term;
+        (self.is_leader() && self.is_formed() && self.state().term == term).then_some(term)
+    }
+
+    /// The controller listener of the leader, if that is another node.
+    pub fn leader_address(&self) -> Option<&Endpoint> {
+        self.address_of(self.leader()?)
+            .filter(|_| !self.is_leader())
+    }
+
+    pub fn status(&self) -> QuorumStatus {
+        let membership = &self.state().membership;
+        let mut voters: Vec<NodeId> = membership
+            .voters
+            .iter()
+            .filter_map(|id| self.node_of(*id))
+            .collect();
+        let mut learners: Vec<NodeId> = membership.learners().map(|(_, node)| node).collect();
+        voters.sort();
+        learners.sort();
+        QuorumStatus {
+            term: self.raft.raft.term,
+            leader: self.leader().and_then(|id| self.node_of(id)),
+            voters,
+            learners,
+        }
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.raft.raft.state == StateRole::Leader
+    }
+
+    /// A learner never starts an election, so Raft alone would keep its last leader for ever.
+    fn leader(&self) -> Option<RaftId> {
+        let raft = &self.raft.raft;
+        Some(raft.leader_id)
+            .filter(|id| *id != 0 && raft.election_elapsed <= 2 * TICKS_PER_ELECTION)
+    }
+
+    fn id(&self) -> RaftId {
+        self.raft.raft.id
+    }
+
+    fn state(&self) -> &State {
+        &self.raft.store().state
+    }
+
+    fn is_clustered(&self) -> bool {
+        self.settings.cluster.is_clustered()
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        self.state().membership.voters.iter().eq([&self.id()])
+    }
+
+    /// Whether the listed voters have been promoted.
+    fn is_formed(&self) -> bool {
+        !self.is_clustered() || self.state().membership.voters.len() > 1
+    }
+
+    fn node_of(&self, id: RaftId) -> Option<NodeId> {
+        self.state()
+            .membership
+            .nodes
+            .get(&id)
+            .copied()
+            .or_else(|| Some(self.peers.get(&id)?.node))
+    }
+
+    fn listed_address(&self, node: NodeId) -> Option<&Endpoint> {
+        self.settings
+            .cluster
+            .voters
+            .iter()
+            .find(|(id, _)| *id == node)
+            .map(|(_, address)| address)
+    }
+
+    fn address_of(&self, id: RaftId) -> Option<&Endpoint> {
+        let node = self.node_of(id)?;
+        self.listed_address(node)
+            .or_else(|| Some(&self.peers.get(&id)?.address))
+            .or_else(|| self.image().registration(node)?.controller.as_ref())
+    }
+
+    fn heard(&mut self, from: &Sender) {
+        if self.peers.len() >= 2 * MEMBERS_MAX {
+            let members = &self.raft.store().state.membership.nodes;
+            self.peers.retain(|id, _| members.contains_key(id));
+        }
+        self.peers.insert(
+            from.id,
+            Peer {
+                node: from.node,
+                address: from.address.clone(),
+                heard_at: self.now,
+            },
+        );
+    }
+
+    fn send(&mut self, to: RaftId, body: Body) {
+        if let Some(address) = self.address_of(to).cloned() {
+            self.send_to(address, body);
+        }
+    }
+
+    fn send_to(&mut self, address: Endpoint, body: Body) {
+        let Some(own) = &self.settings.cluster.controller_listener else {
+            return;
+        };
+        let from = Sender {
+            id: self.id(),
+            node: self.settings.node,
+            address: own.advertised.clone(),
+            cluster_id: self.identity().map(|it| it.cluster_id.clone()),
+        };
+        self.outbox.push((address, Message { from, body }));
+    }
+}
+
+fn raw_node(id: RaftId, log: RaftLog) -> raft::Result<RawNode<RaftLog>> {
+    let config = raft::Config {
+        id,
+        applied: log.state.index,
+        election_tick: TICKS_PER_ELECTION,
+        heartbeat_tick: TICKS_PER_HEARTBEAT,
+        max_size_per_msg: APPEND_BYTES_MAX,
+        max_inflight_msgs: 16,
+        check_quorum: true,
+        pre_vote: true,
+        ..raft::Config::default()
+    };
+    RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!()))
+}

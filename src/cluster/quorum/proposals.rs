@@ -1,0 +1,216 @@
+//! Changes from any node, by compare-and-swap on the image version.
+//!
+//! A proposal can take effect only once, so it is simply sent again until the proposer's own log shows its outcome. The
+//! leader appends one at a time, and takes proposers in turn.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use rand::RngExt;
+
+use super::messages::Body;
+use super::state::{Proposal, RaftId, encode, entries_json};
+use super::{Quorum, QuorumError};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::records::MetadataRecord;
+use crate::cluster::store::MetadataFiles;
+
+/// How long the leader keeps the turn of a proposer that has to decide again. Without it, a node far from the leader
+/// would lose every race.
+const TURN_TIME_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Applied,
+    /// Another change came first; decide again.
+    Conflict,
+    /// The leader's disk is full.
+    Refused(String),
+    /// A snapshot has replaced the entries that would tell.
+    Unknown,
+}
+
+#[derive(Default)]
+pub(super) struct Proposals {
+    own: Option<Own>,
+    outcome: Option<Outcome>,
+    /// On the leader: the newest proposal of each proposer.
+    queue: VecDeque<(RaftId, Proposal)>,
+    turn_ends_at: Option<Duration>,
+    last_appended: Option<(u64, u64)>,
+}
+
+struct Own {
+    proposal: Proposal,
+    /// May use up the file's reserve on a full disk.
+    is_essential: bool,
+    /// In which term, and when.
+    sent: Option<(u64, Duration)>,
+}
+
+impl Proposals {
+    pub fn settle(&mut self, id: u64, outcome: Outcome) {
+        if self.own.take_if(|own| own.proposal.id == id).is_some() {
+            self.outcome = Some(outcome);
+        }
+    }
+
+    pub fn overtaken(&mut self, version: i64, outcome: Outcome) {
+        if self
+            .own
+            .take_if(|own| own.proposal.base_version < version)
+            .is_some()
+        {
+            self.outcome = Some(outcome);
+        }
+    }
+}
+
+impl<F: MetadataFiles> Quorum<F> {
+    /// Proposes entries that were decided on the current image, in place of any earlier proposal. Without entries it is a
+    /// barrier: it is applied only if that image is the newest of the cluster.
+    pub fn propose(&mut self, entries: &[MetadataEntry]) {
+        self.withdraw();
+        if entries.is_empty() && !self.is_clustered() {
+            self.proposals.outcome = Some(Outcome::Applied);
+            return;
+        }
+        let needs_space = |entry: &MetadataEntry| {
+            matches!(
+                entry,
+                MetadataEntry::GroupConfigsReplaced { .. }
+                    | MetadataEntry::Record(
+                        MetadataRecord::TopicCreated { .. }
+                            | MetadataRecord::PartitionsAdded { .. }
+                    )
+            )
+        };
+        let proposal = Proposal {
+            id: self.random.random(),
+            base_version: self.image().version(),
+            entries: entries_json(entries),
+        };
+        self.proposals.own = Some(Own {
+            proposal,
+            is_essential: !entries.iter().any(needs_space),
+            sent: None,
+        });
+    }
+
+    /// Stops sending the proposal. It may still take effect.
+    pub fn withdraw(&mut self) {
+        (self.proposals.own, self.proposals.outcome) = (None, None);
+    }
+
+    pub fn take_outcome(&mut self) -> Option<Outcome> {
+        self.proposals.outcome.take()
+    }
+
+    pub(super) fn send_proposal(&mut self) {
+        let (Some(leader), Some(own)) = (self.leader(), &mut self.proposals.own) else {
+            return;
+        };
+        let term = self.raft.raft.term;
+        if own.sent.is_some_and(|(sent_in, at)| {
+            sent_in == term && self.now < at + self.settings.cluster.election_timeout
+        }) {
+            return;
+        }
+        own.sent = Some((term, self.now));
+        let proposal = own.proposal.clone();
+        if self.is_leader() {
+            self.enqueue(leader, proposal);
+        } else {
+            self.send(leader, Body::Propose(proposal));
+        }
+    }
+
+    pub(super) fn enqueue(&mut self, from: RaftId, proposal: Proposal) {
+        if !self.state().membership.nodes.contains_key(&from)
+            || self.proposals.last_appended == Some((proposal.id, self.raft.raft.term))
+        {
+            return;
+        }
+        match self
+            .proposals
+            .queue
+            .iter_mut()
+            .find(|(proposer, _)| *proposer == from)
+        {
+            Some((_, queued)) if queued.base_version > proposal.base_version => {}
+            Some((_, queued)) => *queued = proposal,
+            None => self.proposals.queue.push_back((from, proposal)),
+        }
+    }
+
+    /// Whether this node leads, has applied its whole log, and is not handing over.
+    pub(super) fn may_append(&self) -> bool {
+        self.is_leader()
+            && self.state().index == self.raft.raft.raft_log.last_index()
+            && self.raft.raft.lead_transferee.is_none()
+    }
+
+    pub(super) fn append_next_proposal(&mut self) -> Result<(), QuorumError> {
+        if !self.is_leader() {
+            self.proposals.queue.clear();
+            self.proposals.turn_ends_at = None;
+        }
+        while self.may_append()
+            && let Some((from, proposal)) = self.proposals.queue.pop_front()
+        {
+            if proposal.base_version == self.image().version() {
+                self.append(from, &proposal)?;
+            } else if self.now
+                < *self
+                    .proposals
+                    .turn_ends_at
+                    .get_or_insert(self.now + TURN_TIME_MAX)
+            {
+                self.proposals.queue.push_front((from, proposal));
+                break;
+            }
+            self.proposals.turn_ends_at = None;
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, from: RaftId, proposal: &Proposal) -> Result<(), QuorumError> {
+        let data = encode(proposal);
+        let is_own = from == self.id();
+        let is_essential = !is_own
+            || self
+                .proposals
+                .own
+                .as_ref()
+                .is_some_and(|own| own.is_essential);
+        let refusal = match self
+            .stored
+            .as_mut()
+            .map(|stored| stored.file.reserve(data.len(), is_essential))
+        {
+            Some(Err(error)) if error.is_refusal() => Some(error.to_string()),
+            Some(Err(error)) => return Err(error.into()),
+            _ if is_own => None,
+            // Once committed, an entry that does not fit would stop every node.
+            _ => proposal.applied_to(self.image()).err(),
+        };
+        match refusal {
+            Some(reason) if is_own => self.proposals.settle(proposal.id, Outcome::Refused(reason)),
+            Some(reason) => self.send(
+                from,
+                Body::Refuse {
+                    proposal: proposal.id,
+                    reason,
+                },
+            ),
+            None => {
+                self.proposals.last_appended = self
+                    .raft
+                    .propose(Vec::new(), data)
+                    .ok()
+                    .map(|()| (proposal.id, self.raft.raft.term));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! Carries out what Raft has decided: flush, then send and apply.
+//!
+//! **Invariant:** the commit index is flushed before an entry is applied. Startup puts folders aside that its image does
+//! not know, so that image must be at least as new as any that the shards have seen.
+
+use raft::prelude::{Entry, EntryType, MessageType};
+use tracing::{info, warn};
+
+use super::file::{QuorumFile, path_in};
+use super::log::RaftLog;
+use super::messages::{Body, RaftMessage};
+use super::state::{MembershipChange, State};
+use super::{Outcome, Quorum, QuorumError, directory};
+use crate::cluster::identity::Identity;
+use crate::cluster::store::MetadataFiles;
+
+impl<F: MetadataFiles> Quorum<F> {
+    pub(super) fn process_ready(&mut self) -> Result<(), QuorumError> {
+        if !self.raft.has_ready() {
+            return Ok(());
+        }
+        let applied_before = self.state().index;
+        while self.raft.has_ready() {
+            let mut ready = self.raft.ready();
+            let mut hard_state = self.raft.raft.hard_state();
+            if let Some(last) = ready.entries().last().filter(|_| !self.is_clustered()) {
+                // On a single node the flush of an entry is its commit.
+                hard_state.commit = last.index;
+            }
+            if ready.snapshot().is_empty() {
+                self.save(hard_state, ready.entries())?;
+            } else {
+                let mut log = RaftLog::new(
+                    State::decode(&ready.snapshot().data).map_err(QuorumError::Unreadable)?,
+                );
+                log.hard_state = hard_state;
+                log.append(ready.entries());
+                *self.raft.mut_store() = log;
+                self.write_snapshot()?;
+                self.proposals
+                    .overtaken(self.image().version(), Outcome::Unknown);
+            }
+            self.send_raft(ready.take_messages());
+            self.send_raft(ready.take_persisted_messages());
+            self.apply(ready.take_committed_entries())?;
+            let mut light = self.raft.advance(ready);
+            self.save(self.raft.raft.hard_state(), &[])?;
+            self.send_raft(light.take_messages());
+            self.apply(light.take_committed_entries())?;
+            self.raft.advance_apply();
+        }
+        self.announce_leader();
+        let applied_count = self.raft.store().applied_count();
+        if self.state().index > applied_before
+            && self
+                .stored
+                .as_ref()
+                .is_some_and(|it| it.file.is_snapshot_due(applied_count))
+        {
+            match self.write_snapshot() {
+                Err(QuorumError::Store(error)) if error.is_refusal() => {
+                    warn!(%error, "no metadata snapshot was written")
+                }
+                written => written?,
+            }
+        }
+        Ok(())
+    }
+
+    fn save(
+        &mut self,
+        hard_state: raft::prelude::HardState,
+        entries: &[Entry],
+    ) -> Result<(), QuorumError> {
+        let log = self.raft.mut_store();
+        if hard_state == log.hard_state && entries.is_empty() {
+            return Ok(());
+        }
+        // An empty node has only a term, and takes another Raft id if it starts again.
+        if let Some(stored) = &mut self.stored {
+            stored.file.append(&hard_state, entries)?;
+        }
+        log.hard_state = hard_state;
+        log.append(entries);
+        Ok(())
+    }
+
+    /// The first one makes an empty directory a member of the image's cluster.
+    pub(super) fn write_snapshot(&mut self) -> Result<(), QuorumError> {
+        let id = self.id();
+        if let Some(stored) = &mut self.stored {
+            stored.file = QuorumFile::create(
+                &self.files,
+                path_in(&self.settings.data_dir),
+                id,
+                self.raft.store(),
+                self.settings.policy,
+            )?;
+        } else {
+            let identity = Identity {
+                node_id: self.settings.node,
+                cluster_id: self.image().cluster_id().to_string(),
+                directory_id: self.new_uuid(),
+            };
+            self.stored = Some(directory::create(
+                &self.files,
+                &self.settings,
+                identity,
+                id,
+                self.raft.store(),
+            )?);
+        }
+        self.raft.mut_store().compact();
+        Ok(())
+    }
+
+    fn send_raft(&mut self, messages: Vec<raft::prelude::Message>) {
+        for message in messages {
+            if message.msg_type == MessageType::MsgSnapshot {
+                self.snapshots_sent.insert(message.to, self.now);
+            }
+            if let Some(message) = RaftMessage::new(&message) {
+                self.send(message.to, Body::Raft(Box::new(message)));
+            }
+        }
+    }
+
+    fn apply(&mut self, entries: Vec<Entry>) -> Result<(), QuorumError> {
+        for entry in entries {
+            if entry.entry_type != EntryType::EntryNormal {
+                let change: MembershipChange = postcard::from_bytes(&entry.context)
+                    .map_err(|error| QuorumError::Unreadable(error.to_string()))?;
+                // A change that Raft refuses is refused on all nodes.
+                if let Ok(conf) = self.raft.apply_conf_change(&change.to_raft()) {
+                    self.raft.mut_store().state.membership.follow(&change, conf);
+                }
+            } else if let Some(proposal) = self
+                .raft
+                .mut_store()
+                .state
+                .apply(&entry.data)
+                .map_err(QuorumError::Unreadable)?
+            {
+                self.proposals.settle(proposal, Outcome::Applied);
+                self.proposals
+                    .overtaken(self.image().version(), Outcome::Conflict);
+            }
+            let state = &mut self.raft.mut_store().state;
+            (state.index, state.term) = (entry.index, entry.term);
+        }
+        Ok(())
+    }
+
+    fn announce_leader(&mut self) {
+        let term = self.raft.raft.term;
+        let Some(leader) = self
+            .leader()
+            .filter(|leader| (*leader, term) != (self.announced.0, self.announced.1))
+        else {
+            return;
+        };
+        self.announced = (leader, term, self.now);
+        if self.is_clustered() {
+            info!(
+                controller = self.node_of(leader).map(|node| node.0),
+                term, "controller elected"
+            );
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! The replicated state, and the two kinds of Raft entries that change it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use raft::prelude::{
+    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::base::{NodeId, TopicId};
+use crate::cluster::entries::{MetadataEntry, encode_entries};
+use crate::cluster::image::MetadataImage;
+
+/// Random for each metadata directory, so that a wiped node cannot vote twice in a term. Never zero.
+pub(super) type RaftId = u64;
+
+/// Terms, indexes and versions from files and peers are below it, so that counting on cannot overflow.
+pub(super) const COUNTER_MAX: u64 = 1 << 62;
+
+/// Everything that is applied.
+#[derive(Debug, Clone)]
+pub(super) struct State {
+    pub index: u64,
+    pub term: u64,
+    pub membership: Membership,
+    pub image: Arc<MetadataImage>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Membership {
+    /// Those that are in neither set below are learners.
+    pub nodes: BTreeMap<RaftId, NodeId>,
+    pub voters: BTreeSet<RaftId>,
+    /// The former voters during a joint change.
+    pub outgoing: BTreeSet<RaftId>,
+}
+
+/// Entries that were decided on one version of the image. On any other they do nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Proposal {
+    pub id: u64,
+    pub base_version: i64,
+    /// JSON, as in [`crate::cluster::entries`].
+    pub entries: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum MembershipChange {
+    AddLearner(RaftId, NodeId),
+    RemoveLearner(RaftId),
+    EnterJoint {
+        promote: Vec<RaftId>,
+        remove: Vec<RaftId>,
+    },
+    LeaveJoint,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredState {
+    index: u64,
+    term: u64,
+    membership: Membership,
+    cluster_id: String,
+    version: i64,
+    entries: String,
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("sequences have known lengths and go to memory")
+}
+
+pub(super) fn entries_json(entries: &[MetadataEntry]) -> String {
+    String::from_utf8(encode_entries(entries)).expect("JSON is UTF-8")
+}
+
+fn with_entries(image: &MetadataImage, json: &str) -> Result<MetadataImage, String> {
+    let entries: Vec<MetadataEntry> =
+        serde_json::from_str(json).map_err(|error| error.to_string())?;
+    image
+        .with_entries(&entries)
+        .map_err(|error| error.to_string())
+}
+
+impl Proposal {
+    /// `None` on another version.
+    pub fn applied_to(&self, image: &MetadataImage) -> Result<Option<MetadataImage>, String> {
+        (self.base_version == image.version())
+            .then(|| with_entries(image, &self.entries))
+            .transpose()
+    }
+}
+
+impl State {
+    /// Of a node that has not joined a cluster.
+    pub fn empty() -> Self {
+        Self {
+            index: 0,
+            term: 0,
+            membership: Membership::default(),
+            image: Arc::new(MetadataImage::empty("")),
+        }
+    }
+
+    /// A quorum of one.
+    pub fn founded(id: RaftId, node: NodeId, image: MetadataImage) -> Self {
+        let membership = Membership {
+            nodes: [(id, node)].into(),
+            voters: [id].into(),
+            outgoing: BTreeSet::new(),
+        };
+        Self {
+            index: 1,
+            term: 1,
+            membership,
+            image: Arc::new(image),
+        }
+    }
+
+    /// Applies a normal entry. Returns the id of its proposal if that took effect.
+    pub fn apply(&mut self, data: &[u8]) -> Result<Option<u64>, String> {
+        if data.is_empty() {
+            return Ok(None);
+        }
+        let proposal: Proposal = postcard::from_bytes(data).map_err(|error| error.to_string())?;
+        if proposal.base_version != self.image.version() {
+            return Ok(None);
+        }
+        let entries: Vec<MetadataEntry> =
+            serde_json::from_str(&proposal.entries).map_err(|error| error.to_string())?;
+        // In place where nobody shares the image, as during startup.
+        Arc::make_mut(&mut self.image)
+            .apply_entries(&entries)
+            .map_err(|error| error.to_string())?;
+        Ok(Some(proposal.id))
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        encode(&StoredState {
+            index: self.index,
+            term: self.term,
+            membership: self.membership.clone(),
+            cluster_id: self.image.cluster_id().to_string(),
+            version: self.image.version(),
+            entries: entries_json(&self.image.to_entries()),
+        })
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let StoredState {
+            index,
+            term,
+            membership,
+            cluster_id,
+            version,
+            entries,
+        } = postcard::from_bytes(bytes).map_err(|error| error.to_string())?;
+        let has_valid_counters = [index, term, (version as u64).saturating_add(1)]
+            .iter()
+            .all(|it| (1..COUNTER_MAX).contains(it));
+        if !has_valid_counters || !membership.is_valid() || cluster_id.parse::<TopicId>().is_err() {
+            return Err("the snapshot contradicts itself".to_owned());
+        }
+        let image = with_entries(&MetadataImage::empty(&cluster_id), &entries)?.at_version(version);
+        Ok(Self {
+            index,
+            term,
+            membership,
+            image: Arc::new(image),
+        })
+    }
+}
+
+impl Membership {
+    fn is_valid(&self) -> bool {
+        !self.voters.is_empty()
+            && !self.nodes.contains_key(&0)
+            && self
+                .voters
+                .union(&self.outgoing)
+                .all(|id| self.nodes.contains_key(id))
+    }
+
+    pub fn learners(&self) -> impl Iterator<Item = (RaftId, NodeId)> {
+        self.nodes
+            .iter()
+            .filter(|(id, _)| !self.voters.contains(id) && !self.outgoing.contains(id))
+            .map(|(id, node)| (*id, *node))
+    }
+
+    pub fn voter_of(&self, node: NodeId) -> Option<RaftId> {
+        self.voters
+            .iter()
+            .copied()
+            .find(|id| self.nodes.get(id) == Some(&node))
+    }
+
+    pub fn conf_state(&self) -> ConfState {
+        ConfState {
+            voters: self.voters.iter().copied().collect(),
+            voters_outgoing: self.outgoing.iter().copied().collect(),
+            learners: self.learners().map(|(id, _)| id).collect(),
+            ..ConfState::default()
+        }
+    }
+
+    /// Takes over Raft's configuration after `change`.
+    pub fn follow(&mut self, change: &MembershipChange, conf: ConfState) {
+        if let MembershipChange::AddLearner(id, node) = change {
+            self.nodes.insert(*id, *node);
+        }
+        self.voters = conf.voters.into_iter().collect();
+        self.outgoing = conf.voters_outgoing.into_iter().collect();
+        self.nodes.retain(|id, _| {
+            self.voters.contains(id) || self.outgoing.contains(id) || conf.learners.contains(id)
+        });
+    }
+}
+
+impl MembershipChange {
+    pub fn to_raft(&self) -> ConfChangeV2 {
+        let single = |change_type, id: &RaftId| ConfChangeSingle {
+            change_type,
+            node_id: *id,
+            ..ConfChangeSingle::default()
+        };
+        let mut change = ConfChangeV2::default();
+        match self {
+            Self::AddLearner(id, _) => change
+                .changes
+                .push(single(ConfChangeType::AddLearnerNode, id)),
+            Self::RemoveLearner(id) => change.changes.push(single(ConfChangeType::RemoveNode, id)),
+            Self::EnterJoint { promote, remove } => {
+                change.transition = ConfChangeTransition::Explicit;
+                let added = promote.iter().map(|id| single(ConfChangeType::AddNode, id));
+                change.changes = added
+                    .chain(
+                        remove
+                            .iter()
+                            .map(|id| single(ConfChangeType::RemoveNode, id)),
+                    )
+                    .collect();
+            }
+            Self::LeaveJoint => {}
+        }
+        change
+    }
+}
