@@ -383,8 +383,8 @@ mod tests {
             (good[..40].to_owned(), "cannot be read"),
             ("[]".to_owned(), "no format number"),
             (
-                good.replace("\"format\": 1", "\"format\": 2"),
-                "is of format 2",
+                good.replace("\"format\": 1", "\"format\": 3"),
+                "is of format 3",
             ),
             (good.replace("ODw\"}", "\"}"), "not a Kafka UUID"),
             (good.replace("node.id", "node"), "unknown field `node`"),

@@ -12,7 +12,7 @@ use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, fetch_all, produce_ok};
 use crate::support::{RINGMAIN, Settings, run_to_end, temp_dir};
 
-const METADATA_LOG: &str = "metadata/00000000000000000000.log";
+const METADATA_LOG: &str = "metadata/quorum.log";
 
 /// A directory's modification time also reveals a file that was created and removed again.
 fn snapshot(path: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
@@ -119,12 +119,17 @@ fn a_lost_identity_or_metadata_is_refused_until_restored() {
 
 #[test]
 fn an_interrupted_first_startup_can_be_repeated() {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let failing = Settings::default().admin(&taken.local_addr().unwrap().to_string());
     for steps_undone in 0..4 {
         let home = temp_dir();
         let dir = home.path().join("data");
-        assert_eq!(failing.run_to_end(&dir).code, Some(1));
+        Settings::default().data_dir(&dir).start().stop();
+        // The cores' folders come after the identity and the metadata.
+        for entry in fs::read_dir(&dir).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() && !path.ends_with("metadata") {
+                fs::remove_dir_all(path).unwrap();
+            }
+        }
         let unpublish = |name: &str| fs::rename(dir.join(name), dir.join(format!("{name}.tmp")));
         if steps_undone >= 1 {
             unpublish(METADATA_LOG).unwrap();

@@ -392,8 +392,12 @@ const CASES: &[Case] = &[
         "the newest topic is cut from the metadata",
         End::Stopped,
         |dir| {
-            let len = fs::metadata(metadata(dir)).expect("the metadata").len();
-            cut(&metadata(dir), len / 3);
+            let bytes = fs::read(metadata(dir)).expect("the metadata");
+            let name = bytes
+                .windows(6)
+                .position(|it| it == b"\"last\"")
+                .expect("the topic");
+            put(&metadata(dir), &bytes[..name]);
         },
         Damage("last-0", "belongs to no topic"),
     ),

@@ -85,7 +85,7 @@ fn configs_apply_to_their_group_only_and_survive_a_kill() {
 
 /// The fixture is the identity and the metadata log of a broker that was killed after `kafka-configs`.
 #[test]
-fn stored_configs_load_and_deleting_the_last_restores_the_first_format() {
+fn configs_of_data_format_1_are_migrated() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/group-configs");
     let home = temp_dir();
     let data = home.path().join("data");
@@ -97,9 +97,6 @@ fn stored_configs_load_and_deleting_the_last_restores_the_first_format() {
     let mut wire = broker.wire();
     assert_eq!(own_configs(&mut wire, "g"), [format!("{SESSION}=55000")]);
     assert_eq!(alter(&mut wire, "g", &[(SESSION, None)]), 0);
-    broker.stop();
-    for file in fs::read_dir(data.join("metadata")).unwrap() {
-        let bytes = fs::read(file.unwrap().path()).unwrap();
-        assert!(!String::from_utf8_lossy(&bytes).contains("group-configs-replaced"));
-    }
+    broker.restart();
+    assert!(own_configs(&mut broker.wire(), "g").is_empty());
 }

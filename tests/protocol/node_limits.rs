@@ -268,6 +268,11 @@ fn the_smallest_limits_still_serve_clients() {
     eventually("offsets load", PATIENCE, || {
         committed(&mut wire, "g", "t", 0) == (0, 3)
     });
-    let first_log = broker.data_dir().join("metadata/00000000000000000000.log");
-    assert!(!first_log.exists(), "a snapshot replaces it");
+    let log = std::fs::read(broker.data_dir().join("metadata/quorum.log")).unwrap();
+    let log = String::from_utf8_lossy(&log);
+    let first_frame = log.split("\u{FFFD}RMF").nth(1).unwrap();
+    assert!(
+        first_frame.contains("topic-created"),
+        "the log begins with a later snapshot"
+    );
 }
