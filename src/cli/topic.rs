@@ -11,7 +11,7 @@ use super::units::show_bytes;
 use super::when::ranges;
 use crate::base::TopicId;
 use crate::client::configs::{ConfigChange, ConfigEntry};
-use crate::client::topics::{PartitionSizes, all_of};
+use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, PartitionInfo, TopicInfo};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -308,15 +308,7 @@ fn describe_partitions(
 ) -> Result<Vec<DescribedPartition>, ClientError> {
     let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
     let ranges = ranges(cluster, topic, &indexes, false)?;
-    let mut sizes = PartitionSizes::new();
-    let leaders = crate::client::cluster::by_leader(topic, &indexes);
-    for (leader, led) in leaders {
-        if let Some(dirs) = cluster.broker(&leader)?.log_dirs()? {
-            let mut there = dirs.sizes;
-            there.retain(|(name, index), _| *name == topic.name && led.contains(index));
-            sizes.extend(there);
-        }
-    }
+    let sizes = cluster.leader_sizes(topic, &indexes)?;
     let described = |partition: &PartitionInfo| {
         let range = ranges.get(&partition.index);
         let range = range.and_then(|range| range.as_ref().ok());
@@ -440,6 +432,7 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
                 true => Failure::from(error),
                 false => Failure::run(format!("{error}; its settings were changed")),
             })?;
+        cluster.await_metadata(name, |partitions| partitions >= count as usize);
         done.push(format!("made it {}", counted(count as u64, "partition")));
     }
     print_line(&format!("topic `{name}`: {}", done.join(", ")))
@@ -469,6 +462,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         cluster
             .controller()?
             .delete_topic(&topic.name, timeout_ms)?;
+        cluster.await_metadata(&topic.name, |partitions| partitions == 0);
         printed = printed.and(print_line(&format!("deleted topic `{}`", topic.name)));
     }
     printed

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use super::connection::{Client, ConnectOptions};
 use super::error::{ClientError, is_retriable};
 use super::metadata::{ClusterInfo, TopicInfo};
-use super::topics::PerPartition;
+use super::topics::{PartitionSizes, PerPartition};
 
 /// How long to wait between two looks at metadata that is about to change.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
+/// How long a command waits for one broker to learn of its change.
+const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The furthest that a wrong name may be from an existing one to be taken for it (Jaro-Winkler).
 const LIKENESS_MIN: f64 = 0.8;
 
@@ -25,6 +27,8 @@ pub struct Cluster {
     home: Client,
     /// By `HOST:PORT` as the cluster gives it.
     others: BTreeMap<String, Client>,
+    /// The brokers that the cluster last listed; one of them replaces a lost `home`.
+    known: Vec<String>,
 }
 
 /// Asks again while a broker says that it will be ready soon: a topic that was just made may have no leader yet.
@@ -61,6 +65,7 @@ impl Cluster {
                         bootstrap: bootstrap.to_owned(),
                         home,
                         others: BTreeMap::new(),
+                        known: Vec::new(),
                     });
                 }
                 Err(error) => failure = failure.or(Some(error)),
@@ -97,7 +102,15 @@ impl Cluster {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            if let ClientError::Lost { .. } = error {
+            let is_lost = match error {
+                ClientError::Lost { .. } => true,
+                // Another broker may take over. With only one, these errors are reported at once.
+                ClientError::Advertised { .. } | ClientError::NoAnswer { .. } => {
+                    self.known.len() > 1
+                }
+                _ => false,
+            };
+            if is_lost {
                 (was_lost, must_reconnect) = (true, true);
             }
             let is_worth_it = was_lost || matches!(error, ClientError::Refused { .. });
@@ -109,9 +122,80 @@ impl Cluster {
         }
     }
 
+    /// Tries the present `home` last: it may hang, or be cut off and have stale metadata.
     fn reconnect(&mut self) -> Result<(), ClientError> {
-        *self = Self::connect(&self.bootstrap, &self.options)?;
+        let mut addresses: Vec<&str> = self.bootstrap.split(',').map(str::trim).collect();
+        if self.known.len() > 1 {
+            addresses.extend(self.known.iter().map(String::as_str));
+        }
+        self.home =
+            Self::connect_avoiding(&addresses.join(","), self.home.address(), &self.options)?.home;
+        self.others.clear();
         Ok(())
+    }
+
+    /// Like [`Cluster::connect`], but tries `suspect` only if no other broker answers.
+    pub(super) fn connect_avoiding(
+        bootstrap: &str,
+        suspect: &str,
+        options: &ConnectOptions,
+    ) -> Result<Self, ClientError> {
+        let mut addresses: Vec<&str> = bootstrap.split(',').collect();
+        addresses.sort_by_key(|address| *address == suspect);
+        addresses.dedup();
+        Self::connect(&addresses.join(","), options)
+    }
+
+    /// Where another replica can take over, the wait for a hung leader must leave time to retry.
+    pub(super) fn retry_time(&self, topic: &TopicInfo, patience: Duration) -> Duration {
+        match topic.partitions.iter().any(|it| it.replicas.len() > 1) {
+            true => patience.saturating_add(self.options.timeout),
+            false => patience,
+        }
+    }
+
+    /// Asks `home` once, and remembers the brokers.
+    pub(super) fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
+        let info = self.home.metadata(topics)?;
+        self.known = info.brokers.iter().map(|it| it.address.clone()).collect();
+        Ok(info)
+    }
+
+    /// Learns the other brokers while `home` can still name them.
+    pub(super) fn discover(&mut self) -> Result<(), ClientError> {
+        if self.known.is_empty() {
+            self.metadata(Some(&[]))?;
+        }
+        Ok(())
+    }
+
+    /// Asks the topic's leaders like [`Cluster::patiently`], and looks them up anew for each retry.
+    pub(super) fn ask_leaders<T>(
+        &mut self,
+        topic: &TopicInfo,
+        mut ask: impl FnMut(&mut Self, &TopicInfo) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut is_retry = false;
+        self.patiently(|cluster| {
+            let current = match std::mem::replace(&mut is_retry, true) {
+                true => cluster.find_topic(&topic.name)?,
+                false => None,
+            };
+            // While a leader is being elected, the former one's error keeps the retries going.
+            let is_led = |current: &TopicInfo| {
+                current
+                    .partitions
+                    .iter()
+                    .zip(&topic.partitions)
+                    .all(|(now, before)| now.leader.is_some() || before.leader.is_none())
+            };
+            let answer = ask(cluster, current.filter(is_led).as_ref().unwrap_or(topic));
+            match answer {
+                // An offline partition does not come back by waiting.
+                Err(ClientError::Refused { code, .. }) if !is_leader_change(code) => Ok(answer),
+                answer => answer.map(Ok),
+            }
+        })?
     }
 
     /// The broker at an address that the cluster gave.
@@ -130,23 +214,27 @@ impl Cluster {
 
     /// The broker that takes changes of topics and settings.
     pub fn controller(&mut self) -> Result<&mut Client, ClientError> {
-        let info = self.home.metadata(Some(&[]))?;
-        let controller = info.controller.and_then(|id| info.broker(id));
-        match controller.map(|broker| broker.address.clone()) {
-            Some(address) => self.broker(&address),
-            None => Ok(&mut self.home),
-        }
+        let address = self.patiently(|cluster| {
+            let info = cluster.metadata(Some(&[]))?;
+            let controller = info.controller.and_then(|id| info.broker(id));
+            let client = match controller {
+                Some(broker) => cluster.broker(&broker.address)?,
+                None => &mut cluster.home,
+            };
+            Ok(client.address().to_owned())
+        })?;
+        self.broker(&address)
     }
 
     /// The whole cluster.
     pub fn info(&mut self) -> Result<ClusterInfo, ClientError> {
-        self.home.metadata(None)
+        self.metadata(None)
     }
 
     /// All brokers in the form of [`Cluster::connect`]: whoever is left of them can help later.
     pub fn addresses(&mut self) -> Result<String, ClientError> {
         let mut addresses = vec![self.home.address().to_owned()];
-        let brokers = self.home.metadata(Some(&[]))?.brokers;
+        let brokers = self.metadata(Some(&[]))?.brokers;
         addresses.extend(brokers.into_iter().map(|broker| broker.address));
         Ok(addresses.join(","))
     }
@@ -166,7 +254,7 @@ impl Cluster {
     pub fn find_topic(&mut self, name: &str) -> Result<Option<TopicInfo>, ClientError> {
         const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
         const LEADER_NOT_AVAILABLE: i16 = 5;
-        let found = self.home.metadata(Some(&[name]))?.topics;
+        let found = self.metadata(Some(&[name]))?.topics;
         match found.into_iter().find(|topic| topic.name == name) {
             Some(topic) if [0, LEADER_NOT_AVAILABLE].contains(&topic.error_code) => Ok(Some(topic)),
             None => Ok(None),
@@ -213,7 +301,34 @@ impl Cluster {
         while self.find_topic(name)?.is_none() && Instant::now() < end {
             std::thread::sleep(LOOK_AGAIN);
         }
-        self.led_topic(name, None)
+        let topic = self.led_topic(name, None)?;
+        self.await_metadata(name, |partitions| partitions > 0);
+        Ok(topic)
+    }
+
+    /// Gives each broker a moment to show the expected partition count (0 without the topic), so that
+    /// the next command sees a change through any of them. The change itself is already committed.
+    pub(crate) fn await_metadata(&self, name: &str, is_expected: impl Fn(usize) -> bool) {
+        if self.known.len() < 2 {
+            return;
+        }
+        let options = ConnectOptions {
+            timeout: self.options.timeout.min(PROPAGATION_WAIT_MAX),
+            ..self.options.clone()
+        };
+        for mut client in self
+            .known
+            .iter()
+            .filter_map(|it| Client::connect(it, &options).ok())
+        {
+            let end = Instant::now() + options.timeout;
+            while let Ok(info) = client.metadata(Some(&[name]))
+                && !is_expected(info.topics.first().map_or(0, |it| it.partitions.len()))
+                && Instant::now() < end
+            {
+                std::thread::sleep(LOOK_AGAIN);
+            }
+        }
     }
 
     fn no_topic(&mut self, name: &str) -> ClientError {
@@ -242,15 +357,60 @@ impl Cluster {
         time: i64,
         read_committed: bool,
     ) -> Result<PerPartition<i64>, ClientError> {
-        let mut offsets = BTreeMap::new();
-        for (leader, indexes) in by_leader(topic, partitions) {
-            offsets.extend(self.patiently(|cluster| {
+        self.ask_leaders(topic, |cluster, topic| {
+            let mut offsets = BTreeMap::new();
+            for (leader, indexes) in by_leader(topic, partitions) {
                 let client = cluster.broker(&leader)?;
-                client.list_offsets(&topic.name, &indexes, time, read_committed)
-            })?);
-        }
-        Ok(offsets)
+                for (index, found) in
+                    client.list_offsets(&topic.name, &indexes, time, read_committed)?
+                {
+                    match found {
+                        Err(error @ ClientError::Refused { code, .. })
+                            if is_leader_change(code) =>
+                        {
+                            return Err(error);
+                        }
+                        found => offsets.insert(index, found),
+                    };
+                }
+            }
+            Ok(offsets)
+        })
     }
+
+    /// The size of each partition on its leader's disk.
+    pub(crate) fn leader_sizes(
+        &mut self,
+        topic: &TopicInfo,
+        partitions: &[i32],
+    ) -> Result<PartitionSizes, ClientError> {
+        self.ask_leaders(topic, |cluster, topic| {
+            let mut sizes = PartitionSizes::new();
+            for (leader, led) in by_leader(topic, partitions) {
+                let mut there = cluster
+                    .broker(&leader)?
+                    .log_dirs()?
+                    .unwrap_or_default()
+                    .sizes;
+                there.retain(|(name, index), _| *name == topic.name && led.contains(index));
+                sizes.extend(there);
+            }
+            Ok(sizes)
+        })
+    }
+}
+
+/// Whether the broker no longer leads a partition, or does not serve it yet.
+fn is_leader_change(code: i16) -> bool {
+    use kafka_protocol::ResponseError::{
+        self, LeaderNotAvailable, NotLeaderOrFollower, OffsetNotAvailable, UnknownTopicOrPartition,
+    };
+    matches!(
+        ResponseError::try_from_code(code),
+        Some(
+            LeaderNotAvailable | NotLeaderOrFollower | OffsetNotAvailable | UnknownTopicOrPartition
+        )
+    )
 }
 
 /// The partitions of each leader that there is.

@@ -19,7 +19,7 @@ use super::connection::{Client, ConnectOptions};
 use super::error::ClientError;
 use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
-use super::topics::{EARLIEST, topic_name};
+use super::topics::{EARLIEST, LATEST, all_of, topic_name};
 use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
 
 /// How long a broker may wait for records before it answers with none.
@@ -129,10 +129,13 @@ impl Consumer {
     ) -> Result<Self, ClientError> {
         let (sender, events) = sync_channel(BATCHES_AHEAD_MAX);
         let reader = Arc::new(Reader {
-            addresses: cluster.addresses()?,
+            addresses: cluster.patiently(Cluster::addresses)?,
             connect: cluster.options().clone(),
             topic: topic.name.clone(),
-            options,
+            options: ConsumerOptions {
+                patience: options.patience.map(|it| cluster.retry_time(topic, it)),
+                ..options
+            },
         });
         let open: Vec<Stretch> = stretches
             .iter()
@@ -242,16 +245,17 @@ impl Reader {
                 }
             }
             thread::sleep(TRY_AGAIN);
-            match self.find_leaders(&stretches) {
+            match self.find_leaders(leader, &stretches) {
                 Ok(topic) => return self.spread(&topic, &stretches, outage, events),
                 Err(error) => failure = error,
             }
         }
     }
 
-    fn find_leaders(&self, stretches: &[Stretch]) -> Result<TopicInfo, ClientError> {
+    fn find_leaders(&self, failed: &str, stretches: &[Stretch]) -> Result<TopicInfo, ClientError> {
         let partitions: Vec<i32> = stretches.iter().map(|stretch| stretch.partition).collect();
-        Cluster::connect(&self.addresses, &self.connect)?.led_topic(&self.topic, Some(&partitions))
+        Cluster::connect_avoiding(&self.addresses, failed, &self.connect)?
+            .led_topic(&self.topic, Some(&partitions))
     }
 
     fn fetch(
@@ -286,16 +290,34 @@ impl Reader {
                     self.take(&mut client, fetched, records, stretch, events)?;
                 }
             }
-            *outage = Outage::none();
+            if !is_empty || stretches.iter().all(|it| it.end.is_none()) {
+                *outage = Outage::none();
+            }
             stretches.retain(|stretch| !stretch.is_read());
             if empty_fetches >= EMPTY_FETCHES_MAX {
                 // What the cluster gave as the end is not readable, or was never written.
+                self.require_settled(&mut client, stretches)?;
                 stretches.retain(|stretch| stretch.end.is_none());
             }
             if !stretches.is_empty() {
                 // Another partition comes first each time: each gets its share of a full response.
                 stretches.rotate_left(1);
             }
+        }
+        Ok(())
+    }
+
+    /// A new leader's high watermark may lag behind the end that the former one gave. Until it
+    /// catches up, fetches are empty and the latest offset is refused (KIP-207).
+    fn require_settled(
+        &self,
+        client: &mut Client,
+        stretches: &[Stretch],
+    ) -> Result<(), ClientError> {
+        let bounded = stretches.iter().filter(|it| it.end.is_some());
+        let partitions: Vec<i32> = bounded.map(|it| it.partition).collect();
+        if !partitions.is_empty() {
+            all_of(client.list_offsets(&self.topic, &partitions, LATEST, false)?)?;
         }
         Ok(())
     }

@@ -64,13 +64,16 @@ pub type GroupOffsets = BTreeMap<(String, i32), i64>;
 impl Cluster {
     /// The groups of all brokers, in the order of their names.
     pub fn groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
-        let brokers = self.home().metadata(Some(&[]))?.brokers;
-        let mut groups = Vec::new();
-        for broker in brokers {
-            groups.extend(self.broker(&broker.address)?.list_groups()?);
-        }
-        groups.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(groups)
+        self.patiently(|cluster| {
+            let mut groups = Vec::new();
+            for broker in cluster.metadata(Some(&[]))?.brokers {
+                groups.extend(cluster.broker(&broker.address)?.list_groups()?);
+            }
+            groups.sort_by(|a, b| a.name.cmp(&b.name));
+            // During a failover, two brokers may list a group.
+            groups.dedup_by(|a, b| a.name == b.name);
+            Ok(groups)
+        })
     }
 
     /// Asks the broker that keeps a group, once it is ready for it.
@@ -90,6 +93,7 @@ impl Cluster {
         mut ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         self.patiently(|cluster| {
+            cluster.discover()?;
             let address = cluster.home().find_coordinator(kind, key)?;
             ask(cluster.broker(&address)?)
         })

@@ -59,8 +59,16 @@ impl Cluster {
         states: &[String],
         longer_than_ms: i64,
     ) -> Result<Vec<TransactionListing>, ClientError> {
+        self.patiently(|cluster| cluster.list_transactions(states, longer_than_ms))
+    }
+
+    fn list_transactions(
+        &mut self,
+        states: &[String],
+        longer_than_ms: i64,
+    ) -> Result<Vec<TransactionListing>, ClientError> {
         let states: Vec<StrBytes> = states.iter().map(|state| text(state)).collect();
-        let brokers = self.home().metadata(Some(&[]))?.brokers;
+        let brokers = self.metadata(Some(&[]))?.brokers;
         let mut transactions = Vec::new();
         for broker in brokers {
             let client = self.broker(&broker.address)?;
@@ -84,6 +92,8 @@ impl Cluster {
             transactions.extend(listed);
         }
         transactions.sort_by(|a, b| a.id.cmp(&b.id));
+        // During a failover, two brokers may list an id.
+        transactions.dedup_by(|a, b| a.id == b.id);
         Ok(transactions)
     }
 
@@ -132,6 +142,16 @@ impl Cluster {
 
     /// The transactions that are open in partitions of a topic. Partitions without a leader are left out.
     pub fn open_writers(
+        &mut self,
+        topic: &TopicInfo,
+        partitions: &[i32],
+    ) -> Result<Vec<OpenWriter>, ClientError> {
+        self.ask_leaders(topic, |cluster, topic| {
+            cluster.describe_producers(topic, partitions)
+        })
+    }
+
+    fn describe_producers(
         &mut self,
         topic: &TopicInfo,
         partitions: &[i32],

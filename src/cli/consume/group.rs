@@ -29,7 +29,7 @@ pub fn read_in_group(
     let mut member_id = String::new();
     loop {
         // Partitions may have come since.
-        let topic = &cluster.led_topic(&topic.name, None)?;
+        let topic = &cluster.patiently(|it| it.led_topic(&topic.name, None))?;
         // The others may take minutes to come.
         let joining = || Membership::join(cluster, group, &topic.name, &member_id);
         let membership = printing.interruptibly(joining)?;

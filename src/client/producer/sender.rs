@@ -55,6 +55,8 @@ pub(super) struct Sender {
     again: BTreeMap<(i32, u64), Batch>,
     /// Something failed since the last pause.
     has_failed: bool,
+    /// The leader of the last batch that failed; its metadata may be stale.
+    suspect: String,
     next_number: u64,
 }
 
@@ -102,7 +104,10 @@ impl Sender {
         Ok(Self {
             shared,
             topic: topic.name.clone(),
-            options,
+            options: ProducerOptions {
+                patience: cluster.retry_time(topic, options.patience),
+                ..options
+            },
             addresses: cluster.addresses()?,
             connect: cluster.options().clone(),
             leaders: leaders(topic),
@@ -110,6 +115,7 @@ impl Sender {
             under_way: VecDeque::new(),
             again: BTreeMap::new(),
             has_failed: false,
+            suspect: String::new(),
             next_number: 0,
         })
     }
@@ -363,6 +369,12 @@ impl Sender {
     /// Puts batches aside to be sent again, or gives them up where that is of no use.
     fn fail(&mut self, batches: Vec<Batch>, error: ClientError, place: Option<u64>) {
         self.has_failed = true;
+        if let Some(leader) = batches
+            .first()
+            .and_then(|it| self.leaders.get(&it.partition))
+        {
+            self.suspect.clone_from(leader);
+        }
         let mut given_up = Vec::new();
         for batch in batches {
             if error.is_passing() && batch.since.elapsed() < self.options.patience {
@@ -380,7 +392,7 @@ impl Sender {
 
     /// Looks who leads the partitions now. Without an answer all stays as it is.
     fn find_leaders(&mut self) {
-        let found = Cluster::connect(&self.addresses, &self.connect)
+        let found = Cluster::connect_avoiding(&self.addresses, &self.suspect, &self.connect)
             .and_then(|mut cluster| cluster.find_topic(&self.topic));
         if let Ok(Some(topic)) = found {
             self.leaders = leaders(&topic);
