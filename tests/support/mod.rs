@@ -34,7 +34,7 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 pub const RINGMAIN: &str = env!("CARGO_BIN_EXE_ringmain");
 
 /// The built broker, or the one that `RINGMAIN_TEST_BINARY` names, such as an earlier release.
-fn broker_binary() -> String {
+pub fn broker_binary() -> String {
     std::env::var("RINGMAIN_TEST_BINARY").unwrap_or_else(|_| RINGMAIN.to_owned())
 }
 
@@ -257,7 +257,7 @@ fn drain(mut source: impl Read + Send + 'static) -> thread::JoinHandle<String> {
     })
 }
 
-fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
+pub fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
     let end = Instant::now() + patience;
     loop {
         if let Some(status) = child.try_wait().expect("the child can be waited for") {

@@ -1,0 +1,111 @@
+//! Retention, DeleteRecords and compaction, each with a replica that is away.
+
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+
+use crate::harness::replicas::latest_values;
+use crate::harness::{Cluster, wait_equal, wait_until};
+use crate::support::batch::Batch;
+use crate::support::calls::{self, EARLIEST};
+
+#[test]
+fn followers_adopt_the_log_start_that_retention_leaves() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create(
+        "t",
+        &[1, 3, 2],
+        &[("segment.bytes", "1048576"), ("retention.bytes", "1000000")],
+    );
+    cluster.write("t", "old");
+    cluster[3].stop();
+    for _ in 0..5 {
+        cluster.append("t", &Batch::sized(1, 700_000));
+    }
+    wait_equal("the log start", 4, || cluster.offset("t", EARLIEST));
+    wait_equal("a follower's segments", 2, || {
+        cluster[2].segments("t-0").len()
+    });
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster[1].kill();
+    assert_eq!(cluster.leader("t").id, 3);
+    assert_eq!(cluster.offset("t", EARLIEST), 4);
+    assert_eq!(cluster.read("t").len(), 2);
+    cluster.revive();
+    cluster.stop_and_compare(&["t"]);
+}
+
+#[test]
+fn a_log_start_inside_a_batch_survives_failovers() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 3, 2], &[]);
+    cluster[3].stop();
+    cluster.write("t", "a");
+    cluster.append("t", &Batch::of(&["b", "c", "d"]));
+    let partitions = vec![DeleteRecordsPartition::default().with_offset(2)];
+    let topic = DeleteRecordsTopic::default()
+        .with_name(calls::name("t"))
+        .with_partitions(partitions);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(15_000);
+    let answer = &cluster[1].wire().call(2, &request).topics[0].partitions[0];
+    assert_eq!((answer.error_code, answer.low_watermark), (0, 2));
+    cluster[1].kill();
+    cluster[3].start();
+    cluster.wait_state("t", 2, &[2, 3]);
+    assert_eq!(cluster.offset("t", EARLIEST), 2);
+    cluster[2].kill();
+    cluster[1].start();
+    cluster.wait_state("t", 3, &[1, 3]);
+    assert_eq!(cluster.run("consume t"), "c\nd\n");
+    cluster.revive();
+    cluster.stop_and_compare(&["t"]);
+}
+
+#[test]
+fn a_tombstone_stays_until_an_absent_replica_has_it() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create(
+        "t",
+        &[1, 3, 2],
+        &[
+            ("cleanup.policy", "compact"),
+            ("segment.ms", "100"),
+            ("delete.retention.ms", "1"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ],
+    );
+    let put = |cluster: &Cluster, key| cluster.append("t", &Batch::keyed(key, Some(vec![1])));
+    // Also writes, so that segments roll and the cleaner has work.
+    let is_stored = |cluster: &Cluster, offset| {
+        put(cluster, "filler");
+        cluster
+            .batches("t")
+            .iter()
+            .any(|it| it.base_offset == offset && !it.records.is_empty())
+    };
+    put(&cluster, "kept");
+    put(&cluster, "deleted");
+    cluster[3].stop();
+    let tombstone = cluster.append("t", &Batch::keyed("deleted", None));
+    for _ in 0..4 {
+        let offset = put(&cluster, "filler");
+        wait_until("a pass of the cleaner", || !is_stored(&cluster, offset));
+    }
+    assert!(is_stored(&cluster, tombstone));
+    cluster.revive();
+    cluster.wait_healthy();
+    wait_until("the tombstone to go", || !is_stored(&cluster, tombstone));
+    cluster[1].kill();
+    cluster[1].wipe();
+    assert_eq!(cluster.leader("t").id, 3);
+    assert_eq!(
+        Vec::from_iter(latest_values(&cluster.batches("t")).into_keys()),
+        ["filler", "kept"]
+    );
+    cluster.revive();
+    cluster.stop_and_compare(&["t"]);
+}

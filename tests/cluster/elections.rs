@@ -1,0 +1,79 @@
+//! Who may lead, and what becomes of the other replicas' logs.
+
+use crate::harness::requests::NO_LEADER;
+use crate::harness::{Cluster, wait_equal};
+use crate::support::batch::Batch;
+
+/// Leaves node 2 running without the record `tail`, which only the dead node 1 has.
+fn lose_the_leader(min_isr: &str, acks: i16, is_clean: bool) -> Cluster {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2], &[("min.insync.replicas", min_isr)]);
+    cluster.write("t", "shared");
+    if is_clean {
+        cluster[2].stop()
+    } else {
+        cluster[2].kill()
+    }
+    cluster.wait_state("t", 1, &[1]);
+    assert_eq!(cluster[1].eligible_leaders("t") == [2], min_isr == "2");
+    assert_eq!(cluster[1].produce("t", acks, 10_000, "tail"), 0);
+    cluster[1].kill();
+    cluster[2].start();
+    cluster
+}
+
+#[test]
+fn an_eligible_replica_leads_and_the_old_leader_truncates() {
+    for is_clean in [true, false] {
+        let mut cluster = lose_the_leader("2", 1, is_clean);
+        cluster.wait_state("t", 2, &[2]);
+        wait_equal("the error code", 0, || {
+            cluster[2].produce("t", 1, 10_000, "new")
+        });
+        cluster.revive();
+        cluster.wait_state("t", 2, &[1, 2]);
+        cluster.write("t", "last");
+        // The truncation must survive a replay of the commit log.
+        cluster[1].kill();
+        cluster.revive();
+        cluster.wait_healthy();
+        assert_eq!(cluster.read("t"), ["shared", "new", "last"]);
+        cluster.stop_and_compare(&[]);
+    }
+}
+
+#[test]
+fn a_replica_that_lacks_committed_records_is_not_elected() {
+    let mut cluster = lose_the_leader("1", -1, true);
+    cluster.wait_state("t", NO_LEADER, &[]);
+    cluster.revive();
+    cluster.wait_state("t", 1, &[1, 2]);
+    assert_eq!(cluster.read("t"), ["shared", "tail"]);
+}
+
+#[test]
+fn an_unclean_election_happens_once_it_is_enabled() {
+    let mut cluster = lose_the_leader("1", -1, true);
+    cluster.wait_state("t", NO_LEADER, &[]);
+    cluster.run("topic alter t -c unclean.leader.election.enable=true");
+    assert_eq!(cluster.write("t", "new"), 1);
+    cluster[cluster.controller()].wait_log(&["unclean leader election"]);
+    cluster.revive();
+    assert_eq!(cluster.read("t"), ["shared", "new"]);
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+fn wiping_each_node_in_turn_loses_nothing() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[("segment.bytes", "1048576")]);
+    for id in 1..=3 {
+        cluster.append("t", &Batch::sized(3, 200_000));
+        cluster[id].kill();
+        cluster[id].wipe();
+        cluster.revive();
+        cluster.wait_healthy();
+    }
+    assert_eq!(cluster.read("t").len(), 9);
+    cluster.stop_and_compare(&[]);
+}

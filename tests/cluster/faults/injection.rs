@@ -1,0 +1,118 @@
+//! The faults.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+
+use crate::harness::Cluster;
+use crate::harness::network::Network;
+use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    Kill,
+    KillController,
+    /// One node after another, so that their logs end at different offsets.
+    KillMajority,
+    KillAll,
+    Stop,
+    Pause,
+    Wipe,
+    /// The largest minority loses the other nodes. Clients reach both sides, as in all cuts.
+    Split,
+    /// Packets are dropped in one direction.
+    DropOneWay,
+    /// The node can connect to its peers, but they cannot connect to it, or the reverse.
+    ConnectOneWay,
+    /// The node's controller port refuses connections, so it looks dead while it still leads.
+    Refuse,
+}
+
+pub const PROCESS_FAULTS: [Fault; 7] = [
+    Fault::Kill,
+    Fault::KillController,
+    Fault::KillMajority,
+    Fault::KillAll,
+    Fault::Stop,
+    Fault::Pause,
+    Fault::Wipe,
+];
+pub const NETWORK_FAULTS: [Fault; 4] = [
+    Fault::Split,
+    Fault::DropOneWay,
+    Fault::ConnectOneWay,
+    Fault::Refuse,
+];
+
+impl Fault {
+    /// Starts the fault at the first of `nodes`, which lists all nodes.
+    pub fn inject(
+        self,
+        cluster: &mut Cluster,
+        network: Option<&Network>,
+        nodes: &[i32],
+        random: &mut StdRng,
+    ) {
+        let filter = |sources: &[i32], targets: &[i32], rule: &str| {
+            for from in sources {
+                for to in targets {
+                    network.expect("a network").filter(*from, *to, rule);
+                }
+            }
+        };
+        let (victim, others) = nodes.split_at(1);
+        let (from, to) = if random.random() {
+            (victim, others)
+        } else {
+            (others, victim)
+        };
+        match self {
+            Self::Kill | Self::KillController => cluster[nodes[0]].kill(),
+            Self::KillMajority => {
+                for id in &nodes[..=nodes.len() / 2] {
+                    cluster[*id].kill();
+                    sleep(Duration::from_millis(random.random_range(0..600)));
+                }
+            }
+            Self::KillAll => drop(cluster.end_all(libc::SIGKILL)),
+            Self::Stop => cluster[nodes[0]].stop(),
+            Self::Pause => cluster[nodes[0]].pause(),
+            Self::Wipe => {
+                cluster[nodes[0]].kill();
+                cluster[nodes[0]].wipe();
+            }
+            Self::Split => {
+                let (minority, majority) = nodes.split_at(nodes.len() / 2);
+                filter(minority, majority, "drop");
+                filter(majority, minority, "drop");
+            }
+            Self::DropOneWay => filter(from, to, "drop"),
+            Self::ConnectOneWay => filter(
+                from,
+                to,
+                &format!("tcp dport {CONTROLLER_PORT}-{INTERNAL_PORT} drop"),
+            ),
+            Self::Refuse => filter(
+                others,
+                victim,
+                &format!("tcp dport {CONTROLLER_PORT} reject with tcp reset"),
+            ),
+        }
+    }
+
+    /// Whether clients see closed connections and a majority remains, so they must carry on.
+    pub fn ends_one_process(self) -> bool {
+        matches!(
+            self,
+            Self::Kill | Self::KillController | Self::Stop | Self::Wipe
+        )
+    }
+
+    /// Silent faults mostly outlast the session timeout.
+    pub fn duration(self, random: &mut StdRng) -> Duration {
+        let is_silent = self == Self::Pause || NETWORK_FAULTS.contains(&self);
+        Duration::from_millis(random.random_range(if is_silent { 1000..3000 } else { 0..800 }))
+    }
+}

@@ -1,0 +1,245 @@
+//! A cluster under test. Each node has an address of its own, so all use the same ports.
+
+pub mod network;
+pub mod node;
+pub mod replicas;
+pub mod requests;
+
+use std::net::TcpListener;
+use std::ops::{Index, IndexMut};
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::{broker_binary, temp_dir};
+use network::Network;
+use node::{CLIENT_PORT, CONTROLLER_PORT, Node};
+
+/// Longer than anything takes on a loaded machine.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+const SETTINGS: &[(&str, &str)] = &[
+    ("process.roles", "broker,controller"),
+    (
+        "listener.security.protocol.map",
+        "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT,OUTSIDE:PLAINTEXT",
+    ),
+    ("controller.listener.names", "CONTROLLER"),
+    ("inter.broker.listener.name", "INTERNAL"),
+    ("default.replication.factor", "3"),
+    ("min.insync.replicas", "2"),
+    // A slow or paused node stays; a killed one is fenced at once, because its port is closed.
+    ("broker.session.timeout.ms", "20000"),
+    ("ringmain.commit.log.bytes", "16777216"),
+    ("offsets.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("log.cleaner.backoff.ms", "200"),
+    ("log.retention.check.interval.ms", "200"),
+];
+
+pub struct Cluster {
+    pub nodes: Vec<Node>,
+    home: TempDir,
+    subnet: String,
+    /// Keeps other tests out of the subnet.
+    _reservation: TcpListener,
+}
+
+impl Cluster {
+    /// Three running nodes.
+    pub fn start(settings: &[(&str, &str)]) -> Self {
+        let mut cluster = Self::configure(3, None, settings);
+        cluster.revive();
+        cluster.wait_healthy();
+        cluster
+    }
+
+    /// Voters that are not started yet; without a network, on loopback.
+    pub fn configure(count: i32, network: Option<&Network>, settings: &[(&str, &str)]) -> Self {
+        let reserve = |attempt| {
+            let subnet = match network {
+                Some(_) => network::SUBNET.to_owned(),
+                None => format!("127.{}.{attempt}", 1 + std::process::id() % 250),
+            };
+            let reservation = TcpListener::bind(format!("{subnet}.254:{CLIENT_PORT}")).ok()?;
+            Some((subnet, reservation))
+        };
+        let (subnet, reservation) = (0..=255).find_map(reserve).expect("a free subnet");
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            home: temp_dir(),
+            subnet,
+            _reservation: reservation,
+        };
+        for id in 1..=count {
+            let node = cluster.add_node(count);
+            node.namespace = network.map(|network| network.path(id));
+            for (key, value) in settings {
+                node.set(key, value);
+            }
+        }
+        cluster
+    }
+
+    /// Configures a node with the next id, which lists the first `voters` nodes as voters.
+    pub fn add_node(&mut self, voters: i32) -> &mut Node {
+        let id = self.nodes.len() as i32 + 1;
+        let mut node = Node::new(id, &self.subnet, self.home.path());
+        for (key, value) in SETTINGS {
+            node.set(key, value);
+        }
+        node.set("controller.quorum.voters", &self.voters(voters));
+        self.nodes.push(node);
+        &mut self[id]
+    }
+
+    pub fn voters(&self, count: i32) -> String {
+        let voters = (1..=count).map(|id| format!("{id}@{}.{id}:{CONTROLLER_PORT}", self.subnet));
+        voters.collect::<Vec<_>>().join(",")
+    }
+
+    pub fn bootstrap(&self) -> String {
+        let addresses = self
+            .nodes
+            .iter()
+            .map(|node| node.address(CLIENT_PORT).to_string());
+        addresses.collect::<Vec<_>>().join(",")
+    }
+
+    pub fn up(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.is_up())
+    }
+
+    /// Starts or resumes every node that is not up.
+    pub fn revive(&mut self) {
+        self.nodes.iter_mut().for_each(Node::revive);
+        self.nodes.iter_mut().for_each(Node::wait_ready);
+    }
+
+    /// Signals all nodes at once and returns their exit codes.
+    pub fn end_all(&mut self, signal: i32) -> Vec<Option<i32>> {
+        self.nodes.iter_mut().for_each(|node| node.signal(signal));
+        self.nodes.iter_mut().map(Node::wait_exit).collect()
+    }
+
+    /// The quorum's leader, once all nodes that are up agree on one of them.
+    pub fn controller(&self) -> i32 {
+        wait_for("one controller", || {
+            let views: Vec<_> = self
+                .up()
+                .map(|node| node.status()["quorum"]["controller"].as_i64())
+                .collect();
+            let id = views[0].filter(|_| views.iter().all(|it| *it == views[0]));
+            id.map(|id| id as i32)
+                .filter(|id| self[*id].is_up())
+                .ok_or(views)
+        })
+    }
+
+    /// Waits until every node sees all brokers active, all ISRs full and no voter missing.
+    pub fn wait_healthy(&self) {
+        let check = |node: &Node| {
+            let status = node.status();
+            let brokers = status["brokers"].as_array().into_iter().flatten();
+            let is_healthy = brokers.filter(|it| it["state"] == "active").count()
+                == self.nodes.len()
+                && status["quorum"]["controller"].is_number()
+                && status["quorum"]["learners"] == json!([])
+                && status["under_replicated_partitions"] == json!([])
+                && status["leaderless_partitions"] == json!([]);
+            is_healthy
+                .then_some(())
+                .ok_or_else(|| format!("node {}: {status}", node.id))
+        };
+        wait_for("a healthy cluster", || {
+            self.nodes.iter().try_for_each(check)
+        });
+    }
+
+    /// A `ringmain` command against this cluster; `line` is split at spaces.
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(broker_binary());
+        command
+            .args(line.split(' '))
+            .env("RINGMAIN_BOOTSTRAP", self.bootstrap());
+        command
+    }
+
+    /// The output of a command that must succeed.
+    pub fn run(&self, line: &str) -> String {
+        let output = self.command(line).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    pub fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} --json"))).expect("JSON")
+    }
+}
+
+impl Index<i32> for Cluster {
+    type Output = Node;
+
+    fn index(&self, id: i32) -> &Node {
+        &self.nodes[id as usize - 1]
+    }
+}
+
+impl IndexMut<i32> for Cluster {
+    fn index_mut(&mut self, id: i32) -> &mut Node {
+        &mut self.nodes[id as usize - 1]
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            return;
+        }
+        for node in &self.nodes {
+            let log = node.log();
+            let lines: Vec<&str> = log.lines().collect();
+            let tail = lines[lines.len().saturating_sub(10)..].join("\n");
+            eprintln!("---- end of node-{}.log ----\n{tail}", node.id);
+        }
+        self.home.disable_cleanup(true);
+        eprintln!("logs and data are kept in {}", self.home.path().display());
+    }
+}
+
+/// Repeats `attempt` until it succeeds; a failure shows its last error.
+#[track_caller]
+pub fn wait_for<T, E: std::fmt::Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(last) => assert!(
+                Instant::now() < end,
+                "timed out waiting for {what}: {last:?}"
+            ),
+        }
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[track_caller]
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    wait_for(what, || condition().then_some(()).ok_or(false));
+}
+
+#[track_caller]
+pub fn wait_equal<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    expected: T,
+    mut get: impl FnMut() -> T,
+) {
+    wait_for(&format!("{what} to be {expected:?}"), || match get() {
+        value if value == expected => Ok(()),
+        value => Err(value),
+    });
+}

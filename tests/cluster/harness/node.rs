@@ -1,0 +1,251 @@
+//! One node: its configuration file, process, log and data directory.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use serde_json::Value;
+
+use super::{PATIENCE, wait_until};
+use crate::support::batch::{Received, read_batches};
+use crate::support::wire::Wire;
+use crate::support::{broker_binary, http_get, two_cores, wait};
+
+pub const CLIENT_PORT: u16 = 19092;
+pub const CONTROLLER_PORT: u16 = 19093;
+pub const INTERNAL_PORT: u16 = 19094;
+pub const ADMIN_PORT: u16 = 19095;
+
+pub struct Node {
+    pub id: i32,
+    pub host: String,
+    pub data_dir: PathBuf,
+    pub(super) namespace: Option<String>,
+    settings: BTreeMap<String, String>,
+    process: Option<Child>,
+    is_paused: bool,
+}
+
+impl Node {
+    pub(super) fn new(id: i32, subnet: &str, home: &Path) -> Self {
+        let mut node = Self {
+            id,
+            host: format!("{subnet}.{id}"),
+            data_dir: home.join(format!("node-{id}")),
+            namespace: None,
+            settings: BTreeMap::new(),
+            process: None,
+            is_paused: false,
+        };
+        node.set("node.id", &id.to_string());
+        node.set("log.dirs", &node.data_dir.display().to_string());
+        node.set("listeners", &node.listeners());
+        node.set(
+            "ringmain.admin.listener",
+            &node.address(ADMIN_PORT).to_string(),
+        );
+        node
+    }
+
+    pub fn listeners(&self) -> String {
+        let [client, controller, internal] =
+            [CLIENT_PORT, CONTROLLER_PORT, INTERNAL_PORT].map(|port| self.address(port));
+        format!("PLAINTEXT://{client},CONTROLLER://{controller},INTERNAL://{internal}")
+    }
+
+    /// Takes effect at the next start.
+    pub fn set(&mut self, key: &str, value: &str) {
+        self.settings.insert(key.to_owned(), value.to_owned());
+    }
+
+    pub fn address(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.host.parse().unwrap(), port)
+    }
+
+    pub fn wire(&self) -> Wire {
+        Wire::connect(self.address(CLIENT_PORT))
+    }
+
+    /// Starts the process without waiting for it. Node 1 has two cores, the others one.
+    pub fn spawn(&mut self) {
+        assert!(self.process.is_none(), "node {} runs already", self.id);
+        let lines = self
+            .settings
+            .iter()
+            .map(|(key, value)| format!("{key:?} = {value:?}\n"));
+        fs::write(self.file("toml"), lines.collect::<String>()).unwrap();
+        let mut command = Command::new(broker_binary());
+        if let Some(path) = &self.namespace {
+            command = Command::new("nsenter");
+            command.arg(format!("--net={path}")).arg(broker_binary());
+        }
+        let both = two_cores();
+        let cores = match self.id {
+            1 => &both,
+            id => both.split(',').cycle().nth(id as usize).unwrap(),
+        };
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.file("log"));
+        command
+            .args(["serve", "--cores", cores, "--config"])
+            .arg(self.file("toml"))
+            .stdin(Stdio::null())
+            .stdout(File::create(self.file("out")).unwrap())
+            .stderr(log.unwrap());
+        self.process = Some(command.spawn().expect("the node starts"));
+    }
+
+    pub fn has_ready_line(&self) -> bool {
+        fs::read_to_string(self.file("out"))
+            .unwrap()
+            .starts_with("ringmain ready ")
+    }
+
+    pub fn wait_ready(&mut self) {
+        wait_until(&format!("the ready line of node {}", self.id), || {
+            self.assert_alive();
+            self.has_ready_line()
+        });
+    }
+
+    pub fn start(&mut self) {
+        self.spawn();
+        self.wait_ready();
+    }
+
+    /// Started, and neither stopped nor paused by the test.
+    pub fn is_up(&self) -> bool {
+        self.process.is_some() && !self.is_paused
+    }
+
+    /// Fails if the process ended without being told to.
+    pub fn assert_alive(&mut self) {
+        let status = self.process.as_mut().and_then(|it| it.try_wait().unwrap());
+        assert_eq!(status, None, "node {} died", self.id);
+    }
+
+    pub fn signal(&mut self, number: i32) {
+        self.assert_alive();
+        signal(self.process.as_ref().expect("the node runs"), number);
+    }
+
+    pub fn wait_exit(&mut self) -> Option<i32> {
+        let status = wait(self.process.as_mut().expect("the node runs"), PATIENCE);
+        let status = status.unwrap_or_else(|| panic!("node {} does not exit", self.id));
+        (self.process, self.is_paused) = (None, false);
+        status.code()
+    }
+
+    pub fn kill(&mut self) {
+        self.signal(libc::SIGKILL);
+        self.wait_exit();
+    }
+
+    pub fn stop(&mut self) {
+        self.signal(libc::SIGTERM);
+        assert_eq!(self.wait_exit(), Some(0), "exit code of node {}", self.id);
+    }
+
+    /// Returns once every thread has stopped.
+    pub fn pause(&mut self) {
+        self.signal(libc::SIGSTOP);
+        let pid = self.process.as_ref().unwrap().id() as i32;
+        let mut status = 0;
+        // SAFETY: a plain system call; `status` outlives it.
+        unsafe { libc::waitpid(pid, &mut status, libc::WUNTRACED) };
+        assert!(libc::WIFSTOPPED(status), "node {} died", self.id);
+        self.is_paused = true;
+    }
+
+    /// Resumes or spawns the node, whichever it needs.
+    pub fn revive(&mut self) {
+        if std::mem::take(&mut self.is_paused) {
+            self.signal(libc::SIGCONT);
+        } else if self.process.is_none() {
+            self.spawn();
+        }
+    }
+
+    pub fn wipe(&self) {
+        fs::remove_dir_all(&self.data_dir).unwrap();
+    }
+
+    /// The log of all runs so far.
+    pub fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.file("log")).unwrap_or_default()).into_owned()
+    }
+
+    /// Waits for a log line that has all of `words`.
+    pub fn wait_log(&self, words: &[&str]) {
+        wait_until(&format!("{words:?} in the log of node {}", self.id), || {
+            self.log()
+                .lines()
+                .any(|line| words.iter().all(|word| line.contains(word)))
+        });
+    }
+
+    pub fn get(&self, path: &str) -> (u16, String) {
+        http_get(&self.address(ADMIN_PORT).to_string(), path)
+    }
+
+    /// The cluster's part of `/v1/status`.
+    pub fn status(&self) -> Value {
+        serde_json::from_str::<Value>(&self.get("/v1/status").1).expect("JSON")["cluster"].take()
+    }
+
+    /// The sum over all of a metric's labels.
+    pub fn metric(&self, name: &str) -> f64 {
+        let (body, name) = (self.get("/metrics").1, format!("ringmain_{name}"));
+        let lines = body
+            .lines()
+            .filter(|line| line.split(['{', ' ']).next() == Some(&name));
+        let values = lines.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap());
+        values.reduce(|sum, value| sum + value).expect(&name)
+    }
+
+    /// The segment files of a partition such as `orders-0`, oldest first.
+    pub fn segments(&self, partition: &str) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.data_dir.join(partition))
+            .into_iter()
+            .flatten();
+        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
+        paths.sort();
+        paths
+    }
+
+    /// A partition's batches on the disk, after a clean stop.
+    pub fn stored(&self, partition: &str) -> Vec<Received> {
+        let read = |path| read_batches(fs::read(path).unwrap().into());
+        self.segments(partition)
+            .into_iter()
+            .flat_map(read)
+            .collect()
+    }
+
+    fn file(&self, extension: &str) -> PathBuf {
+        self.data_dir.with_extension(extension)
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if let Some(process) = &mut self.process {
+            if let Ok(Some(status)) = process.try_wait() {
+                eprintln!("node {} had ended: {status}", self.id);
+            }
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+/// Signals a child that has not been waited for.
+pub fn signal(child: &Child, number: i32) {
+    // SAFETY: a plain system call.
+    assert_eq!(unsafe { libc::kill(child.id() as i32, number) }, 0);
+}

@@ -1,0 +1,18 @@
+//! Clusters of real `ringmain serve` processes.
+//!
+//! A failed test keeps its nodes' logs and data, and prints where they are.
+
+#[path = "../support/clients.rs"]
+mod clients;
+#[path = "../support/mod.rs"]
+mod support;
+
+mod bad_input;
+mod cleanup;
+mod commands;
+mod controller;
+mod elections;
+mod faults;
+mod harness;
+mod replication;
+mod startup;

@@ -1,0 +1,129 @@
+//! Acknowledgements, the high watermark and the ISR.
+
+use crate::harness::{Cluster, wait_equal};
+use crate::support::batch::Batch;
+use crate::support::calls::{self, LATEST, PRODUCE_BY_NAME, code};
+use crate::support::pair_of_cores;
+
+#[test]
+fn only_acks_all_and_consumers_wait_for_the_isr() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[]);
+    cluster.write("t", "all");
+    assert_eq!(
+        cluster[2].produce("t", 1, 1000, "follower"),
+        code::NOT_LEADER_OR_FOLLOWER
+    );
+    cluster[3].pause();
+    let mut wire = cluster[1].wire();
+    let request = |acks, value| calls::produce_request("t", 0, acks, Batch::of(&[value]).build());
+    wire.send(PRODUCE_BY_NAME, &request(0, "none"));
+    let answer =
+        &wire.call(PRODUCE_BY_NAME, &request(1, "leader")).responses[0].partition_responses[0];
+    assert_eq!((answer.error_code, answer.base_offset), (0, 2));
+    assert_eq!(
+        cluster[1].produce("t", -1, 300, "late"),
+        code::REQUEST_TIMED_OUT
+    );
+    assert_eq!(cluster.read("t"), ["all"]);
+    wait_equal("the lag", 3.0, || {
+        cluster[1].metric("replica_lag_records_max")
+    });
+    cluster.revive();
+    wait_equal("the high watermark", 4, || cluster.offset("t", LATEST));
+    assert_eq!(cluster.read("t"), ["all", "none", "leader", "late"]);
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+fn a_slow_follower_leaves_the_isr_and_returns() {
+    let mut cluster = Cluster::start(&[("replica.lag.time.max.ms", "2000")]);
+    cluster.create("t", &[2, 1, 3], &[]);
+    cluster[3].pause();
+    cluster.write("t", "a");
+    cluster.wait_state("t", 2, &[1, 2]);
+    assert_eq!(cluster[2].metadata().brokers.len(), 3, "it is not fenced");
+    cluster.revive();
+    cluster.wait_state("t", 2, &[1, 2, 3]);
+    cluster[cluster.controller()].wait_log(&["ISR", "t-0"]);
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+fn nothing_commits_below_the_minimum_isr() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2], &[]);
+    cluster[2].kill();
+    cluster.wait_state("t", 1, &[1]);
+    assert_eq!(
+        cluster[1].produce("t", -1, 1000, "refused"),
+        code::NOT_ENOUGH_REPLICAS
+    );
+    assert_eq!(cluster[1].produce("t", 1, 1000, "held"), 0);
+    assert_eq!(
+        calls::fetch(&mut cluster[1].wire(), "t", 0, 0).high_watermark,
+        0
+    );
+    cluster.revive();
+    wait_equal("the high watermark", 1, || cluster.offset("t", LATEST));
+    assert_eq!(cluster.read("t"), ["held"]);
+}
+
+#[test]
+fn a_new_leader_recognizes_a_retried_batch() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[]);
+    let id = calls::init_producer_id(&mut cluster[3].wire(), 4)
+        .producer_id
+        .0;
+    let batch = Batch::of(&["a", "b"]).producer(id, 0, 0);
+    assert_eq!(cluster.append("t", &batch), 0);
+    cluster[1].kill();
+    assert_eq!(cluster.append("t", &batch), 0);
+    assert_eq!(
+        cluster.append("t", &Batch::of(&["c"]).producer(id, 0, 2)),
+        2
+    );
+    assert_eq!(cluster.read("t"), ["a", "b", "c"]);
+}
+
+#[test]
+fn leaders_and_followers_move_between_cores_while_producers_wait() {
+    let Some(cores) = pair_of_cores() else { return };
+    let mut cluster = Cluster::start(&[]);
+    let held = if cluster.controller() == 3 { 2 } else { 3 };
+    let topics = [("led", [1, 2, 3]), ("followed", [5 - held, 1, held])];
+    for (topic, replicas) in topics {
+        cluster.create(topic, &replicas, &[]);
+        for round in 0..5 {
+            cluster[held].pause();
+            let mut wire = cluster[replicas[0]].wire();
+            let request = calls::produce_request(topic, 0, -1, Batch::sized(1, 100).build());
+            let asked = wire.send(PRODUCE_BY_NAME, &request);
+            calls::pin(&mut cluster[1].wire(), topic, &[cores[round % 2]]);
+            // In the first round it may be there already.
+            if round > 0 {
+                wait_equal(
+                    "the last move",
+                    serde_json::json!([format!("{topic}-0"), cores[round % 2]]),
+                    || {
+                        let status: serde_json::Value =
+                            serde_json::from_str(&cluster[1].get("/v1/status").1).unwrap();
+                        serde_json::json!([
+                            status["moves"][0]["partition"],
+                            status["moves"][0]["to_core"]
+                        ])
+                    },
+                );
+            }
+            cluster.revive();
+            let response =
+                wire.receive::<kafka_protocol::messages::ProduceRequest>(PRODUCE_BY_NAME, asked);
+            let answer = &response.responses[0].partition_responses[0];
+            assert_eq!((answer.error_code, answer.base_offset), (0, round as i64));
+        }
+    }
+    cluster[1].kill();
+    cluster.revive();
+    cluster.stop_and_compare(&[]);
+}
