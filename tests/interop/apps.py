@@ -52,7 +52,7 @@ def connect_files(broker, kafka):
             "file": source,
             "topic": topic,
             "topic.creation.default.partitions": "1",
-            "topic.creation.default.replication.factor": "1",
+            "topic.creation.default.replication.factor": "-1",
         }
         sink_connector = {
             "name": f"sink-{topic}",

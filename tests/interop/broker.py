@@ -18,6 +18,8 @@ class Broker:
     With a foreign broker RINGMAIN_TEST_DATA names its data directory, if its files can be read.
     """
 
+    nodes = 1
+
     def __init__(self, binary, config="", cores=2):
         self.foreign = os.environ.get("RINGMAIN_TEST_BOOTSTRAP")
         self.process = None
@@ -100,6 +102,7 @@ class ApacheKafka:
     """Apache Kafka itself: what passes here and fails above is our bug."""
 
     foreign = True
+    nodes = 1
 
     def __init__(self, kafka, settings={}):
         self.home = tempfile.mkdtemp(prefix="kafka-", dir=os.path.dirname(kafka.jars))

@@ -1,10 +1,10 @@
-"""Kafka's tools that ask where partitions are and move them: one node has one answer."""
+"""Kafka's tools that ask where partitions are, and move them to where they already are."""
 
 import json
 import os
 import re
 
-from java import create
+from java import create, describe
 
 
 def cluster_tools(broker, kafka):
@@ -18,7 +18,8 @@ def cluster_tools(broker, kafka):
     text = kafka.tool("org.apache.kafka.tools.LogDirsCommand", *bootstrap, "--describe",
                       "--topic-list", topic)
     described = json.loads(text.splitlines()[-1])
-    [log_dir] = described["brokers"][0]["logDirs"]
+    assert len(described["brokers"]) == broker.nodes, text
+    [log_dir] = min(described["brokers"], key=lambda it: it["broker"])["logDirs"]
     [partition] = log_dir["partitions"]
     assert partition["partition"] == f"{topic}-0" and partition["size"] > 61, text
     if broker.data:
@@ -28,9 +29,11 @@ def cluster_tools(broker, kafka):
                       "--election-type", "preferred", "--topic", topic, "--partition", "0")
     assert "Valid replica already elected" in text, text
 
+    [listed] = re.findall(r"Replicas: ([\d,]+)", describe(kafka, bootstrap, topic))
+    replicas = [int(it) for it in listed.split(",")]
     plan = os.path.join(kafka.jars, f"plan-{os.getpid()}.json")
     with open(plan, "w") as file:
-        json.dump({"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": [1]}]}, file)
+        json.dump({"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": replicas}]}, file)
     reassign = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
     text = kafka.tool(reassign, *bootstrap, "--reassignment-json-file", plan, "--execute")
     assert f"Successfully started partition reassignment for {topic}-0" in text, text

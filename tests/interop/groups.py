@@ -41,7 +41,7 @@ def group_command(broker, kafka, protocol="classic"):
     speaking = ["--consumer-property", f"group.protocol={protocol}"]
     bootstrap = ["--bootstrap-server", broker.bootstrap]
     kafka.tool("org.apache.kafka.tools.TopicCommand", *bootstrap, "--create", "--topic", topic,
-               "--partitions", "3", "--replication-factor", "1")
+               "--partitions", "3")
     text = "".join(f"{number}\n" for number in range(3000))
     kafka.tool("org.apache.kafka.tools.ConsoleProducer", *bootstrap, "--topic", topic, stdin=text)
     group = ["--group", topic]

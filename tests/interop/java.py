@@ -157,7 +157,7 @@ def console_clients(broker, kafka):
 def create(kafka, bootstrap, topic, *words):
     kafka.tool(
         "org.apache.kafka.tools.TopicCommand", *bootstrap, "--create", "--topic", topic,
-        "--partitions", "1", "--replication-factor", "1", *words,
+        "--partitions", "1", *words,
     )
 
 
@@ -174,11 +174,12 @@ def admin_tools(broker, kafka):
     topics = "org.apache.kafka.tools.TopicCommand"
     configs = "kafka.admin.ConfigCommand"
     kafka.tool(topics, *bootstrap, "--create", "--topic", topic, "--partitions", "3",
-               "--replication-factor", "1", "--config", "retention.ms=3600000")
+               "--config", "retention.ms=3600000")
     assert topic in kafka.tool(topics, *bootstrap, "--list").splitlines()
     text = describe(kafka, bootstrap, topic)
     assert "PartitionCount: 3" in text and "retention.ms=3600000" in text, text
-    assert text.count("Leader: 1") == 3, text
+    assert f"ReplicationFactor: {broker.nodes}" in text, text
+    assert text.count("Leader: 1") == 3 // broker.nodes, text
     kafka.tool(topics, *bootstrap, "--alter", "--topic", topic, "--partitions", "5")
     deadline = time.time() + 10
     while "PartitionCount: 5" not in describe(kafka, bootstrap, topic):

@@ -84,7 +84,7 @@ public final class Client {
 
   private Map<String, Object> create(String topic, int partitions, JsonNode config)
       throws Exception {
-    var wanted = new NewTopic(topic, partitions, (short) 1).configs(strings(config));
+    var wanted = new NewTopic(topic, partitions, (short) -1).configs(strings(config));
     admin.createTopics(List.of(wanted)).all().get();
     return Map.of();
   }

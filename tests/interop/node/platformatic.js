@@ -52,7 +52,7 @@ async function connect(bootstrap) {
       await admin.createTopics({
         topics: [topic],
         partitions,
-        replicas: 1,
+        replicas: -1,
         configs,
       });
     },

@@ -20,7 +20,9 @@ class Requests:
     async def create(self, topic, partitions, config):
         self.admin = AIOKafkaAdminClient(bootstrap_servers=self.bootstrap)
         await self.admin.start()
-        answer = await self.admin.create_topics([NewTopic(topic, partitions, 1, topic_configs=config)])
+        # aiokafka cannot ask for the default replication factor.
+        replicas = len((await self.admin.describe_cluster())["brokers"])
+        answer = await self.admin.create_topics([NewTopic(topic, partitions, replicas, topic_configs=config)])
         assert answer.topic_errors[0][1] == 0, answer
 
     async def produce(self, topic, records):

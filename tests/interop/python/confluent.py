@@ -43,7 +43,7 @@ class Requests:
         self.admin = AdminClient({"bootstrap.servers": bootstrap})
 
     def create(self, topic, partitions, config):
-        only(self.admin.create_topics([NewTopic(topic, partitions, 1, config=config)]))
+        only(self.admin.create_topics([NewTopic(topic, partitions, -1, config=config)]))
 
     def produce(self, topic, records):
         for codec in dict.fromkeys(record["headers"]["codec"] for record in records):

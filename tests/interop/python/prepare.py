@@ -31,7 +31,7 @@ def prepare(bootstrap, topic, *omitted):
         "retention.ms": "-1",
         "min.cleanable.dirty.ratio": "0",
     }
-    finish(admin.create_topics([NewTopic(topic, len(CASES), 1, config=config)]))
+    finish(admin.create_topics([NewTopic(topic, len(CASES), -1, config=config)]))
     with ThreadPoolExecutor(len(CASES)) as pool:
         list(pool.map(lambda case: write_case(bootstrap, topic, case), cases))
     starts = [TopicPartition(topic, case.partition, case.log_start) for case in cases if case.log_start]

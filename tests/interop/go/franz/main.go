@@ -44,7 +44,7 @@ func (it client) Create(topic string, partitions int, config map[string]string) 
 	for name, value := range config {
 		values[name] = &value
 	}
-	wire.Must(it.admin.CreateTopic(context.Background(), int32(partitions), 1, values, topic))
+	wire.Must(it.admin.CreateTopic(context.Background(), int32(partitions), -1, values, topic))
 }
 
 func (it client) Produce(topic, codec string, records []wire.Record) {

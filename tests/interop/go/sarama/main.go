@@ -50,7 +50,7 @@ func connect(bootstrap string) wire.Client {
 func (it client) Create(topic string, partitions int, config map[string]string) {
 	detail := sarama.TopicDetail{
 		NumPartitions:     int32(partitions),
-		ReplicationFactor: 1,
+		ReplicationFactor: -1,
 		ConfigEntries:     map[string]*string{},
 	}
 	for name, value := range config {

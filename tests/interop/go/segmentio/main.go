@@ -32,7 +32,7 @@ func connect(bootstrap string) wire.Client {
 }
 
 func (it client) Create(topic string, partitions int, config map[string]string) {
-	wanted := kafka.TopicConfig{Topic: topic, NumPartitions: partitions, ReplicationFactor: 1}
+	wanted := kafka.TopicConfig{Topic: topic, NumPartitions: partitions, ReplicationFactor: -1}
 	for name, value := range config {
 		entry := kafka.ConfigEntry{ConfigName: name, ConfigValue: value}
 		wanted.ConfigEntries = append(wanted.ConfigEntries, entry)

@@ -60,7 +60,7 @@ async fn answer(client: &Client, request: Request) -> Result<Value> {
     match request.action.as_str() {
         "create" => {
             controller
-                .create_topic(topic, request.partitions, 1, TIMEOUT_MS)
+                .create_topic(topic, request.partitions, -1, TIMEOUT_MS)
                 .await?
         }
         "produce" => produce(client, &topic, request.records).await?,
