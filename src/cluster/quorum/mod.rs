@@ -293,10 +293,14 @@ impl<F: MetadataFiles> Quorum<F> {
         learners.sort();
         QuorumStatus {
             term: self.raft.raft.term,
-            leader: self.leader().and_then(|id| self.node_of(id)),
+            leader: self.leader_node(),
             voters,
             learners,
         }
+    }
+
+    pub fn leader_node(&self) -> Option<NodeId> {
+        self.node_of(self.leader()?)
     }
 
     pub fn is_leader(&self) -> bool {

@@ -1,0 +1,105 @@
+//! Admin commands of this node: decided on its own image, proposed one batch at a time, and decided again after a
+//! conflict.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tracing::warn;
+
+use crate::cluster::control::{Batch, QUEUED_COMMANDS_MAX, Request};
+use crate::cluster::controller::{ControllerContext, ControllerError, ControllerErrorKind};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::MetadataImage;
+use crate::cluster::quorum::Outcome;
+
+/// After this long without a batch being applied, all waiting commands get NOT_CONTROLLER, which clients retry.
+const STALL_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Commands {
+    /// Requests leave it when their batch is applied.
+    queue: VecDeque<Request>,
+    /// With the number of its requests, which are at the front of the queue.
+    in_flight: Option<(Batch, usize)>,
+    /// Waits for the shards.
+    applied: Option<Batch>,
+    waiting_since: Option<Duration>,
+}
+
+impl Commands {
+    pub fn has_room(&self) -> bool {
+        self.queue.len() < QUEUED_COMMANDS_MAX
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    pub fn push(&mut self, request: Request) {
+        self.queue.push_back(request);
+    }
+
+    pub fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// The entries to propose. None at all are a barrier: the answers hold only if `image` is current.
+    pub fn decide(
+        &mut self,
+        image: &MetadataImage,
+        context: &mut ControllerContext,
+    ) -> Option<&[MetadataEntry]> {
+        if self.queue.is_empty() || self.in_flight.is_some() || self.applied.is_some() {
+            return None;
+        }
+        let (batch, requests) = self.in_flight.insert((Batch::new(image), 0));
+        while batch.has_room()
+            && let Some(request) = self.queue.get(*requests)
+        {
+            batch.decide(request, context);
+            *requests += 1;
+        }
+        Some(&batch.entries)
+    }
+
+    pub fn handle_outcome(&mut self, outcome: Outcome) {
+        let Some((batch, requests)) = self.in_flight.take() else {
+            return;
+        };
+        match outcome {
+            Outcome::Applied => self.applied = Some(batch),
+            // After an unknown outcome this does what the client's retry would do.
+            Outcome::Conflict | Outcome::Unknown => return,
+            Outcome::Refused(error) => {
+                warn!(error = %error.escape_debug(), "a change of the metadata was refused");
+                batch.refuse(&ControllerErrorKind::StorageError.with(error));
+            }
+        }
+        self.queue.drain(..requests);
+        self.waiting_since = None;
+    }
+
+    pub fn answer(&mut self, published: &MetadataImage) {
+        if let Some(batch) = self
+            .applied
+            .take_if(|it| it.image.version() <= published.version())
+        {
+            batch.answer();
+        }
+    }
+
+    /// Time spent waiting for this node's shards does not count.
+    pub fn has_stalled(&mut self, now: Duration) -> bool {
+        self.is_waiting()
+            && self.applied.is_none()
+            && now >= *self.waiting_since.get_or_insert(now) + STALL_MAX
+    }
+
+    /// A batch that was proposed may still take effect, as after a timeout.
+    pub fn refuse_waiting(&mut self, error: &ControllerError) {
+        for request in self.queue.drain(..) {
+            request.refuse(error.clone());
+        }
+        (self.in_flight, self.waiting_since) = (None, None);
+    }
+}

@@ -1,0 +1,186 @@
+//! This process as a broker: it registers, sends heartbeats while its shards are alive, and asks to shut down.
+
+use std::time::Duration;
+
+use super::PlaneSettings;
+use super::message::BrokerMessage;
+use crate::base::NodeId;
+use crate::cluster::controller::registration::{
+    BrokerIdentity, RegistrationReply, RegistrationRequest,
+};
+use crate::cluster::controller::sessions::Heartbeat;
+use crate::cluster::image::MetadataImage;
+use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
+use crate::config::Endpoint;
+
+/// A newly elected leader drops messages until it is the active controller, so a broker that waits repeats them sooner.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(super) struct Lifecycle {
+    /// Its report is kept current, for the heartbeats too.
+    request: RegistrationRequest,
+    /// `None` on a single node, which sends no heartbeats.
+    heartbeat_interval: Option<Duration>,
+    /// `None` until the image has this process's registration.
+    epoch: Option<BrokerEpoch>,
+    alive_at: Duration,
+    sequence: u64,
+    /// The last message. `None` makes the next one due at once.
+    sent: Option<(Duration, Situation)>,
+}
+
+/// When any of this changes, the controller is told at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Situation {
+    controller: NodeId,
+    registered: Option<BrokerEpoch>,
+    wants_shutdown: bool,
+    /// The published version, while the broker waits to be unfenced.
+    catching_up: Option<i64>,
+}
+
+impl Lifecycle {
+    pub fn new(
+        settings: &PlaneSettings,
+        identity: BrokerIdentity,
+        report: ReplicaReport,
+        now: Duration,
+    ) -> Self {
+        let cluster = &settings.cluster;
+        Self {
+            request: RegistrationRequest {
+                node: settings.node,
+                incarnation: settings.incarnation,
+                identity,
+                controller: cluster
+                    .controller_listener
+                    .as_ref()
+                    .map(|it| it.advertised.clone()),
+                replaces: None,
+                probed: None,
+                report,
+            },
+            heartbeat_interval: cluster.is_clustered().then_some(cluster.heartbeat_interval),
+            epoch: None,
+            alive_at: now,
+            sequence: 0,
+            sent: None,
+        }
+    }
+
+    pub fn shards_alive(&mut self, report: ReplicaReport, now: Duration) {
+        self.alive_at = now;
+        if report != self.request.report {
+            self.request.report = report;
+            self.sent = None;
+        }
+    }
+
+    /// An error ends the process.
+    pub fn handle_reply(
+        &mut self,
+        to: Incarnation,
+        reply: RegistrationReply,
+    ) -> Result<(), String> {
+        if to != self.request.incarnation || self.epoch.is_some() {
+            return Ok(());
+        }
+        match reply {
+            RegistrationReply::Probe(epoch) if self.request.probed < Some(epoch) => {
+                self.request.probed = Some(epoch);
+                self.sent = None;
+                Ok(())
+            }
+            RegistrationReply::Probe(_) => Ok(()),
+            RegistrationReply::Duplicate { holder } => {
+                Err(self.duplicate("is in use by the running node", &holder))
+            }
+        }
+    }
+
+    /// An error ends the process: if it registered again, two processes would take the id from each other for ever.
+    pub fn follow(&mut self, image: &MetadataImage) -> Result<(), String> {
+        match image.registration(self.request.node) {
+            Some(it) if it.incarnation == self.request.incarnation => self.epoch = Some(it.epoch),
+            Some(it) if self.epoch.is_some() => {
+                return Err(self.duplicate(
+                    "was taken over by the node",
+                    it.controller.as_ref().unwrap_or(&it.inter_broker),
+                ));
+            }
+            other => self.request.replaces = other.map(|it| it.epoch),
+        }
+        Ok(())
+    }
+
+    fn duplicate(&self, what: &str, holder: &Endpoint) -> String {
+        format!(
+            "duplicate node id: node.id {} {what} at {}; give each node its own `node.id` and data directory",
+            self.request.node,
+            holder.to_string().escape_debug()
+        )
+    }
+
+    /// Whether `image` has this process as an active broker.
+    pub fn is_active_in(&self, image: &MetadataImage) -> bool {
+        let node = self.request.node;
+        image.is_active(node)
+            && image
+                .registration(node)
+                .is_some_and(|it| it.incarnation == self.request.incarnation)
+    }
+
+    /// What a clean stop records. A process that never registered has not written to its logs.
+    pub fn clean_stop_epoch(&self) -> Option<BrokerEpoch> {
+        self.epoch.or(self.request.identity.previous_epoch)
+    }
+
+    /// The message that is due for the controller, if any.
+    pub fn poll(
+        &mut self,
+        controller: NodeId,
+        published: &MetadataImage,
+        wants_shutdown: bool,
+        now: Duration,
+    ) -> Option<BrokerMessage> {
+        let situation = Situation {
+            controller,
+            registered: self.epoch.or(self.request.replaces),
+            wants_shutdown,
+            catching_up: (!self.is_active_in(published)).then(|| published.version()),
+        };
+        let interval = match self.heartbeat_interval {
+            None if self.epoch.is_some() => return None,
+            None => RETRY_INTERVAL,
+            Some(interval) if now > self.alive_at + 2 * interval && !wants_shutdown => return None,
+            Some(interval) if wants_shutdown || situation.catching_up.is_some() => {
+                interval.min(RETRY_INTERVAL)
+            }
+            Some(interval) => interval,
+        };
+        if self
+            .sent
+            .is_some_and(|(at, told)| told == situation && now < at + interval)
+        {
+            return None;
+        }
+        self.sent = Some((now, situation));
+        let Some(epoch) = self.epoch else {
+            return (!wants_shutdown)
+                .then(|| BrokerMessage::Register(Box::new(self.request.clone())));
+        };
+        self.sequence += 1;
+        Some(BrokerMessage::Heartbeat(Heartbeat {
+            node: self.request.node,
+            epoch,
+            sequence: self.sequence,
+            published_version: published.version(),
+            wants_shutdown,
+            report: ReplicaReport {
+                lost: Vec::new(),
+                ..self.request.report.clone()
+            },
+        }))
+    }
+}

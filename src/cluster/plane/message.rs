@@ -1,0 +1,29 @@
+//! What nodes send to each other's controller listeners. Any message may be lost, late or repeated.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::controller::registration::{RegistrationReply, RegistrationRequest};
+use crate::cluster::controller::sessions::Heartbeat;
+use crate::cluster::quorum;
+use crate::cluster::reports::{Incarnation, IsrChange};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Message {
+    Quorum(quorum::Message),
+    /// Dropped unless the receiver is the active controller of that cluster.
+    ToController {
+        cluster_id: String,
+        message: BrokerMessage,
+    },
+    RegistrationReply {
+        to: Incarnation,
+        reply: RegistrationReply,
+    },
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum BrokerMessage {
+    Register(Box<RegistrationRequest>),
+    Heartbeat(Heartbeat),
+    IsrChanges(Vec<IsrChange>),
+}

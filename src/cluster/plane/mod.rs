@@ -1,0 +1,483 @@
+//! One node's control plane: the quorum, the controller, this broker's lifecycle and admin commands.
+//!
+//! It has no clock, sockets or threads: [`ControlPlane::handle`] takes an event and returns actions. It blocks only
+//! on the quorum's files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::control::Request;
+use super::controller::active::{Changes, Controller, ControllerSettings};
+use super::controller::{ControllerContext, ControllerError, ControllerErrorKind};
+use super::identity::Identity;
+use super::image::{ELECTION_SETTINGS, MetadataImage};
+use super::quorum::{Outcome, Quorum, QuorumStatus};
+use super::reports::{BrokerEpoch, Incarnation, IsrChange, ReplicaReport};
+use super::store::MetadataFiles;
+use crate::base::NodeId;
+use crate::config::cluster::ClusterConfig;
+use crate::config::{Endpoint, Entries};
+
+mod commands;
+mod lifecycle;
+mod message;
+mod publisher;
+mod readiness;
+mod shutdown;
+
+pub(crate) use super::controller::registration::BrokerIdentity;
+use commands::Commands;
+use lifecycle::Lifecycle;
+use message::BrokerMessage;
+pub(crate) use message::Message;
+use publisher::Publisher;
+use readiness::Readiness;
+use shutdown::Shutdown;
+
+/// How long the controller waits after a decision that the quorum could not store.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
+
+/// How often [`Event::Tick`] is due on a clustered node.
+pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Who this process is.
+#[derive(Debug, Clone)]
+pub(crate) struct PlaneSettings {
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    pub cluster: ClusterConfig,
+    /// The settings from the file and the command line.
+    pub static_entries: Entries,
+}
+
+pub(crate) enum Event {
+    Tick,
+    /// A message names its sender and its cluster itself.
+    Message(Message),
+    /// An attempt to connect to this controller listener was refused. Timeouts do not count.
+    ConnectionRefused(Endpoint),
+    /// Only while [`ControlPlane::accepts_requests`]. The answer goes to the request's own channel.
+    Request(Request),
+    /// Once. Nothing is published or registered before it.
+    ShardsStarted {
+        /// The image that they started with.
+        image: Arc<MetadataImage>,
+        identity: BrokerIdentity,
+        report: ReplicaReport,
+    },
+    /// Every core has answered and no flush is stuck. On a clustered node, due once per heartbeat interval.
+    ShardsAlive(ReplicaReport),
+    IsrChanges(Vec<IsrChange>),
+    /// All shards have the image of the last [`Action::Publish`].
+    Published,
+    ShutDown,
+}
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    /// To a controller listener. The message may be lost.
+    Send { to: Endpoint, message: Message },
+    /// An empty node has joined a cluster; its shards can start with [`ControlPlane::image`].
+    ClusterIdAdopted,
+    /// The next one comes only after [`Event::Published`].
+    Publish(Arc<MetadataImage>),
+    /// Once: the broker is unfenced, its shards know it, and all voters have registered.
+    Ready,
+    /// Once, after [`Event::ShutDown`]. The epoch is to be stored after the logs are closed, and removed at the next
+    /// start before they are written.
+    MayStop { epoch: Option<BrokerEpoch> },
+    /// The process must end with this message.
+    Fatal(String),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct PlaneStatus {
+    pub quorum: QuorumStatus,
+
+    /// Why the node is not ready now. The control plane logs a reason that lasts.
+    pub not_ready: Option<String>,
+}
+
+pub(crate) struct ControlPlane<F: MetadataFiles> {
+    quorum: Quorum<F>,
+    settings: PlaneSettings,
+    context: ControllerContext,
+    controller: Option<ActiveController>,
+    /// `None` until the shards have started.
+    broker: Option<LocalBroker>,
+    commands: Commands,
+    readiness: Readiness,
+    shutdown: Option<Shutdown>,
+    has_identity: bool,
+    now: Duration,
+    /// How long this node has known no leader of the quorum.
+    leaderless_for: Duration,
+    has_failed: bool,
+    actions: Vec<Action>,
+}
+
+struct ActiveController {
+    term: u64,
+    state: Controller,
+    in_flight: Option<Changes>,
+    backoff_until: Duration,
+}
+
+struct LocalBroker {
+    lifecycle: Lifecycle,
+    publisher: Publisher,
+}
+
+impl<F: MetadataFiles> ControlPlane<F> {
+    /// The first [`Event::Tick`] is due at once.
+    pub fn new(
+        quorum: Quorum<F>,
+        settings: PlaneSettings,
+        context: ControllerContext,
+        now: Duration,
+    ) -> Self {
+        Self {
+            has_identity: quorum.identity().is_some(),
+            quorum,
+            settings,
+            context,
+            controller: None,
+            broker: None,
+            commands: Commands::default(),
+            readiness: Readiness::default(),
+            shutdown: None,
+            now,
+            leaderless_for: Duration::ZERO,
+            has_failed: false,
+            actions: Vec::new(),
+        }
+    }
+
+    /// The newest applied image. The shards may not have it yet.
+    pub fn image(&self) -> &Arc<MetadataImage> {
+        self.quorum.image()
+    }
+
+    /// `None` until an empty node has joined a cluster.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.quorum.identity()
+    }
+
+    pub fn accepts_requests(&self) -> bool {
+        self.commands.has_room()
+    }
+
+    pub fn status(&self) -> PlaneStatus {
+        PlaneStatus {
+            quorum: self.quorum.status(),
+            not_ready: self.not_ready(),
+        }
+    }
+
+    /// Does nothing after [`Action::Fatal`].
+    pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Action> {
+        if !self.has_failed {
+            self.advance(now);
+            if let Err(message) = self.handle_event(event).and_then(|()| self.run()) {
+                self.has_failed = true;
+                self.actions.push(Action::Fatal(message));
+            }
+        }
+        std::mem::take(&mut self.actions)
+    }
+
+    fn advance(&mut self, now: Duration) {
+        let elapsed = now.saturating_sub(self.now);
+        self.now += elapsed;
+        self.leaderless_for = match self.quorum.leader_node() {
+            Some(_) => Duration::ZERO,
+            None => self.leaderless_for + elapsed,
+        };
+        if let Some(controller) = &mut self.controller {
+            controller.state.advance(elapsed);
+        }
+        self.quorum.tick(self.now);
+    }
+
+    /// Whether there has been no leader for longer than an election takes.
+    fn has_lost_quorum(&self) -> bool {
+        self.quorum.leader_node().is_none()
+            && self.leaderless_for >= 4 * self.settings.cluster.election_timeout
+    }
+
+    fn handle_event(&mut self, event: Event) -> Result<(), String> {
+        match event {
+            Event::Tick => {}
+            Event::Message(message) => self.handle_message(message)?,
+            Event::ConnectionRefused(address) => {
+                if let Some(controller) = &mut self.controller {
+                    controller
+                        .state
+                        .handle_connection_refused(self.quorum.image(), &address);
+                }
+            }
+            Event::Request(request) => self.commands.push(request),
+            Event::ShardsStarted {
+                image,
+                identity,
+                report,
+            } => {
+                self.broker = Some(LocalBroker {
+                    lifecycle: Lifecycle::new(&self.settings, identity, report, self.now),
+                    publisher: Publisher::new(image),
+                });
+            }
+            Event::ShardsAlive(report) => {
+                if let Some(broker) = &mut self.broker {
+                    broker.lifecycle.shards_alive(report, self.now);
+                }
+            }
+            Event::IsrChanges(changes) => {
+                self.tell_controller(BrokerMessage::IsrChanges(changes))?
+            }
+            Event::Published => {
+                if let Some(broker) = &mut self.broker {
+                    broker.publisher.confirm();
+                }
+            }
+            Event::ShutDown => self.begin_shutdown(),
+        }
+        Ok(())
+    }
+
+    fn handle_message(&mut self, message: Message) -> Result<(), String> {
+        match message {
+            Message::Quorum(message) => self
+                .quorum
+                .handle_message(message)
+                .map_err(|error| error.to_string())?,
+            Message::ToController {
+                cluster_id,
+                message,
+            } => {
+                if *cluster_id == **self.image().cluster_id() {
+                    self.handle_broker_message(message)?;
+                }
+            }
+            Message::RegistrationReply { to, reply } => {
+                if let Some(broker) = &mut self.broker {
+                    broker.lifecycle.handle_reply(to, reply)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_broker_message(&mut self, message: BrokerMessage) -> Result<(), String> {
+        let Some(ActiveController { state, .. }) = &mut self.controller else {
+            return Ok(());
+        };
+        let image = self.quorum.image();
+        match message {
+            BrokerMessage::Heartbeat(heartbeat) => state.handle_heartbeat(image, heartbeat),
+            BrokerMessage::IsrChanges(changes) => state.handle_isr_changes(image, changes),
+
+            BrokerMessage::Register(request) => {
+                let incarnation = request.incarnation;
+                if let Some((to, reply)) = state.handle_registration(image, *request) {
+                    let message = Message::RegistrationReply {
+                        to: incarnation,
+                        reply,
+                    };
+                    if self
+                        .settings
+                        .cluster
+                        .controller_listener
+                        .as_ref()
+                        .is_some_and(|own| own.advertised == to)
+                    {
+                        return self.handle_message(message);
+                    }
+                    self.actions.push(Action::Send { to, message });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn tell_controller(&mut self, message: BrokerMessage) -> Result<(), String> {
+        if self.controller.is_some() {
+            return self.handle_broker_message(message);
+        }
+        let image = self.quorum.image();
+        if let Some(to) = self.quorum.leader_address().cloned() {
+            let message = Message::ToController {
+                cluster_id: image.cluster_id().to_string(),
+                message,
+            };
+            self.actions.push(Action::Send { to, message });
+        }
+        Ok(())
+    }
+
+    /// Goes on until all parts wait for an event. A quorum of one commits within this call.
+    fn run(&mut self) -> Result<(), String> {
+        loop {
+            self.poll_quorum()?;
+            if !(self.poll_broker()?
+                || self.poll_controller()
+                || self.poll_commands()
+                || self.poll_shutdown())
+            {
+                break;
+            }
+        }
+        if let Some(broker) = &mut self.broker {
+            self.actions.extend(
+                broker
+                    .publisher
+                    .poll(self.quorum.image())
+                    .map(Action::Publish),
+            );
+        }
+        self.poll_readiness();
+        Ok(())
+    }
+
+    fn poll_quorum(&mut self) -> Result<(), String> {
+        for (to, message) in self.quorum.poll().map_err(|error| error.to_string())? {
+            self.actions.push(Action::Send {
+                to,
+                message: Message::Quorum(message),
+            });
+        }
+        if !self.has_identity && self.identity().is_some() {
+            self.has_identity = true;
+            self.actions.push(Action::ClusterIdAdopted);
+        }
+        if let Some(outcome) = self.quorum.take_outcome() {
+            self.handle_outcome(outcome)?;
+        }
+        let term = self.quorum.controller_term();
+        if term != self.controller.as_ref().map(|it| it.term) {
+            if self.is_decision_in_flight() {
+                self.quorum.withdraw();
+            }
+            self.controller = term.map(|term| ActiveController {
+                term,
+                state: Controller::new(self.controller_settings()),
+                in_flight: None,
+                backoff_until: Duration::ZERO,
+            });
+        }
+        Ok(())
+    }
+
+    fn controller_settings(&self) -> ControllerSettings {
+        let cluster = &self.settings.cluster;
+        let mut election_defaults = self.settings.static_entries.clone();
+        election_defaults.retain(|name, _| ELECTION_SETTINGS.contains(&name.as_str()));
+        ControllerSettings {
+            session_timeout: cluster.is_clustered().then_some(cluster.session_timeout),
+            leader_rebalance_interval: cluster.leader_rebalance_interval,
+            election_defaults,
+            features: self.context.features,
+        }
+    }
+
+    fn handle_outcome(&mut self, outcome: Outcome) -> Result<(), String> {
+        if let Some(controller) = &mut self.controller
+            && let Some(changes) = controller.in_flight.take()
+        {
+            let image = self.quorum.image();
+            match outcome {
+                Outcome::Applied => changes.log(image),
+                Outcome::Conflict | Outcome::Unknown => {}
+                Outcome::Refused(error) if !self.settings.cluster.is_clustered() => {
+                    return Err(format!("the broker cannot register: {error}"));
+                }
+                Outcome::Refused(error) => {
+                    warn!(%error, "the controller cannot store its decision and will try again");
+                    controller.backoff_until = self.now + REFUSAL_BACKOFF;
+                }
+            }
+            return Ok(());
+        }
+        self.commands.handle_outcome(outcome);
+        Ok(())
+    }
+
+    /// Like the other `poll_` functions, true if it did something that another part must see.
+    fn poll_broker(&mut self) -> Result<bool, String> {
+        let wants_shutdown = self.shutdown.is_some() && self.hands_over();
+        let Some(LocalBroker {
+            lifecycle,
+            publisher,
+        }) = &mut self.broker
+        else {
+            return Ok(false);
+        };
+        lifecycle.follow(self.quorum.image())?;
+        self.commands.answer(publisher.published());
+        let message = self.quorum.leader_node().and_then(|leader| {
+            lifecycle.poll(leader, publisher.published(), wants_shutdown, self.now)
+        });
+        message.map_or(Ok(false), |message| {
+            self.tell_controller(message).map(|()| true)
+        })
+    }
+
+    /// The quorum takes one proposal of this node at a time: the controller's, or a batch of commands.
+    fn is_decision_in_flight(&self) -> bool {
+        self.controller
+            .as_ref()
+            .is_some_and(|it| it.in_flight.is_some())
+    }
+
+    fn poll_controller(&mut self) -> bool {
+        let Some(controller) = &mut self.controller else {
+            return false;
+        };
+        if controller.in_flight.is_some()
+            || self.commands.is_in_flight()
+            || self.now < controller.backoff_until
+        {
+            return false;
+        }
+        let Some((entries, changes)) = controller.state.decide(self.quorum.image()) else {
+            return false;
+        };
+        controller.in_flight = Some(changes);
+        self.quorum.propose(&entries);
+        true
+    }
+
+    fn poll_commands(&mut self) -> bool {
+        if !self.commands.is_waiting() {
+            return false;
+        }
+        let is_clustered = self.settings.cluster.is_clustered();
+        if is_clustered && (self.has_lost_quorum() || self.commands.has_stalled(self.now)) {
+            let reason = self
+                .waiting_for_cluster()
+                .unwrap_or_else(|| "the change was not confirmed in time".to_owned());
+            let error = ControllerErrorKind::NotController.with(format!(
+                "The controller is not available ({reason}); try again."
+            ));
+            self.refuse_commands(&error);
+            return false;
+        }
+        if self.is_decision_in_flight() || self.waiting_for_cluster().is_some() {
+            return false;
+        }
+        let Some(entries) = self.commands.decide(self.quorum.image(), &mut self.context) else {
+            return false;
+        };
+        self.quorum.propose(entries);
+        true
+    }
+
+    fn refuse_commands(&mut self, error: &ControllerError) {
+        if self.commands.is_in_flight() {
+            self.quorum.withdraw();
+        }
+        self.commands.refuse_waiting(error);
+    }
+}

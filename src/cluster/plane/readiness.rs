@@ -1,0 +1,125 @@
+//! Whether the node is ready, and what it says while it is not.
+
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::{Action, ControlPlane};
+use crate::cluster::image::ELECTION_SETTINGS;
+use crate::cluster::store::MetadataFiles;
+use crate::config::{BrokerSettings, Entries};
+
+/// A reason is logged once it has lasted from one check to the next, and again at the longer interval.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct Readiness {
+    was_ready: bool,
+    has_compared_defaults: bool,
+    next_check: Duration,
+    reason: Option<String>,
+    next_log: Duration,
+}
+
+impl<F: MetadataFiles> ControlPlane<F> {
+    pub(super) fn not_ready(&self) -> Option<String> {
+        if self.shutdown.is_some() {
+            return Some("the node is stopping".to_owned());
+        }
+        self.waiting_for_cluster().or_else(|| {
+            let is_registered = self
+                .image()
+                .registration(self.settings.node)
+                .is_some_and(|it| it.incarnation == self.settings.incarnation);
+            let reason = match &self.broker {
+                None => "the shards are starting",
+                Some(it)
+                    if it.lifecycle.is_active_in(it.publisher.published())
+                        && it.lifecycle.is_active_in(self.image()) =>
+                {
+                    return None;
+                }
+                Some(_) if is_registered => "this broker is fenced",
+                Some(_) => "waiting for the controller to register this broker",
+            };
+            Some(reason.to_owned())
+        })
+    }
+
+    /// Until all voters have registered, new topics would be placed on too few brokers.
+    pub(super) fn waiting_for_cluster(&self) -> Option<String> {
+        if let Some(reason) = self.quorum.waiting_for() {
+            return Some(reason);
+        }
+        let status = self.quorum.status();
+        let missing: Vec<String> = status
+            .voters
+            .iter()
+            .filter(|it| self.image().registration(**it).is_none())
+            .map(|it| format!("node {it}"))
+            .collect();
+        (!missing.is_empty()).then(|| format!("waiting for {} to register", missing.join(", ")))
+    }
+
+    pub(super) fn poll_readiness(&mut self) {
+        self.compare_defaults();
+        let is_active =
+            |it: &super::LocalBroker| it.lifecycle.is_active_in(it.publisher.published());
+        if !self.readiness.was_ready
+            && self.broker.as_ref().is_some_and(is_active)
+            && self.not_ready().is_none()
+        {
+            self.readiness.was_ready = true;
+            self.actions.push(Action::Ready);
+        }
+        if self.now < self.readiness.next_check
+            || self.shutdown.is_some()
+            || !self.settings.cluster.is_clustered()
+        {
+            return;
+        }
+        self.readiness.next_check = self.now + CHECK_INTERVAL;
+        let reason = if self.broker.is_some() {
+            self.not_ready()
+        } else {
+            self.waiting_for_cluster()
+        };
+        if reason != self.readiness.reason {
+            self.readiness.reason = reason;
+            self.readiness.next_log = self.now;
+        } else if let Some(reason) = reason
+            && self.now >= self.readiness.next_log
+        {
+            warn!("not ready: {reason}");
+            self.readiness.next_log = self.now + REPEAT_INTERVAL;
+        }
+    }
+
+    fn compare_defaults(&mut self) {
+        let image = self.quorum.image();
+        let Some(defaults) = image
+            .election_defaults()
+            .filter(|_| !self.readiness.has_compared_defaults)
+        else {
+            return;
+        };
+        self.readiness.has_compared_defaults = true;
+        let settings = |entries: &Entries| BrokerSettings {
+            static_entries: entries.clone(),
+            dynamic_default_entries: image.broker_default_overrides().clone(),
+            dynamic_broker_entries: Entries::new(),
+        };
+        let (cluster, own) = (settings(defaults), settings(&self.settings.static_entries));
+        for name in ELECTION_SETTINGS {
+            if let (Some(cluster), Some(own)) = (cluster.value(name), own.value(name))
+                && cluster != own
+            {
+                warn!(
+                    "`{name}` is {own} in this node's configuration, but the cluster's value {cluster} is in force; \
+                     to change it, set it as a dynamic default for all brokers"
+                );
+            }
+        }
+    }
+}
