@@ -8,6 +8,8 @@ use super::super::controller::{Defaults, ProducerIdBlock};
 use super::super::store::LocalMetadataStore;
 use super::*;
 use crate::base::{NodeId, ProducerId, TopicId};
+use crate::cluster::records::MetadataRecord;
+use crate::cluster::store::BATCH_BYTES_MAX;
 
 const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";
 
