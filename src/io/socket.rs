@@ -49,13 +49,7 @@ pub struct BoundListener(OwnedFd);
 
 impl BoundListener {
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        let family = if address.is_ipv6() {
-            AddressFamily::INET6
-        } else {
-            AddressFamily::INET
-        };
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let socket = net::socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;
+        let socket = tcp_socket(address)?;
         // Inherited by accepted connections, whose remains would otherwise keep a restarted
         // broker from its port.
         net::sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -91,6 +85,21 @@ impl BoundListener {
             descriptor,
         })
     }
+}
+
+fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
+    let family = if address.is_ipv6() {
+        AddressFamily::INET6
+    } else {
+        AddressFamily::INET
+    };
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    Ok(net::socket_with(
+        family,
+        SocketType::STREAM,
+        flags,
+        Some(ipproto::TCP),
+    )?)
 }
 
 /// Whether a call failed because this process, or the whole system, may open no further file.
@@ -142,11 +151,53 @@ pub struct Socket {
 }
 
 impl Socket {
-    fn new(descriptor: OwnedFd) -> io::Result<Self> {
+    /// Connects to another node. The caller bounds the time.
+    pub(crate) async fn connect(address: SocketAddr) -> io::Result<Self> {
+        let descriptor = tcp_socket(address)?;
+        match net::connect(&descriptor, &address) {
+            Ok(()) | Err(Errno::INPROGRESS) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let socket = Self::with_peer(descriptor, address)?;
+        socket.wait_for_room().await?;
+        net::sockopt::socket_error(&socket)??;
+        Ok(socket)
+    }
+
+    /// Has the kernel end the connection when the peer's host acknowledges nothing for `timeout`, also while idle.
+    pub(crate) fn detect_dead_peer(&self, timeout: Duration) -> io::Result<()> {
+        const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+        net::sockopt::set_socket_keepalive(self, true)?;
+        net::sockopt::set_tcp_keepidle(self, PROBE_INTERVAL)?;
+        net::sockopt::set_tcp_keepintvl(self, PROBE_INTERVAL)?;
+        let timeout_ms = timeout.as_millis().min(i32::MAX as u128) as u32;
+        Ok(net::sockopt::set_tcp_user_timeout(self, timeout_ms)?)
+    }
+
+    /// The next byte, without consuming it; `None` at the peer's end.
+    pub(crate) async fn peek(&self) -> io::Result<Option<u8>> {
+        loop {
+            poll_fn(|context| self.watch.poll_readable(context)).await?;
+            let mut byte = [0];
+            match net::recv(self, &mut byte, RecvFlags::DONTWAIT | RecvFlags::PEEK) {
+                Ok((count, _)) => return Ok((count > 0).then_some(byte[0])),
+                Err(Errno::WOULDBLOCK) => self.watch.note_empty(),
+                Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Brings a connected, non-blocking socket to the executor that calls.
+    pub(crate) fn new(descriptor: OwnedFd) -> io::Result<Self> {
         let peer = net::getpeername(&descriptor)?;
         let mut peer: SocketAddr = peer.ok_or(io::ErrorKind::NotConnected)?.try_into()?;
         // A listener of IPv6 has clients of IPv4 too.
         peer.set_ip(peer.ip().to_canonical());
+        Self::with_peer(descriptor, peer)
+    }
+
+    fn with_peer(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
         net::sockopt::set_tcp_nodelay(&descriptor, true)?;
         let descriptor = Rc::new(descriptor);
         Ok(Self {

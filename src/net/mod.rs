@@ -3,7 +3,7 @@
 //! Reading order: [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
 //! [`frame_reader`] (what comes in), [`connection`]
 //! (the two tasks of one connection, and the [`Service`](connection::Service) they serve),
-//! `connection_quotas` and `request_quotas` (the node's limits).
+//! `connection_quotas` and `request_quotas` (the node's limits), `peer` (connections between brokers).
 //!
 //! Deliberately absent: anything of Kafka beyond the four bytes of a frame's length. The broker
 //! fills [`Service`](connection::Service).
@@ -11,6 +11,7 @@
 pub mod connection;
 pub(crate) mod connection_quotas;
 pub mod frame_reader;
+pub(crate) mod peer;
 pub mod reply;
 pub(crate) mod request_quotas;
 pub mod unsent;

@@ -6,10 +6,12 @@
 
 pub mod epochs;
 pub mod error;
+mod leadership;
 pub mod list_offsets;
 pub mod producers;
 pub mod replayed;
 pub mod replica;
+pub(crate) mod replication;
 pub mod state;
 pub mod transactions;
 

@@ -1,14 +1,19 @@
 //! A partition: the pure parts (state, producers, epochs) tied to the log.
 
+pub(crate) mod commit;
 mod cost;
+pub(crate) mod follower;
 mod leader;
 mod moving;
+mod role;
+pub(crate) mod serving;
 #[cfg(test)]
 mod tests;
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -31,8 +36,14 @@ use crate::storage::{
     LogIdentity, LogSetup, OpenError, PartitionCheckpoint, ReadError, Retention,
 };
 
+use commit::CommitTarget;
+use role::{Replication, RoleState};
+
 pub use cost::Cost;
 pub use moving::PartitionParts;
+
+/// How long ListOffsets waits for followers to commit the record with the largest timestamp.
+const MAX_TIMESTAMP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// What a partition is opened with.
 pub struct PartitionSetup {
@@ -93,6 +104,7 @@ pub struct Partition<D: Disk> {
     state: Rc<RefCell<PartitionState>>,
     replayed: Rc<RefCell<Replayed>>,
     log: Log<D, Replayed>,
+    replication: Rc<Replication>,
     cost: Cell<Cost>,
 }
 
@@ -103,10 +115,26 @@ impl<D: Disk> Partition<D> {
     /// # Errors
     /// The folder cannot be used, or acknowledged records are damaged: the text says what to do.
     pub async fn open(core: &Rc<CoreStorage<D>>, setup: PartitionSetup) -> Result<Self, String> {
+        let (node, epoch, now) = (setup.node, setup.leader_epoch, setup.now);
+        let partition = Self::open_replica(core, setup).await?;
+        partition
+            .state
+            .borrow_mut()
+            .reassigned(Assignment::single(node, epoch), now);
+        partition.enter_epoch(&core.disk, epoch).await?;
+        Ok(partition)
+    }
+
+    /// [`Partition::open`] without becoming the sole leader: the role comes with [`Partition::follow_image`].
+    pub(crate) async fn open_replica(
+        core: &Rc<CoreStorage<D>>,
+        setup: PartitionSetup,
+    ) -> Result<Self, String> {
         let disk = &core.disk;
         let epochs = prepare_folder(disk, &setup).await?;
         let replayed = Rc::new(RefCell::new(Replayed::new(epochs, setup.now)));
-        let assignment = Assignment::single(setup.node, setup.leader_epoch);
+        let replication = Rc::new(Replication::new(RoleState::default(), setup.on_commit));
+        let assignment = Assignment::none();
         // The real range is known after recovery; until then nothing is visible.
         let nothing = LogRange {
             start: Offset::ZERO,
@@ -121,7 +149,7 @@ impl<D: Disk> Partition<D> {
             config: first_log_config(core, &setup.identity, &setup.config),
             checkpoint: setup.checkpoint,
             derived: Rc::clone(&replayed),
-            events: log_events(&state, setup.on_commit, setup.on_failed),
+            events: log_events(&state, &replication, setup.on_failed),
         };
         let log = Log::open(Rc::clone(core), log_setup, setup.now)
             .await
@@ -145,9 +173,10 @@ impl<D: Disk> Partition<D> {
             state,
             replayed,
             log,
+            replication,
             cost: Cell::default(),
         };
-        partition.enter_epoch(disk, setup.leader_epoch).await?;
+        partition.log_start_saved(range.start);
         Ok(partition)
     }
 
@@ -243,40 +272,32 @@ impl<D: Disk> Partition<D> {
     pub fn check_in_sync(&self) -> Result<(), PartitionError> {
         let state = self.state.borrow();
         state.check_leadership(LeaderEpoch::UNKNOWN)?;
-        let assignment = state.assignment();
-        let in_sync = assignment.in_sync.len();
-        let min_insync_replicas = self.config.borrow().min_insync_replicas as usize;
-        let required = min_insync_replicas.min(assignment.replicas.len());
+        let (in_sync, required) = (state.assignment().in_sync.len(), state.min_in_sync());
         if in_sync < required {
             return Err(PartitionError::NotEnoughReplicas { in_sync, required });
         }
         Ok(())
     }
 
-    /// Resolves when records below `end` are committed: on stable media (or with the device, where
-    /// `flush.messages` relaxes that).
+    /// Resolves when records below `end` are committed: on stable media on all in-sync replicas (or with their
+    /// devices, where `flush.messages` relaxes that).
     ///
     /// # Errors
-    /// The device is full or failed before.
+    /// The device is full or failed before, or this replica no longer leads.
     pub async fn wait_committed(&self, end: Offset) -> Result<(), PartitionError> {
-        self.log
-            .wait_durable(end)
-            .await
-            .map_err(|error| PartitionError::Storage(error.to_string()))
+        Ok(self
+            .wait_for(self.commit_wait(CommitTarget::Records(end), None))
+            .await?)
     }
 
-    /// Resolves when records below `end` are on stable media, also where `flush.messages` lets them be committed
-    /// before.
+    /// The same, and on stable media here even where `flush.messages` lets them be committed before.
     ///
     /// # Errors
-    /// The device is full or failed before.
+    /// As [`Partition::wait_committed`].
     pub async fn wait_flushed(&self, end: Offset) -> Result<(), PartitionError> {
-        self.wait_committed(end).await?;
-        if self.config.borrow().flush_messages <= 1 {
-            return Ok(());
-        }
-        let flushed = self.log.flush_through(end).await;
-        flushed.map_err(|error| PartitionError::Storage(error.to_string()))
+        Ok(self
+            .wait_for(self.commit_wait(CommitTarget::SyncedRecords(end), None))
+            .await?)
     }
 
     /// Finds committed records from `offset` on: whole batches, of `bytes_max` together at most. A
@@ -315,6 +336,11 @@ impl<D: Disk> Partition<D> {
             .log
             .read_records(range.from, bytes_max as u64, range.until, at_least_one)
             .await;
+        // A former leader may have truncated meanwhile, and a move takes the aborted transactions along.
+        self.check_leadership(leader_epoch)?;
+        if self.replication.has_moved.get() {
+            return Err(PartitionError::NotLeader);
+        }
         let found = found.map_err(read_error)?;
         let aborted = lists_aborted.then(|| {
             let until = found.end.min(range.until);
@@ -363,19 +389,25 @@ impl<D: Disk> Partition<D> {
             let state = self.state.borrow();
             list_offsets::plan(timestamp, version, leader_epoch, isolation, &state, epochs)?
         };
-        let (found, below) = match plan {
-            Plan::Answer(answer) => return Ok(answer),
-            Plan::FindTimestamp { timestamp, below } => {
-                (self.log.search_time(timestamp, below, None).await, below)
-            }
-            Plan::FindMaxTimestamp => {
-                let found = self.log.search_max_timestamp(None).await;
-                if let Ok(Some(found)) = &found {
-                    self.wait_committed(found.offset.next()).await?;
+        let (found, below) =
+            match plan {
+                Plan::Answer(answer) => return Ok(answer),
+                Plan::FindTimestamp { timestamp, below } => {
+                    (self.log.search_time(timestamp, below, None).await, below)
                 }
-                (found, self.state.borrow().visible_end(isolation))
-            }
-        };
+                Plan::FindMaxTimestamp => {
+                    let found = self.log.search_max_timestamp(None).await;
+                    if let Ok(Some(found)) = &found {
+                        let deadline = self.replication.state.borrow().now + MAX_TIMESTAMP_WAIT_MAX;
+                        self.wait_for(self.commit_wait(
+                            CommitTarget::Records(found.offset.next()),
+                            Some(deadline),
+                        ))
+                        .await?;
+                    }
+                    (found, self.state.borrow().visible_end(isolation))
+                }
+            };
         let found = found.map_err(read_error)?.map(|found| ListedOffset {
             timestamp: found.timestamp,
             offset: found.offset,
@@ -447,7 +479,8 @@ impl<D: Disk> Partition<D> {
         };
         let visible_end = self.high_watermark();
         let expired = self.log.expired_below(retention, visible_end, now).await?;
-        if expired > self.log_start() {
+        // A follower takes its log start from its leader. It only looked in order to roll an expired segment.
+        if expired > self.log_start() && self.is_leader() {
             self.delete_records(Some(expired))
                 .map_err(std::io::Error::other)?;
         }
@@ -533,6 +566,8 @@ impl<D: Disk> Partition<D> {
     /// # Errors
     /// Something could not be written: recovery will find the log as after a crash.
     pub async fn close(&self) -> std::io::Result<PartitionCheckpoint> {
+        let _lock = self.lock_edits().await;
+        self.resign();
         self.log.close().await
     }
 
@@ -547,6 +582,8 @@ impl<D: Disk> Partition<D> {
     /// # Errors
     /// The device failed; what is left goes at the next start.
     pub async fn retire(&self) -> std::io::Result<PathBuf> {
+        let _lock = self.lock_edits().await;
+        self.resign();
         self.log.retire().await
     }
 }
@@ -612,15 +649,16 @@ fn saturated(number: u64) -> i64 {
 /// Has the high watermark follow the log.
 fn log_events(
     state: &Rc<RefCell<PartitionState>>,
-    on_commit: Box<dyn Fn()>,
+    replication: &Rc<Replication>,
     on_failed: Box<dyn Fn(&str)>,
 ) -> LogEvents {
-    let state = Rc::clone(state);
+    let (state, replication) = (Rc::clone(state), Rc::clone(replication));
     LogEvents {
         on_durable: Box::new(move |durable| {
             let moved = state.borrow_mut().flushed(durable);
-            if moved.is_some() {
-                on_commit();
+            replication.committed(moved);
+            if !state.borrow().is_leader() {
+                replication.wake_watchers();
             }
         }),
         on_failed,

@@ -35,6 +35,16 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Of a replica that has no role yet.
+    pub(crate) fn none() -> Self {
+        Self {
+            leader: None,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            replicas: Vec::new(),
+            in_sync: BTreeSet::new(),
+        }
+    }
+
     /// A partition whose one replica is here.
     pub fn single(node: NodeId, leader_epoch: LeaderEpoch) -> Self {
         Self {
@@ -96,6 +106,12 @@ pub struct PartitionState {
     log_end: Offset,
     high_watermark: Offset,
     followers: Vec<Follower>,
+    /// The high watermark stands still while the ISR is smaller.
+    min_in_sync: usize,
+    /// Followers outside the ISR that the high watermark waits for too.
+    joining: Vec<NodeId>,
+    /// On a follower: what its leader has committed of a log that matches this one.
+    leader_high_watermark: Offset,
     /// By first offset; the first one is not decided below the high watermark.
     transactions: VecDeque<Transaction>,
 }
@@ -119,6 +135,9 @@ impl PartitionState {
             log_end: log.end,
             high_watermark: log.start,
             followers: Vec::new(),
+            min_in_sync: 1,
+            joining: Vec::new(),
+            leader_high_watermark: Offset::ZERO,
             transactions: VecDeque::new(),
         };
         state.track_followers(now);
@@ -141,6 +160,14 @@ impl PartitionState {
 
     pub fn log_start(&self) -> Offset {
         self.log_start
+    }
+
+    pub(crate) fn epoch_start(&self) -> Offset {
+        self.epoch_start
+    }
+
+    pub(crate) fn min_in_sync(&self) -> usize {
+        self.min_in_sync
     }
 
     /// The end of the contiguous prefix that is on stable media here.
@@ -252,10 +279,46 @@ impl PartitionState {
         }
         if assignment.leader_epoch > self.assignment.leader_epoch {
             self.epoch_start = self.log_end;
+            self.followers.clear();
+            self.joining.clear();
+            self.leader_high_watermark = Offset::ZERO;
         }
         self.assignment = assignment;
         self.track_followers(now);
         self.advance_high_watermark()
+    }
+
+    /// Takes effect with the next event.
+    pub(crate) fn set_min_in_sync(&mut self, count: usize) {
+        self.min_in_sync = count;
+    }
+
+    /// The new high watermark, if it moved.
+    pub(crate) fn set_joining(&mut self, joining: Vec<NodeId>) -> Option<Offset> {
+        self.joining = joining;
+        self.advance_high_watermark()
+    }
+
+    /// The leader, whose log matches this one, has committed everything below `high_watermark`.
+    pub(crate) fn leader_committed(&mut self, high_watermark: Offset) {
+        self.leader_high_watermark = high_watermark.min(self.log_end);
+        self.advance_high_watermark();
+    }
+
+    /// What is known to be committed and is flushed here.
+    fn committed(&self) -> Offset {
+        let in_sync = &self.assignment.in_sync;
+        if !self.is_leader() {
+            return self.durable.min(self.leader_high_watermark);
+        }
+        if in_sync.len() < self.min_in_sync {
+            return self.high_watermark;
+        }
+        self.followers
+            .iter()
+            .filter(|one| in_sync.contains(&one.node) || self.joining.contains(&one.node))
+            .map(|one| one.flushed)
+            .fold(self.durable, Offset::min)
     }
 
     fn track_followers(&mut self, now: TimestampMs) {
@@ -275,14 +338,8 @@ impl PartitionState {
     }
 
     fn advance_high_watermark(&mut self) -> Option<Offset> {
-        let in_sync = &self.assignment.in_sync;
-        let flushed_by_all = self
-            .followers
-            .iter()
-            .filter(|one| in_sync.contains(&one.node))
-            .map(|one| one.flushed)
-            .fold(self.durable, Offset::min);
-        let moved = self.is_leader() && flushed_by_all > self.high_watermark;
+        let flushed_by_all = self.committed();
+        let moved = flushed_by_all > self.high_watermark;
         if moved {
             self.high_watermark = flushed_by_all;
             let is_decided = |one: &Transaction| {

@@ -25,7 +25,7 @@ pub mod partition_files;
 pub mod tail;
 pub mod trial;
 
-mod waiters;
+pub(crate) mod waiters;
 
 pub use aborted::AbortedTransaction;
 pub use batch_view::{BatchFault, BatchView};

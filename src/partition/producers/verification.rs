@@ -127,6 +127,18 @@ pub(crate) fn precedes(sequence: i32, other: i32) -> bool {
 }
 
 impl ProducerStates {
+    /// Voids all guards: under another leader, a marker may have come and been truncated.
+    pub(crate) fn void_verifications(&mut self) {
+        self.verifications.by_producer.clear();
+    }
+
+    /// Of the producer's last marker here; -1 for none.
+    pub(crate) fn coordinator_epoch(&self, producer_id: ProducerId) -> i32 {
+        self.producers
+            .get(&producer_id)
+            .map_or(-1, |producer| producer.coordinator_epoch)
+    }
+
     /// What the coordinator must confirm before the batch may be appended; nothing where it needs not.
     pub fn begin_verification(&mut self, opening: Opening, now: TimestampMs) -> Option<Guard> {
         match self.is_open(opening.producer) {

@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 
+use super::role::Role;
 use super::{Partition, Produced, saturated};
 use crate::base::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use crate::config::{CompressionType, TimestampType, TopicConfig};
@@ -9,6 +10,7 @@ use crate::io::disk::Disk;
 use crate::partition::error::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
 use crate::partition::producers::{AppendedBatch, Verdict};
+use crate::partition::replication::MarkerStamp;
 use crate::protocol::batch::{self, BatchHeader, Compression};
 use crate::protocol::ingest::{Ingest, Ingested};
 use crate::protocol::marker::EndMarker;
@@ -138,6 +140,30 @@ impl<D: Disk> Partition<D> {
         Ok(offset.next())
     }
 
+    /// Whether a coordinator's marker may be appended now; see [`MarkerStamp`].
+    ///
+    /// # Errors
+    /// All are retriable, with a new stamp.
+    pub(crate) fn admit_marker(&self, stamp: MarkerStamp) -> Result<(), PartitionError> {
+        self.check_leadership(stamp.leader_epoch)?;
+        if let Role::Leader(leadership) = &mut self.replication.state.borrow_mut().role
+            && !leadership.admit_marker(stamp)
+        {
+            return Err(PartitionError::Unverified(
+                "a later marker of its coordinator came first".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Of the producer's last marker here; -1 for none. An older coordinator cannot verify its transactions.
+    pub(crate) fn last_coordinator_epoch(&self, producer_id: ProducerId) -> i32 {
+        self.replayed
+            .borrow()
+            .producers
+            .coordinator_epoch(producer_id)
+    }
+
     fn produced(
         &self,
         base_offset: Offset,
@@ -213,6 +239,7 @@ impl<D: Disk> Partition<D> {
         };
         self.log.append(batch, now).map_err(append_error)?;
         self.state.borrow_mut().appended(last_offset.next());
+        self.replication.wake_watchers();
         Ok(base_offset)
     }
 

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 
+use super::role::{Replication, RoleState};
 use super::{Partition, PartitionSetup, first_log_config, log_events};
 use crate::base::TimestampMs;
 use crate::io::disk::Disk;
@@ -18,6 +19,7 @@ use crate::storage::{CoreStorage, Log, LogParts, LogSetup, PartitionCheckpoint};
 pub struct PartitionParts {
     state: PartitionState,
     replayed: Replayed,
+    role: RoleState,
     log: LogParts,
 }
 
@@ -46,9 +48,14 @@ impl<D: Disk> Partition<D> {
     /// The device is full or failed, or a background task is at work: the partition is as it was. So it is
     /// where the future is dropped.
     pub async fn take_apart(&self) -> io::Result<PartitionParts> {
+        let _lock = self.lock_edits().await;
         let log = self.log.take_apart().await?;
         let nothing = Replayed::new(LeaderEpochs::new(), TimestampMs(0));
+        let role = self.replication.state.take();
+        self.replication.has_moved.set(true);
+        self.replication.wake_all();
         Ok(PartitionParts {
+            role,
             state: self.state.borrow().clone(),
             replayed: self.replayed.replace(nothing),
             log,
@@ -64,6 +71,7 @@ impl<D: Disk> Partition<D> {
     ) -> Self {
         let state = Rc::new(RefCell::new(parts.state));
         let replayed = Rc::new(RefCell::new(parts.replayed));
+        let replication = Rc::new(Replication::new(parts.role, setup.on_commit));
         let log_setup = LogSetup {
             identity: setup.identity,
             logged: Vec::new(),
@@ -71,7 +79,7 @@ impl<D: Disk> Partition<D> {
             config: first_log_config(core, &setup.identity, &setup.config),
             checkpoint: None,
             derived: Rc::clone(&replayed),
-            events: log_events(&state, setup.on_commit, setup.on_failed),
+            events: log_events(&state, &replication, setup.on_failed),
         };
         Self {
             topic_id: setup.identity.topic_id,
@@ -79,6 +87,7 @@ impl<D: Disk> Partition<D> {
             state,
             replayed,
             log: Log::of_parts(Rc::clone(core), log_setup, parts.log),
+            replication,
             cost: Cell::default(),
         }
     }

@@ -1,0 +1,258 @@
+//! What a leader knows of its followers in one leader epoch, and which ISR it wants. Pure; times are monotonic.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::replication::{MarkerSerial, MarkerStamp, Position, ReplicaId};
+use super::state::PartitionState;
+use crate::base::{NodeId, Offset};
+use crate::cluster::MetadataImage;
+use crate::cluster::reports::{BrokerEpoch, IsrChange};
+use crate::storage::log_manager::PartitionKey;
+
+/// The high watermark waits for a follower outside the ISR that lags by less. Under steady load it could never reach
+/// the high watermark otherwise.
+const JOINING_LAG_MAX: Duration = Duration::from_secs(1);
+/// An ISR change is sent again after this time without a newer image.
+const RESEND_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone)]
+pub(super) struct Leadership {
+    key: PartitionKey,
+    own: ReplicaId,
+    partition_epoch: i32,
+    followers: Vec<Follower>,
+    /// With the time at which it was sent last.
+    proposal: Option<(IsrChange, Duration)>,
+    /// The highest serial number from each coordinator partition.
+    markers: BTreeMap<i32, MarkerSerial>,
+}
+
+#[derive(Debug, Clone)]
+struct Follower {
+    node: NodeId,
+    progress: Option<Progress>,
+    /// The last moment whose LEO it has flushed; at first, the start of the epoch.
+    caught_up_at: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Progress {
+    broker_epoch: BrokerEpoch,
+    flushed: Offset,
+    saved_log_start: Offset,
+    /// The leader's LEO at a moment, which the follower has to flush next.
+    target: (Offset, Duration),
+    has_caught_up: bool,
+}
+
+impl Follower {
+    fn flushed(&self) -> Offset {
+        self.progress
+            .map_or(Offset::ZERO, |progress| progress.flushed)
+    }
+
+    fn measure(&mut self, log_end: Offset, now: Duration) {
+        let Some(progress) = &mut self.progress else {
+            return;
+        };
+        let (target, target_set_at) = progress.target;
+        if progress.flushed >= target {
+            self.caught_up_at = if progress.flushed >= log_end {
+                now
+            } else {
+                target_set_at
+            };
+            progress.target = (log_end, now);
+            progress.has_caught_up = true;
+        }
+    }
+
+    fn lag(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.caught_up_at)
+    }
+
+    /// Its progress, if the controller would accept it into the ISR.
+    fn eligible(&self, image: &MetadataImage) -> Option<Progress> {
+        let registered = image.registration(self.node)?.epoch;
+        self.progress
+            .filter(|progress| progress.broker_epoch == registered && image.is_active(self.node))
+    }
+}
+
+impl Leadership {
+    pub fn new(key: PartitionKey, own: ReplicaId) -> Self {
+        Self {
+            key,
+            own,
+            partition_epoch: -1,
+            followers: Vec::new(),
+            proposal: None,
+            markers: BTreeMap::new(),
+        }
+    }
+
+    /// Follows a change of the partition within the leader epoch.
+    pub fn reassigned(&mut self, replicas: &[NodeId], partition_epoch: i32, now: Duration) {
+        if partition_epoch > self.partition_epoch {
+            self.partition_epoch = partition_epoch;
+            self.proposal = None;
+        }
+        self.followers
+            .retain(|follower| replicas.contains(&follower.node));
+        for &node in replicas {
+            if node != self.own.node && !self.has_follower(node) {
+                self.followers.push(Follower {
+                    node,
+                    progress: None,
+                    caught_up_at: now,
+                });
+            }
+        }
+    }
+
+    pub fn has_follower(&self, node: NodeId) -> bool {
+        self.followers.iter().any(|follower| follower.node == node)
+    }
+
+    /// Records a position that matches the leader's log. Returns how far the follower has flushed.
+    pub fn progressed(
+        &mut self,
+        from: ReplicaId,
+        position: &Position,
+        log_end: Offset,
+        now: Duration,
+    ) -> Option<Offset> {
+        let follower = self
+            .followers
+            .iter_mut()
+            .find(|follower| follower.node == from.node)?;
+        follower
+            .progress
+            .take_if(|progress| progress.broker_epoch != from.broker_epoch);
+        let progress = follower.progress.get_or_insert(Progress {
+            broker_epoch: from.broker_epoch,
+            flushed: Offset::ZERO,
+            saved_log_start: Offset::ZERO,
+            target: (log_end, now),
+            has_caught_up: false,
+        });
+        progress.flushed = progress
+            .flushed
+            .max(position.flushed.min(position.end.offset));
+        progress.saved_log_start = progress.saved_log_start.max(position.saved_log_start);
+        follower.measure(log_end, now);
+        Some(follower.flushed())
+    }
+
+    /// The ISR change to send now, if any. Call it regularly.
+    pub fn poll(
+        &mut self,
+        state: &PartitionState,
+        image: &MetadataImage,
+        lag_max: Duration,
+        now: Duration,
+    ) -> Option<IsrChange> {
+        for follower in &mut self.followers {
+            follower.measure(state.log_end(), now);
+        }
+        if let Some((change, sent_at)) = &mut self.proposal {
+            if now.saturating_sub(*sent_at) < RESEND_INTERVAL {
+                return None;
+            }
+            *sent_at = now;
+            return Some(change.clone());
+        }
+        let is_member = |follower: &Follower| state.assignment().in_sync.contains(&follower.node);
+        // Below the epoch's start lie records that an earlier leader may have committed.
+        let required = state.high_watermark().max(state.epoch_start());
+        let belongs = |follower: &Follower| {
+            let may_join = || {
+                follower
+                    .eligible(image)
+                    .is_some_and(|progress| progress.flushed >= required)
+            };
+            follower.lag(now) <= lag_max && (is_member(follower) || may_join())
+        };
+        if self
+            .followers
+            .iter()
+            .all(|follower| belongs(follower) == is_member(follower))
+        {
+            return None;
+        }
+        let mut isr = vec![(self.own.node, self.own.broker_epoch)];
+        for follower in self.followers.iter().filter(|follower| belongs(follower)) {
+            isr.push((follower.node, image.registration(follower.node)?.epoch));
+        }
+        let change = IsrChange {
+            key: self.key,
+            leader: self.own.node,
+            leader_epoch: state.leader_epoch(),
+            partition_epoch: self.partition_epoch,
+            isr,
+        };
+        self.proposal = Some((change.clone(), now));
+        Some(change)
+    }
+
+    /// Followers outside the ISR that the high watermark waits for: those about to join, and proposed ones, which the
+    /// controller may have admitted already.
+    pub fn joining(
+        &self,
+        state: &PartitionState,
+        image: &MetadataImage,
+        now: Duration,
+    ) -> Vec<NodeId> {
+        let is_proposed = |node| {
+            self.proposal
+                .iter()
+                .flat_map(|(change, _)| &change.isr)
+                .any(|(member, _)| *member == node)
+        };
+        let is_close = |follower: &Follower| {
+            follower.lag(now) <= JOINING_LAG_MAX
+                && follower
+                    .eligible(image)
+                    .is_some_and(|progress| progress.has_caught_up)
+        };
+        self.followers
+            .iter()
+            .filter(|follower| !state.assignment().in_sync.contains(&follower.node))
+            .filter(|follower| is_proposed(follower.node) || is_close(follower))
+            .map(|follower| follower.node)
+            .collect()
+    }
+
+    /// How far each follower has flushed; zero until it reports.
+    pub fn flushed(&self) -> impl Iterator<Item = (NodeId, Offset)> {
+        self.followers
+            .iter()
+            .map(|follower| (follower.node, follower.flushed()))
+    }
+
+    /// Whether every follower in the ISR has saved a log start of at least `start`.
+    pub fn has_saved_log_start(&self, state: &PartitionState, start: Offset) -> bool {
+        self.followers
+            .iter()
+            .filter(|follower| state.assignment().in_sync.contains(&follower.node))
+            .all(|follower| {
+                follower
+                    .progress
+                    .is_some_and(|progress| progress.saved_log_start >= start)
+            })
+    }
+
+    /// False for a marker that a later one has overtaken, or that came before.
+    pub fn admit_marker(&mut self, stamp: MarkerStamp) -> bool {
+        let is_new = self
+            .markers
+            .get(&stamp.coordinator_partition)
+            .is_none_or(|highest| *highest < stamp.serial);
+        if is_new {
+            self.markers
+                .insert(stamp.coordinator_partition, stamp.serial);
+        }
+        is_new
+    }
+}

@@ -1,0 +1,151 @@
+//! Waiting until the ISR has what the leader did.
+
+use std::time::Duration;
+
+use super::Partition;
+use super::role::Role;
+use crate::base::{LeaderEpoch, Offset};
+use crate::io::disk::Disk;
+use crate::partition::PartitionError;
+use crate::storage::error::LogError;
+
+/// What a request waits for. It holds on whichever core the replica is.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CommitWait {
+    pub target: CommitTarget,
+    /// In another epoch, other records may have taken these offsets.
+    pub leader_epoch: LeaderEpoch,
+    /// By the clock of [`Partition::tick`]. Without one, the wait also outlasts an ISR that is too small.
+    pub deadline: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum CommitTarget {
+    /// Records below the offset are committed.
+    Records(Offset),
+    /// The same, and fsynced even where `flush.messages` relaxes that. Followers do so for markers and internal topics.
+    SyncedRecords(Offset),
+    /// The followers in the ISR have saved this log start.
+    LogStart(Offset),
+}
+
+/// The change may still be committed after any of these.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CommitError {
+    #[error(transparent)]
+    Partition(#[from] PartitionError),
+    #[error("the in-sync replicas did not acknowledge within the request's timeout")]
+    TimedOut,
+    #[error(
+        "the records were appended, but fewer replicas than min.insync.replicas are in sync now"
+    )]
+    IsrTooSmall,
+    /// Wait again on the replica's new core.
+    #[error("the partition moved to another core")]
+    Moved,
+}
+
+impl From<CommitError> for PartitionError {
+    fn from(error: CommitError) -> Self {
+        match error {
+            CommitError::Partition(error) => error,
+            CommitError::TimedOut | CommitError::IsrTooSmall | CommitError::Moved => {
+                Self::NotLeader
+            }
+        }
+    }
+}
+
+impl<D: Disk> Partition<D> {
+    /// A wait in the current epoch. Call it with no await after the append.
+    pub(crate) fn commit_wait(
+        &self,
+        target: CommitTarget,
+        deadline: Option<Duration>,
+    ) -> CommitWait {
+        CommitWait {
+            target,
+            leader_epoch: self.leader_epoch(),
+            deadline,
+        }
+    }
+
+    pub(crate) async fn wait_for(&self, wait: CommitWait) -> Result<(), CommitError> {
+        let (CommitTarget::Records(end)
+        | CommitTarget::SyncedRecords(end)
+        | CommitTarget::LogStart(end)) = wait.target;
+        self.wait_durable(end, wait.leader_epoch).await?;
+        if matches!(wait.target, CommitTarget::SyncedRecords(_))
+            && self.config.borrow().flush_messages > 1
+        {
+            self.while_leading(wait.leader_epoch, self.log.flush_through(end))
+                .await?;
+        }
+        if self.is_sole_replica() {
+            return Ok(());
+        }
+        self.replication
+            .waiters
+            .wait(end.0, || self.outcome_of(wait))
+            .await
+    }
+
+    /// Resolves when this replica alone has flushed what it appended below `end` in `leader_epoch` (`acks=1`).
+    pub(crate) async fn wait_durable(
+        &self,
+        end: Offset,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), PartitionError> {
+        self.while_leading(leader_epoch, self.log.wait_durable(end))
+            .await
+    }
+
+    /// A former leader may truncate what `flush` waits for.
+    async fn while_leading(
+        &self,
+        leader_epoch: LeaderEpoch,
+        flush: impl Future<Output = Result<(), LogError>>,
+    ) -> Result<(), PartitionError> {
+        let flush = async {
+            flush
+                .await
+                .map_err(|error| PartitionError::Storage(error.to_string()))
+        };
+        if self.is_sole_replica() {
+            return flush.await;
+        }
+        let is_deposed = || {
+            self.check_leadership(leader_epoch)
+                .err()
+                .map(|_| Err(PartitionError::NotLeader))
+        };
+        futures_lite::future::or(self.replication.waiters.wait(i64::MAX, is_deposed), flush).await
+    }
+
+    fn outcome_of(&self, wait: CommitWait) -> Option<Result<(), CommitError>> {
+        if self.replication.has_moved.get() {
+            return Some(Err(CommitError::Moved));
+        }
+        let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
+        let leadership = match &replication.role {
+            Role::Leader(leadership) if state.check_leader_epoch(wait.leader_epoch).is_ok() => {
+                leadership
+            }
+            _ => return Some(Err(PartitionError::NotLeader.into())),
+        };
+        let is_reached = match wait.target {
+            CommitTarget::Records(end) | CommitTarget::SyncedRecords(end) => {
+                state.high_watermark() >= end
+            }
+            CommitTarget::LogStart(start) => leadership.has_saved_log_start(&state, start),
+        };
+        if is_reached {
+            return Some(Ok(()));
+        }
+        if replication.now >= wait.deadline? {
+            return Some(Err(CommitError::TimedOut));
+        }
+        let needs_isr = !matches!(wait.target, CommitTarget::LogStart(_));
+        (needs_isr && self.check_in_sync().is_err()).then_some(Err(CommitError::IsrTooSmall))
+    }
+}

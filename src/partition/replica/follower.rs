@@ -1,0 +1,242 @@
+//! The follower's side of replication: where its log is, and what it does with its leader's responses.
+
+use bytes::Bytes;
+use tracing::{info, warn};
+
+use super::Partition;
+use super::copying::CopySource;
+use super::role::Role;
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::cluster::reports::LogEnd;
+use crate::io::disk::Disk;
+use crate::partition::replication::{FetchOutcome, FetchResponse, Position, Watermarks};
+use crate::protocol::batch::BatchHeader;
+
+/// What a follower knows in one leader epoch.
+#[derive(Debug, Clone)]
+pub(super) struct Following {
+    /// Coordinators rely on their records being fsynced, whatever `flush.messages` says.
+    is_internal: bool,
+    watermarks: Option<Watermarks>,
+    /// A higher log start, with the high watermark to reach first: a coordinator moves its log start because later records replace the earlier ones.
+    next_log_start: Option<Watermarks>,
+    copy_began_at: Option<Offset>,
+}
+
+impl Following {
+    pub fn new(topic: &str) -> Self {
+        Self {
+            is_internal: matches!(topic, "__consumer_offsets" | "__transaction_state"),
+            watermarks: None,
+            next_log_start: None,
+            copy_began_at: None,
+        }
+    }
+
+    pub fn removable_below(&self) -> Offset {
+        self.watermarks
+            .map_or(Offset::ZERO, |it| it.removable_below)
+    }
+}
+
+/// Why a response brought the follower no further. It fetches again after a pause.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum FetchError {
+    /// Usual around elections and moves.
+    Stale,
+    Failed(String),
+}
+
+fn failed(error: impl ToString) -> FetchError {
+    FetchError::Failed(error.to_string())
+}
+
+impl<D: Disk> Partition<D> {
+    /// What to tell the leader. `None` unless this replica follows, and while its log is being changed.
+    pub(crate) fn position(&self) -> Option<Position> {
+        let replication = self.replication.state.borrow();
+        let Role::Follower(following) = &replication.role else {
+            return None;
+        };
+        let durable = self.state.borrow().durable();
+        (self.replication.edit_lock.free() > 0).then(|| Position {
+            leader_epoch: self.leader_epoch(),
+            end: self.end(),
+            flushed: replication
+                .fsync_due_from
+                .map_or(durable, |from| from.min(durable)),
+            saved_log_start: replication.saved_log_start,
+            watermarks: following.watermarks,
+            copy_began_at: following.copy_began_at,
+        })
+    }
+
+    /// Acts on the leader's response. Appended batches are not flushed yet when it resolves. Must not be cancelled.
+    pub(crate) async fn apply_fetched(
+        &self,
+        response: FetchResponse,
+        batches: Bytes,
+        now: TimestampMs,
+    ) -> Result<(), FetchError> {
+        let is_current = self
+            .position()
+            .is_some_and(|it| (it.leader_epoch, it.end) == (response.leader_epoch, response.end));
+        let _lock = self
+            .replication
+            .edit_lock
+            .try_acquire(1)
+            .filter(|_| is_current)
+            .ok_or(FetchError::Stale)?;
+        // After a failure below, this has the leader answer the next fetch at once.
+        self.with_following(|following| following.watermarks = None);
+        match response.outcome {
+            FetchOutcome::Matched { watermarks, source } => {
+                if let Some(source) = source {
+                    self.append_fetched(batches, &source, now).await?;
+                }
+                self.fsync_if_due().await?;
+                self.state
+                    .borrow_mut()
+                    .leader_committed(watermarks.high_watermark);
+                self.with_following(|following| following.watermarks = Some(watermarks));
+                Ok(())
+            }
+            FetchOutcome::Diverged(common) => self.truncate_diverged(common, now).await,
+            FetchOutcome::Reset {
+                start,
+                dropped_below,
+            } => {
+                self.start_over(start, now).await?;
+                self.with_following(|following| following.copy_began_at = Some(dropped_below));
+                Ok(())
+            }
+            FetchOutcome::Stale => Err(FetchError::Stale),
+            FetchOutcome::Failed(reason) => Err(failed(format!("on the leader: {reason}"))),
+        }
+    }
+
+    /// Moves a follower's log start up to its leader's when that is safe. Returns the log start if it has yet to be
+    /// saved: write a checkpoint, then call [`Partition::log_start_saved`].
+    pub(crate) fn follow_log_start(&self) -> Option<Offset> {
+        let saved = self.position()?.saved_log_start;
+        let due = self.with_following(|following| {
+            let higher = following
+                .watermarks
+                .filter(|it| it.log_start > self.log_start());
+            following.next_log_start = following.next_log_start.or(higher);
+            following
+                .next_log_start
+                .take_if(|it| it.high_watermark <= self.high_watermark())
+        });
+        if let Some(watermarks) = due.flatten() {
+            self.delete_records(Some(watermarks.log_start)).ok()?;
+        }
+        Some(self.log_start()).filter(|start| *start > saved)
+    }
+
+    pub(crate) fn log_start_saved(&self, start: Offset) {
+        self.replication.state.borrow_mut().saved_log_start = start.min(self.log_start());
+        self.replication.wake_watchers();
+    }
+
+    fn with_following<T>(&self, change: impl FnOnce(&mut Following) -> T) -> Option<T> {
+        match &mut self.replication.state.borrow_mut().role {
+            Role::Follower(following) => Some(change(following)),
+            Role::Leader(_) | Role::None => None,
+        }
+    }
+
+    async fn append_fetched(
+        &self,
+        batches: Bytes,
+        source: &CopySource,
+        now: TimestampMs,
+    ) -> Result<(), FetchError> {
+        let from = self.log_end();
+        if from == Offset::ZERO {
+            self.with_following(|following| following.copy_began_at = Some(source.dropped_below));
+        }
+        let is_relaxed = self.config.borrow().flush_messages > 1;
+        if is_relaxed
+            && (self.with_following(|it| it.is_internal) == Some(true) || has_marker(&batches))
+        {
+            self.replication
+                .state
+                .borrow_mut()
+                .fsync_due_from
+                .get_or_insert(from);
+        }
+        self.count_cost(batches.len() as u64);
+        self.append_copied(batches, source, self.leader_epoch(), now)
+            .await
+            .map_err(failed)
+    }
+
+    async fn fsync_if_due(&self) -> Result<(), FetchError> {
+        if self.replication.state.borrow().fsync_due_from.is_none() {
+            return Ok(());
+        }
+        if self.config.borrow().flush_messages > 1 {
+            self.log
+                .flush_through(self.log_end())
+                .await
+                .map_err(failed)?;
+        }
+        self.replication.state.borrow_mut().fsync_due_from = None;
+        Ok(())
+    }
+
+    /// One round of KIP-101. If this log lacks the leader's epoch, the next fetch diverges again, further down.
+    async fn truncate_diverged(&self, common: LogEnd, now: TimestampMs) -> Result<(), FetchError> {
+        let log_end = self.log_end();
+        let own = self
+            .replayed
+            .borrow()
+            .epochs
+            .end_offset_for(common.epoch, log_end);
+        let cut = common.offset.min(own.end_offset);
+        if !(self.log_start()..log_end).contains(&cut) {
+            // Nothing that this log still has is known to match.
+            return self
+                .start_over(
+                    LogEnd {
+                        epoch: LeaderEpoch::UNKNOWN,
+                        offset: Offset::ZERO,
+                    },
+                    now,
+                )
+                .await;
+        }
+        let (dir, high_watermark) = (self.log.dir().display(), self.high_watermark());
+        if cut < high_watermark {
+            warn!(%dir, from = %log_end, to = %cut, %high_watermark, "truncating committed records that the new leader does not have");
+        } else {
+            info!(%dir, from = %log_end, to = %cut, "truncating to the leader's log");
+        }
+        self.truncate_to(cut, now).await.map_err(failed)
+    }
+
+    async fn start_over(&self, start: LogEnd, now: TimestampMs) -> Result<(), FetchError> {
+        if start.offset < Offset::ZERO || start.epoch > self.leader_epoch() {
+            return Err(failed("the leader sent an impossible log start"));
+        }
+        info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset, "the log cannot be continued from the leader's; copying that from its start");
+        self.state.borrow_mut().leader_committed(Offset::ZERO);
+        self.with_following(|following| following.next_log_start = None);
+        self.reset_to(start.offset, start.epoch, now)
+            .await
+            .map_err(failed)?;
+        self.log_start_saved(start.offset);
+        Ok(())
+    }
+}
+
+fn has_marker(mut batches: &[u8]) -> bool {
+    while let Ok(header) = BatchHeader::parse_whole(batches) {
+        if header.attributes.is_control() {
+            return true;
+        }
+        batches = batches.get(header.total_bytes..).unwrap_or_default();
+    }
+    false
+}

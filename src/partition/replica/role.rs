@@ -1,0 +1,271 @@
+//! A replica's role, which follows the metadata image, and its regular upkeep. Times are monotonic.
+
+use std::cell::{Cell, RefCell};
+use std::task::Waker;
+use std::time::Duration;
+
+use super::Partition;
+use super::follower::Following;
+use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use crate::cluster::MetadataImage;
+use crate::cluster::reports::{Incarnation, IsrChange, LogEnd};
+use crate::io::disk::Disk;
+use crate::io::local::{Permit, Semaphore};
+use crate::partition::PartitionError;
+use crate::partition::leadership::Leadership;
+use crate::partition::replication::{ReplicaId, Watermarks};
+use crate::partition::state::Assignment;
+use crate::storage::log_manager::PartitionKey;
+use crate::storage::waiters::Waiters;
+
+/// Beyond so many watchers, a tick wakes all, which drops those of closed connections.
+const WATCHERS_MAX: usize = 16;
+
+/// Shared by a replica and the callback of its log.
+pub(super) struct Replication {
+    pub state: RefCell<RoleState>,
+    /// By the high watermark that they wait for.
+    pub waiters: Waiters,
+    /// Each is woken once: on a leader by an append, on a follower by a flush, on both by a new role.
+    watchers: RefCell<Vec<Waker>>,
+    /// Held while a follower changes the log and while the replica moves. The role does not change meanwhile.
+    pub edit_lock: Semaphore,
+    pub has_moved: Cell<bool>,
+    pub on_commit: Box<dyn Fn()>,
+}
+
+/// The part that moves to another core with the replica.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RoleState {
+    pub role: Role,
+    image_version: i64,
+    /// The time of the last tick.
+    pub now: Duration,
+    /// As of the last tick that woke the followers' fetches for them.
+    announced: Option<Watermarks>,
+    /// The durable offset that a flush is due from, and since when.
+    flush_due: Option<(Offset, Duration)>,
+    pub saved_log_start: Offset,
+    /// With relaxed flushing: a follower reports no more than this until its next fsync.
+    pub fsync_due_from: Option<Offset>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) enum Role {
+    #[default]
+    None,
+    Leader(Box<Leadership>),
+    Follower(Box<Following>),
+}
+
+impl Replication {
+    pub fn new(state: RoleState, on_commit: Box<dyn Fn()>) -> Self {
+        Self {
+            state: RefCell::new(state),
+            waiters: Waiters::default(),
+            watchers: RefCell::default(),
+            edit_lock: Semaphore::new(1),
+            has_moved: Cell::new(false),
+            on_commit,
+        }
+    }
+
+    /// Takes the result of an event of the partition's state.
+    pub fn committed(&self, high_watermark: Option<Offset>) {
+        if let Some(high_watermark) = high_watermark {
+            self.waiters.wake_through(high_watermark.0);
+            (self.on_commit)();
+        }
+    }
+
+    pub fn wake_watchers(&self) {
+        self.watchers.take().into_iter().for_each(Waker::wake);
+    }
+
+    pub fn wake_all(&self) {
+        self.waiters.wake_all();
+        self.wake_watchers();
+    }
+}
+
+impl<D: Disk> Partition<D> {
+    /// Takes the role that `image` gives the process `incarnation` of `node`. An image from before that process
+    /// registered gives none: a replica that lost an unflushed tail must not write again in the same epoch.
+    /// True if the leader epoch changed.
+    pub(crate) async fn follow_image(
+        &self,
+        image: &MetadataImage,
+        node: NodeId,
+        incarnation: Incarnation,
+        now: Duration,
+    ) -> bool {
+        let key = self.key();
+        let registration = image
+            .registration(node)
+            .filter(|it| it.incarnation == incarnation);
+        let (Some(registration), Some(topic)) = (registration, image.topic_by_id(key.topic_id))
+        else {
+            return false;
+        };
+        let Some(partition) = topic.partition(key.partition) else {
+            return false;
+        };
+        let _lock = match partition.leader_epoch > self.leader_epoch() {
+            true => Some(self.lock_edits().await),
+            false => None,
+        };
+        let mut replication = self.replication.state.borrow_mut();
+        if image.version() < replication.image_version || self.replication.has_moved.get() {
+            return false;
+        }
+        replication.image_version = image.version();
+        let leader = Some(partition.leader).filter(|leader| leader.0 >= 0);
+        let is_new_epoch = partition.leader_epoch > self.leader_epoch();
+        if is_new_epoch {
+            self.replayed.borrow_mut().producers.void_verifications();
+            replication.role = match leader {
+                None => Role::None,
+                Some(leader) if leader == node => {
+                    self.begin_epoch(partition.leader_epoch);
+                    Role::Leader(Box::new(Leadership::new(
+                        key,
+                        ReplicaId {
+                            node,
+                            broker_epoch: registration.epoch,
+                        },
+                    )))
+                }
+                Some(_) => Role::Follower(Box::new(Following::new(&topic.name))),
+            };
+        }
+        let assignment = Assignment {
+            leader,
+            leader_epoch: partition.leader_epoch,
+            replicas: partition.replicas.clone(),
+            in_sync: partition.isr.iter().copied().collect(),
+        };
+        let mut state = self.state.borrow_mut();
+        state.set_min_in_sync(image.min_in_sync(topic, partition));
+        let mut moved = state.reassigned(assignment, TimestampMs::NONE);
+        if let Role::Leader(leadership) = &mut replication.role {
+            leadership.reassigned(&partition.replicas, partition.partition_epoch, now);
+            let joining = leadership.joining(&state, image, now);
+            moved = state.set_joining(joining).or(moved);
+        }
+        drop((state, replication));
+        self.replication.committed(moved);
+        self.replication.wake_all();
+        is_new_epoch
+    }
+
+    /// To be called a few times a second: expires waits, tells idle followers the high watermark, and returns the ISR change to send.
+    pub(crate) fn tick(
+        &self,
+        image: &MetadataImage,
+        lag_max: Duration,
+        now: Duration,
+    ) -> Option<IsrChange> {
+        let watermarks = self.is_leader().then(|| self.watermarks());
+        let mut replication = self.replication.state.borrow_mut();
+        let mut state = self.state.borrow_mut();
+        replication.now = now;
+        let durable = state.durable();
+        let is_flushing = durable < state.log_end() && !self.log.refuses_appends();
+        let unchanged = replication.flush_due.filter(|(from, _)| *from == durable);
+        replication.flush_due = is_flushing.then(|| unchanged.unwrap_or((durable, now)));
+        let has_news = std::mem::replace(&mut replication.announced, watermarks) != watermarks;
+        let (mut change, mut moved) = (None, None);
+        if let Role::Leader(leadership) = &mut replication.role {
+            change = leadership.poll(&state, image, lag_max, now);
+            let joining = leadership.joining(&state, image, now);
+            moved = state.set_joining(joining);
+        }
+        drop((state, replication));
+        self.replication.committed(moved);
+        self.replication.waiters.wake_all();
+        if has_news || self.replication.watchers.borrow().len() > WATCHERS_MAX {
+            self.replication.wake_watchers();
+        }
+        change
+    }
+
+    /// For how long ticks have seen unflushed records and no flush.
+    pub(crate) fn flush_delay(&self) -> Duration {
+        let replication = self.replication.state.borrow();
+        replication.flush_due.map_or(Duration::ZERO, |(_, since)| {
+            replication.now.saturating_sub(since)
+        })
+    }
+
+    /// Ends the role of a replica that is deleted or closed, and fails whoever waits for its followers.
+    pub(super) fn resign(&self) {
+        self.replication.state.borrow_mut().role = Role::None;
+        self.replication.wake_all();
+    }
+
+    /// Wakes `watcher` once, when a leader has something new to send or a follower something to report.
+    pub(crate) fn watch(&self, watcher: &Waker) {
+        let mut watchers = self.replication.watchers.borrow_mut();
+        if !watchers.iter().any(|known| known.data() == watcher.data()) {
+            watchers.push(watcher.clone());
+        }
+    }
+
+    /// While the permit lives, no fetched batch is appended and the leader epoch stays.
+    pub(crate) async fn lock_edits(&self) -> Permit {
+        self.replication.edit_lock.acquire(1).await
+    }
+
+    pub(crate) fn key(&self) -> PartitionKey {
+        PartitionKey {
+            topic_id: self.topic_id,
+            partition: self.log.identity().partition,
+        }
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.state.borrow().is_leader()
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.state.borrow().assignment().leader
+    }
+
+    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+        self.state.borrow().leader_epoch()
+    }
+
+    /// Whether the partition is known to have no other replica.
+    pub(crate) fn is_sole_replica(&self) -> bool {
+        self.state.borrow().assignment().replicas.len() == 1
+    }
+
+    /// Fails unless this replica leads, in `claimed` if that is known.
+    pub(crate) fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
+        self.state.borrow().check_leadership(claimed)
+    }
+
+    pub(crate) fn end(&self) -> LogEnd {
+        self.end_at(self.log_end())
+    }
+
+    pub(super) fn end_at(&self, offset: Offset) -> LogEnd {
+        LogEnd {
+            epoch: self.epoch_before(offset),
+            offset,
+        }
+    }
+
+    /// See [`Watermarks::removable_below`].
+    pub(super) fn removable_below(&self) -> Offset {
+        match &self.replication.state.borrow().role {
+            _ if self.is_sole_replica() => Offset(i64::MAX),
+            Role::Leader(leadership) => leadership
+                .flushed()
+                .map(|(_, flushed)| flushed)
+                .fold(self.high_watermark(), Offset::min),
+            Role::Follower(following) => following.removable_below(),
+            Role::None => Offset::ZERO,
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! The leader's side of replication: it checks its followers' positions, counts their progress and answers their fetches.
+
+use std::task::Waker;
+use std::time::Duration;
+
+use super::role::Role;
+use super::{Partition, SharedFile};
+use crate::base::{NodeId, Offset, TimestampMs};
+use crate::cluster::MetadataImage;
+use crate::cluster::reports::LogEnd;
+use crate::io::disk::{Disk, Extent};
+use crate::partition::replication::{FetchOutcome, FetchResponse, Position, ReplicaId, Watermarks};
+
+/// A response with its batches.
+pub(crate) type Served<D> = (FetchResponse, Vec<Extent<SharedFile<D>>>);
+
+/// A follower's message, and what the leader knows when it arrives.
+#[derive(Clone, Copy)]
+pub(crate) struct FollowerMessage<'a> {
+    pub from: ReplicaId,
+    pub position: &'a Position,
+    pub image: &'a MetadataImage,
+    pub now: Duration,
+}
+
+impl<D: Disk> Partition<D> {
+    /// Counts what a follower has flushed.
+    ///
+    /// # Errors
+    /// What a fetch at that position is told instead of records. It counts for nothing.
+    pub(crate) fn record_progress(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
+        self.check_position(message)?;
+        let FollowerMessage {
+            from,
+            position,
+            now,
+            ..
+        } = message;
+        let flushed = match &mut self.replication.state.borrow_mut().role {
+            Role::Leader(leadership) => leadership.progressed(from, position, self.log_end(), now),
+            Role::Follower(_) | Role::None => None,
+        };
+        let flushed = flushed.ok_or(FetchOutcome::Stale)?;
+        let moved = self.state.borrow_mut().follower_progressed(
+            from.node,
+            flushed,
+            flushed,
+            TimestampMs::NONE,
+        );
+        self.replication.committed(moved);
+        self.replication
+            .waiters
+            .wake_through(position.saved_log_start.0);
+        Ok(())
+    }
+
+    /// Answers a fetch. If there is nothing new, returns `None` and wakes `watcher` when it is worth asking again.
+    pub(crate) async fn serve_fetch(
+        &self,
+        message: FollowerMessage<'_>,
+        bytes_max: usize,
+        watcher: &Waker,
+    ) -> Option<Served<D>> {
+        let position = message.position;
+        let without_batches = |outcome| Some((position.respond(outcome), Vec::new()));
+        if let Err(outcome) = self.record_progress(message) {
+            return without_batches(outcome);
+        }
+        if position.end.offset == self.log_end() {
+            let watermarks = self.watermarks();
+            if position.watermarks == Some(watermarks) {
+                self.watch(watcher);
+                return None;
+            }
+            return without_batches(FetchOutcome::Matched {
+                watermarks,
+                source: None,
+            });
+        }
+        let read = self.read_for_copy(position.end.offset, bytes_max).await;
+        // An election, retention or compaction may have come in between.
+        if let Err(outcome) = self.check_position(message) {
+            return without_batches(outcome);
+        }
+        match read {
+            Ok((extents, source)) => {
+                self.count_cost(extents.iter().map(Extent::len).sum());
+                Some((
+                    position.respond(FetchOutcome::Matched {
+                        watermarks: self.watermarks(),
+                        source: Some(source),
+                    }),
+                    extents,
+                ))
+            }
+            Err(error) => without_batches(FetchOutcome::Failed(error.to_string())),
+        }
+    }
+
+    /// By how many offsets each follower's flushes are behind the LEO; nothing unless this replica leads.
+    pub(crate) fn follower_lags(&self) -> Vec<(NodeId, u64)> {
+        let Role::Leader(leadership) = &self.replication.state.borrow().role else {
+            return Vec::new();
+        };
+        let lag = |flushed: Offset| self.log_end().0.abs_diff(flushed.max(self.log_start()).0);
+        leadership
+            .flushed()
+            .map(|(node, flushed)| (node, lag(flushed)))
+            .collect()
+    }
+
+    pub(super) fn watermarks(&self) -> Watermarks {
+        Watermarks {
+            high_watermark: self.high_watermark(),
+            log_start: self.log_start(),
+            removable_below: self.removable_below(),
+        }
+    }
+
+    /// Passes if the follower's log is a prefix of this one, and can be continued from it.
+    fn check_position(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
+        let FollowerMessage {
+            from,
+            position,
+            image,
+            ..
+        } = message;
+        let is_follower = matches!(&self.replication.state.borrow().role, Role::Leader(leadership) if leadership.has_follower(from.node));
+        let is_registered = image
+            .registration(from.node)
+            .is_some_and(|it| it.epoch == from.broker_epoch);
+        if !is_follower || !is_registered || position.leader_epoch != self.leader_epoch() {
+            return Err(FetchOutcome::Stale);
+        }
+        let (end, dropped_below) = (position.end, self.dropped_below());
+        let reset = || FetchOutcome::Reset {
+            start: self.end_at(self.log_start()),
+            dropped_below,
+        };
+        if end.offset < self.log_start() {
+            return Err(reset());
+        }
+        if end.offset > self.log_end() || self.end_at(end.offset) != end {
+            if end.offset == self.log_start() {
+                return Err(reset());
+            }
+            let common = self
+                .replayed
+                .borrow()
+                .epochs
+                .end_offset_for(end.epoch, self.log_end());
+            return Err(FetchOutcome::Diverged(LogEnd {
+                epoch: common.epoch,
+                offset: common.end_offset,
+            }));
+        }
+        // It may have a record whose tombstone or marker it would never get.
+        let misses_deletions = Offset::ZERO < end.offset
+            && end.offset < dropped_below
+            && position.copy_began_at != Some(dropped_below);
+        if misses_deletions {
+            Err(reset())
+        } else {
+            Ok(())
+        }
+    }
+}

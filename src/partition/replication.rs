@@ -1,0 +1,104 @@
+//! What a follower and its leader exchange about one partition.
+//!
+//! ```text
+//!   follower                               leader
+//!      |---- Position (fetch) --------------->|  parked until there is something new
+//!      |<--- FetchResponse, batches ----------|  up to the LEO, flushed or not
+//!      |---- Position (fetch) --------------->|  while both flush
+//!      |---- Position (progress) ------------>|  after the flush: the high watermark can move
+//! ```
+//! Messages may be lost, late, repeated or reordered: each one names the leader epoch and the log end that it is about.
+
+use serde::{Deserialize, Serialize};
+
+use super::replica::copying::CopySource;
+use crate::base::{LeaderEpoch, NodeId, Offset};
+use crate::cluster::reports::{BrokerEpoch, LogEnd};
+
+/// One run of a follower's process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaId {
+    pub node: NodeId,
+    pub broker_epoch: BrokerEpoch,
+}
+
+/// The state of a follower's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    pub leader_epoch: LeaderEpoch,
+    /// An epoch and an offset name one batch, so logs that agree here agree on everything before.
+    pub end: LogEnd,
+    pub flushed: Offset,
+    /// The log start that would survive a crash.
+    pub saved_log_start: Offset,
+    /// Of the last response.
+    pub watermarks: Option<Watermarks>,
+    /// The leader's `dropped_below` when the follower began to copy from scratch, if that was in this epoch.
+    pub copy_began_at: Option<Offset>,
+}
+
+/// The offsets that only the leader decides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Watermarks {
+    pub high_watermark: Offset,
+    pub log_start: Offset,
+    /// All assigned replicas have flushed this far, so compaction may drop tombstones and markers below it.
+    pub removable_below: Offset,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FetchResponse {
+    /// Both as in the request.
+    pub leader_epoch: LeaderEpoch,
+    pub end: LogEnd,
+    pub outcome: FetchOutcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum FetchOutcome {
+    /// The logs agree. Batches accompany the response if it has a `source`.
+    Matched {
+        watermarks: Watermarks,
+        source: Option<CopySource>,
+    },
+    /// The leader's last epoch that is not above the follower's, and where it ends (KIP-101).
+    Diverged(LogEnd),
+    /// The leader no longer has what the follower needs next: it must begin again, empty, at `start`.
+    Reset {
+        start: LogEnd,
+        dropped_below: Offset,
+    },
+    /// One of the two has older metadata; fetch again.
+    Stale,
+    /// The leader cannot read its log.
+    Failed(String),
+}
+
+impl Position {
+    pub fn respond(&self, outcome: FetchOutcome) -> FetchResponse {
+        FetchResponse {
+            leader_epoch: self.leader_epoch,
+            end: self.end,
+            outcome,
+        }
+    }
+}
+
+/// Orders the markers that the coordinators of one `__transaction_state` partition send. A leader takes them only in
+/// rising order and only in the epoch that they were meant for, so a late copy cannot end the producer's next transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MarkerStamp {
+    /// Of the partition that is to get the marker.
+    pub leader_epoch: LeaderEpoch,
+    pub coordinator_partition: i32,
+    pub serial: MarkerSerial,
+}
+
+/// Higher for each attempt to send a marker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct MarkerSerial {
+    pub coordinator_epoch: i32,
+    /// A coordinator with a single replica keeps its epoch over a restart.
+    pub broker_epoch: BrokerEpoch,
+    pub number: u64,
+}
