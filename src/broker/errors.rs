@@ -10,6 +10,7 @@ use crate::config::AlterError;
 use crate::coordinator::GroupError;
 use crate::coordinator::transaction::TransactionError;
 use crate::partition::PartitionError;
+use crate::partition::replica::commit::CommitError;
 use crate::protocol::records::RecordsError;
 use crate::protocol::utf8;
 
@@ -45,6 +46,15 @@ pub fn partition_code(error: &PartitionError) -> ResponseError {
         Error::Records(error) => records_code(error),
         Error::LargerThanSegment { .. } => ResponseError::RecordListTooLarge,
         Error::UnsupportedTimestamp { .. } => ResponseError::UnsupportedVersion,
+    }
+}
+
+pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
+    match error {
+        CommitError::Partition(error) => partition_code(error),
+        CommitError::TimedOut => ResponseError::RequestTimedOut,
+        CommitError::IsrTooSmall => ResponseError::NotEnoughReplicasAfterAppend,
+        CommitError::Moved => ResponseError::NotLeaderOrFollower,
     }
 }
 

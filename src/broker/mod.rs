@@ -12,6 +12,7 @@ pub mod committed;
 pub mod configs;
 pub mod consumers;
 pub mod dispatch;
+mod early_batches;
 pub mod errors;
 pub mod features;
 pub mod fetch;
@@ -53,6 +54,7 @@ pub struct Broker {
     advertised: Option<Endpoint>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
+    early_batches: early_batches::EarlyBatches,
     /// Descriptions of thousands of topics take milliseconds and megabytes each: they are made one at a
     /// time, and others have their turn between them.
     describing: Semaphore,
@@ -68,6 +70,7 @@ impl Broker {
             advertised: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             producer_ids: Rc::default(),
+            early_batches: Default::default(),
             describing: Semaphore::new(1),
         }
     }
@@ -80,6 +83,7 @@ impl Broker {
             advertised: Some(advertised),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             producer_ids: Rc::clone(&self.producer_ids),
+            early_batches: Default::default(),
             describing: self.describing.clone(),
         }
     }

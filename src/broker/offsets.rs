@@ -14,12 +14,13 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
 };
 
-use super::errors::{ResponseError, partition_code};
+use super::errors::{ResponseError, commit_code, partition_code};
 use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::base::{LeaderEpoch, Offset};
 use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
+use crate::shard::commits::deadline_after;
 use crate::shard::messages::{Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey};
 use crate::shard::scatter::{Open, ask_all};
 
@@ -176,6 +177,7 @@ pub async fn delete_records(
 ) -> DeleteRecordsResponse {
     /// "Up to the high watermark."
     const HIGH_WATERMARK: i64 = -1;
+    let deadline = deadline_after(request.timeout_ms);
     let mut questions = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -192,13 +194,24 @@ pub async fn delete_records(
     };
     let answers = ask(
         broker,
-        questions,
+        questions.clone(),
         |question| question.0,
         Call::DeleteRecords,
         open,
     )
     .await;
-    let mut answers = answers.into_iter();
+    let mut replicated = Vec::with_capacity(answers.len());
+    for (question, answer) in questions.into_iter().zip(answers) {
+        replicated.push(match (question, answer) {
+            (Some((key, _)), Ok(start)) => broker
+                .shard
+                .wait_for_log_start(key, start, deadline)
+                .await
+                .map(|()| start),
+            (_, answer) => answer.map_err(Into::into),
+        });
+    }
+    let mut answers = replicated.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
@@ -214,7 +227,7 @@ pub async fn delete_records(
                     Ok(low_watermark) => response.with_low_watermark(low_watermark.0),
                     Err(error) => response
                         .with_low_watermark(Offset::UNKNOWN.0)
-                        .with_error_code(partition_code(&error).code()),
+                        .with_error_code(commit_code(&error).code()),
                 }
             });
         DeleteRecordsTopicResult::default()

@@ -1,7 +1,7 @@
 //! Produce: batches go to their owners at once, the response when they are committed.
 
 use super::dispatch::{BrokerOutcome, BrokerStarted};
-use super::errors::{ResponseError, partition_code};
+use super::errors::{ResponseError, commit_code};
 use super::metadata::is_internal;
 use super::{Broker, find_topic, key_of};
 use crate::base::{Offset, TimestampMs};
@@ -9,6 +9,7 @@ use crate::coordinator::Text;
 use crate::io::executor;
 use crate::io::local::oneshot;
 use crate::net::{Frame, Outcome, Reply, Started};
+use crate::partition::replica::commit::CommitError;
 use crate::partition::{PartitionError, Produced};
 use crate::protocol::batch::is_transactional;
 use crate::protocol::frame::RequestHeader;
@@ -16,8 +17,9 @@ use crate::protocol::produce::{
     ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_response,
 };
 use crate::protocol::records::{RecordError, RecordsError};
-use crate::shard::messages::{Call, CallReply, ProduceItem};
-use crate::shard::scatter::{Scattered, scatter};
+use crate::shard::calls::Replies;
+use crate::shard::commits::{Produce, deadline_after};
+use crate::shard::messages::ProduceItem;
 
 /// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
 pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> BrokerStarted {
@@ -36,6 +38,7 @@ pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> Br
     let wants_reply = request.acks != 0;
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut items = Vec::new();
+    let mut refused = Vec::new();
     let image = broker.image();
     for topic in request.topics {
         let known = find_topic(&image, &topic.topic);
@@ -53,10 +56,23 @@ pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> Br
                     failed(index, code, Vec::new(), Some(message))
                 }
                 (None, None) => {
+                    if image.brokers().len() > 1 {
+                        broker.early_batches.refuse(
+                            &topic.topic,
+                            index,
+                            &partition.records,
+                            TimestampMs::now(),
+                        );
+                    }
                     let code = unknown_code(&topic.topic, known.is_some());
                     failed(index, code, Vec::new(), None)
                 }
                 (None, Some(key)) => {
+                    refused.extend(broker.early_batches.take(
+                        &topic.topic,
+                        key,
+                        &partition.records,
+                    ));
                     items.push(ProduceItem {
                         key,
                         records: partition.records,
@@ -72,20 +88,13 @@ pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> Br
             partitions,
         });
     }
-    let open = |reply| match reply {
-        CallReply::Produce(answers) => Some(answers),
-        _ => None,
+    let call = Produce {
+        transactional_id: request.transactional_id.map(Text::from),
+        deadline: deadline_after(request.timeout_ms),
+        refused,
     };
-    let transactional_id = request.transactional_id.map(Text::from);
-    let close = |items| match &transactional_id {
-        None => Call::Produce(items),
-        Some(transactional_id) => Call::ProduceTransactional {
-            transactional_id: transactional_id.clone(),
-            items,
-        },
-    };
-    let scattered = scatter(broker.shard(), items, |item| item.key, close, open).await;
-    let finishing = finish(header, topics, scattered, wants_reply);
+    let replies = broker.shard.fan_out(call, items).await;
+    let finishing = finish(header, topics, replies, wants_reply);
     if permits.is_empty() {
         return Started::Pending(Box::pin(finishing));
     }
@@ -130,12 +139,12 @@ fn unknown_code(topic: &TopicRef, is_topic_known: bool) -> ResponseError {
 async fn finish(
     header: RequestHeader,
     mut topics: Vec<ProduceTopicResponse>,
-    scattered: Scattered<Produced>,
+    replies: Replies<Result<Produced, CommitError>>,
     wants_reply: bool,
 ) -> BrokerOutcome {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     let asked = partitions.filter(|one| one.error_code == 0);
-    for (partition, answer) in asked.zip(scattered.gather().await) {
+    for (partition, answer) in asked.zip(replies.await) {
         *partition = answered(header.api_version, partition.index, answer);
     }
     if wants_reply {
@@ -172,7 +181,7 @@ fn unanswered(index: i32) -> ProducePartitionResponse {
 fn answered(
     version: i16,
     index: i32,
-    answer: Result<Produced, PartitionError>,
+    answer: Result<Produced, CommitError>,
 ) -> ProducePartitionResponse {
     match answer {
         Ok(produced) => ProducePartitionResponse {
@@ -182,7 +191,7 @@ fn answered(
             ..unanswered(index)
         },
         Err(error) => {
-            let code = match partition_code(&error) {
+            let code = match commit_code(&error) {
                 ResponseError::TransactionAbortable if version < 11 => {
                     ResponseError::InvalidTxnState
                 }
@@ -190,7 +199,10 @@ fn answered(
             };
             let message = error.to_string();
             let records = match error {
-                PartitionError::Records(RecordsError::Records { records, .. }) => records,
+                CommitError::Partition(PartitionError::Records(RecordsError::Records {
+                    records,
+                    ..
+                })) => records,
                 _ => Vec::new(),
             };
             failed(index, code, records, Some(message))

@@ -11,7 +11,7 @@ use super::errors::{ResponseError, group_code, verification_code};
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TopicPartition};
 use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit, Transaction};
 use crate::coordinator::transaction::messages::AddPartitions;
-use crate::coordinator::transaction::{self, TransactionError};
+
 use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
 
@@ -130,11 +130,7 @@ async fn verify(
         }],
         verify_only: version < ADDING_VERSION,
     };
-    let asked = transaction::Request::AddPartitions(addition);
-    let answers = match broker.shard().transact(asked).await {
-        transaction::Reply::AddPartitions(answers) => answers,
-        _ => Err(TransactionError::NotAvailable),
-    };
+    let answers = broker.shard.verify_partitions(addition).await;
     let verdict = answers.and_then(|answers| answers.into_iter().collect());
     verdict.map_err(|error| verification_code(error, version >= 4))
 }

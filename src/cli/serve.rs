@@ -213,7 +213,7 @@ impl Node {
             metrics: registry.shards().to_vec(),
             probe_file: self.config.data_dir.join("ringmain.json"),
         };
-        let shards = Shards::spawn_with_listeners(setup, move |shard| {
+        let shards = Shards::spawn_with_listeners(setup, None, move |shard| {
             let broker = Broker::new(shard, service_control.clone());
             let service = |address| BrokerService(Rc::new(broker.on_listener(address)));
             advertised.iter().cloned().map(service).collect()

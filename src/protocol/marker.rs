@@ -24,14 +24,14 @@ const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
 /// How a transaction ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum TransactionResult {
     Commit,
     Abort,
 }
 
 /// What a marker says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct EndMarker {
     pub producer: ProducerSession,
     pub result: TransactionResult,

@@ -17,11 +17,11 @@ use crate::partition::producers::NO_SEQUENCE;
 use crate::partition::producers::verification::precedes;
 
 /// How long a refusal is remembered: twice a client's default request timeout.
-const REFUSAL_KEPT_MS: i64 = 60_000;
+pub(crate) const REFUSAL_KEPT_MS: i64 = 60_000;
 
 /// A batch of a producer that its partition does not know.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FirstBatch {
+pub(crate) struct FirstBatch {
     pub key: PartitionKey,
     pub producer: ProducerSession,
     pub sequence: i32,
@@ -104,10 +104,12 @@ impl Admission {
 
     /// Remembers the batch if its producer will send it again.
     pub fn refused(&mut self, batch: FirstBatch, error: &PartitionError, now: TimestampMs) {
-        use PartitionError::{Storage, Unverified};
+        use PartitionError::{NotEnoughReplicas, NotHere, NotLeader, Storage, Unverified};
         let known = self.refusal_of(batch);
-        if !matches!(error, Storage(_) | Unverified(_))
-            || known.is_some_and(|known| precedes(known.sequence, batch.sequence))
+        if !matches!(
+            error,
+            Storage(_) | Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
+        ) || known.is_some_and(|known| precedes(known.sequence, batch.sequence))
         {
             return;
         }

@@ -9,15 +9,17 @@ use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use super::admission::FirstBatch;
-use super::core::{Appended, Shard};
+use super::commits::AppendedBatch;
+use super::core::Shard;
+use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
-use super::openings::Placed;
-use crate::base::TimestampMs;
+
 use crate::base::limits::{QUEUED_BATCH_BYTES_PER_CORE_MAX, SMALL_FRAME_BYTES_MAX};
+use crate::base::{LeaderEpoch, TimestampMs};
 use crate::io::executor;
 use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::workers::{self, Lane};
-use crate::partition::{Partition, PartitionError, Produced};
+use crate::partition::{Partition, PartitionError};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::ingest::{Attempt, Effort, Ingested};
 
@@ -29,6 +31,24 @@ const SHORT_JOB_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// What a queued batch is charged at least, for its bookkeeping.
 const QUEUED_BATCH_BYTES_MIN: usize = 512;
+
+pub(super) type Appended = Result<AppendedBatch, PartitionError>;
+
+/// Batches that are in their logs, or refused, or will be.
+pub(super) enum Appending {
+    Now(Vec<Appended>),
+    Later(OneshotReceiver<Vec<Appended>>),
+}
+
+impl Appending {
+    /// Resolves when every batch is in its log or refused.
+    pub async fn appended(self) -> Result<Vec<Appended>, Stopping> {
+        match self {
+            Self::Now(appended) => Ok(appended),
+            Self::Later(appended) => appended.await.map_err(|_| Stopping),
+        }
+    }
+}
 
 /// The batches that wait, by partition. A partition has an entry as long as a task drains it.
 pub(super) struct AppendQueues {
@@ -61,7 +81,7 @@ impl Default for CallPermits {
 }
 
 enum Outcome {
-    Appended(Rc<Partition<ShardDisk>>, Produced),
+    Appended(AppendedBatch),
     Deferred(ProduceItem),
 }
 
@@ -93,7 +113,7 @@ impl Shard {
     pub(super) fn append_all(
         &self,
         items: impl ExactSizeIterator<Item = Result<ProduceItem, PartitionError>>,
-    ) -> Placed {
+    ) -> Appending {
         let now = TimestampMs::now();
         let started = (items.len() > 1).then(Instant::now);
         let mut results = Vec::with_capacity(items.len());
@@ -104,11 +124,15 @@ impl Shard {
                 let must_wait = self.append_queues().is_busy(item.key)
                     || started.is_some_and(|started| started.elapsed() > CALL_TIME_MAX);
                 let outcome = match must_wait {
-                    true => Outcome::Deferred(item),
+                    true => {
+                        self.writable(item.key, false)
+                            .map_err(|error| self.refuse(&item, error))?;
+                        Outcome::Deferred(item)
+                    }
                     false => self.append_if_cheap(item, now)?,
                 };
                 match outcome {
-                    Outcome::Appended(partition, produced) => Ok((partition, produced)),
+                    Outcome::Appended(batch) => Ok(batch),
                     Outcome::Deferred(item) => {
                         let call = call.get_or_insert_default().clone();
                         queued.push((index, self.enqueue(item, call)?));
@@ -119,7 +143,7 @@ impl Shard {
             }));
         }
         if queued.is_empty() {
-            return Placed::Now(results);
+            return Appending::Now(results);
         }
         let (sender, receiver) = oneshot();
         executor::spawn_local(async move {
@@ -131,15 +155,25 @@ impl Shard {
             let _ = sender.send(results);
         })
         .detach();
-        Placed::Later(receiver)
+        Appending::Later(receiver)
     }
 
     /// Returns `error` for a batch that does not reach its log, and tells [`admission`](super::admission).
     pub(super) fn refuse(&self, item: &ProduceItem, error: PartitionError) -> PartitionError {
-        if let Ok(partition) = self.partitions().get(item.key)
-            && let Ok(header) = BatchHeader::parse(&item.records)
-            && let Some(first) = first_batch(item.key, &partition, &header)
-        {
+        match BatchHeader::parse(&item.records) {
+            Ok(header) => self.refuse_batch(item.key, &header, error),
+            Err(_) => error,
+        }
+    }
+
+    fn refuse_batch(
+        &self,
+        key: PartitionKey,
+        header: &BatchHeader,
+        error: PartitionError,
+    ) -> PartitionError {
+        let partition = self.partitions().get(key).ok();
+        if let Some(first) = first_batch(key, partition.as_deref(), header) {
             self.partitions()
                 .admission()
                 .refused(first, &error, TimestampMs::now());
@@ -186,13 +220,14 @@ impl Shard {
         item: ProduceItem,
         now: TimestampMs,
     ) -> Result<Outcome, PartitionError> {
-        let partition = self.writable(item.key, item.requires_all)?;
+        let partition = self
+            .writable(item.key, item.requires_all)
+            .map_err(|error| self.refuse(&item, error))?;
         let ingest = partition.ingest(item.produce_version, now);
         Ok(
             match ingest.run_within(Effort::INLINE, &deadline(CALL_TIME_MAX), item.records)? {
                 Attempt::Done(ingested) => {
-                    let produced = self.append(item.key, &partition, ingested, now)?;
-                    Outcome::Appended(partition, produced)
+                    Outcome::Appended(self.append(item.key, partition, ingested, now)?)
                 }
                 Attempt::Expensive(records) => Outcome::Deferred(ProduceItem { records, ..item }),
             },
@@ -233,13 +268,14 @@ impl Shard {
                 workers::run(Lane::Long, move || ingest.run(records)).await?
             }
         };
-        // The topic may have been deleted meanwhile.
-        let partition = self.writable(key, requires_all)?;
-        let produced = self.append(key, &partition, ingested, TimestampMs::now())?;
-        Ok((partition, produced))
+        // The topic may have been deleted meanwhile, or another leader elected.
+        let partition = self
+            .writable(key, requires_all)
+            .map_err(|error| self.refuse_batch(key, &ingested.valid.header, error))?;
+        self.append(key, partition, ingested, TimestampMs::now())
     }
 
-    fn writable(
+    pub(super) fn writable(
         &self,
         key: PartitionKey,
         requires_all: bool,
@@ -247,6 +283,8 @@ impl Shard {
         let partition = self.partitions().get(key)?;
         if requires_all {
             partition.check_in_sync()?;
+        } else {
+            partition.check_leadership(LeaderEpoch::UNKNOWN)?;
         }
         Ok(partition)
     }
@@ -254,11 +292,11 @@ impl Shard {
     fn append(
         &self,
         key: PartitionKey,
-        partition: &Partition<ShardDisk>,
+        partition: Rc<Partition<ShardDisk>>,
         ingested: Ingested,
         now: TimestampMs,
-    ) -> Result<Produced, PartitionError> {
-        let produced = match first_batch(key, partition, &ingested.valid.header) {
+    ) -> Appended {
+        let produced = match first_batch(key, Some(&partition), &ingested.valid.header) {
             None => partition.append_ingested(ingested, now)?,
             Some(first) => {
                 let admission = || self.partitions().admission();
@@ -272,7 +310,11 @@ impl Shard {
         partition.count_cost(produced.bytes);
         self.metrics()
             .count_append(produced.record_count, produced.bytes);
-        Ok(produced)
+        Ok(AppendedBatch {
+            leader_epoch: partition.leader_epoch(),
+            partition,
+            produced,
+        })
     }
 }
 
@@ -284,10 +326,11 @@ fn deadline(time: Duration) -> impl Fn() -> bool {
 
 fn first_batch(
     key: PartitionKey,
-    partition: &Partition<ShardDisk>,
+    partition: Option<&Partition<ShardDisk>>,
     header: &BatchHeader,
 ) -> Option<FirstBatch> {
-    let is_new = header.has_producer() && !partition.knows_producer(header.producer_id);
+    let is_new = header.has_producer()
+        && !partition.is_some_and(|partition| partition.knows_producer(header.producer_id));
     is_new.then(|| FirstBatch {
         key,
         producer: header.producer(),
@@ -307,7 +350,7 @@ async fn drain(shard: Weak<Shard>, key: PartitionKey) {
             unyielded_since = Some(Instant::now());
         }
         let appended = match shard.append_if_cheap(queued.item, TimestampMs::now()) {
-            Ok(Outcome::Appended(partition, produced)) => Ok((partition, produced)),
+            Ok(Outcome::Appended(batch)) => Ok(batch),
             Ok(Outcome::Deferred(item)) => {
                 shard
                     .append_by_worker(item, permit, &queued.call.long)

@@ -12,19 +12,27 @@ use tracing::{debug, info, warn};
 
 use super::core::Shard;
 use super::messages::ShardDisk;
+use super::replication::accept_peer;
 use crate::base::limits::{FRAME_BUDGET_WAIT_MS_MAX, UNSENT_REPLY_BYTES_PER_CORE_END};
 use crate::config::network::{ConnectionLimits, NetworkLimits};
 use crate::config::{BrokerConfig, BrokerSettings};
 use crate::io::disk::Disk;
 use crate::io::executor;
+use crate::io::local::{Permit, Semaphore};
 use crate::io::socket::{Listener, Socket, is_out_of_files};
 use crate::net::connection_quotas::{ConnectionPermit, ConnectionQuotas};
+use crate::net::peer;
 use crate::net::request_quotas::RequestQuotas;
 use crate::net::{ConnectionUnsent, FrameError, RequestBudget, Service, serve_connection};
 
 /// Where nobody can be connected for want of files, or somebody has to go for it, the log says so, but
 /// not more often than this.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// New connections on the inter-broker listener, of one core, that are not yet admitted as broker or client. Further ones wait in the backlog.
+const UNDECIDED_CONNECTIONS_MAX: usize = 256;
+/// One that sends nothing for so long is a client's.
+const UNDECIDED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The connections that the process may have, on all shards together. Clones are the same.
 #[derive(Clone)]
@@ -112,6 +120,45 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             next_id: Cell::new(0),
             warned_at: Cell::new(None),
         })
+    }
+
+    /// Waits while the connection quotas ask for it.
+    async fn accept_client(self: Rc<Self>, service: Rc<S>, socket: Socket) {
+        let Some(permit) = self
+            .places
+            .connection_quotas
+            .admit(socket.peer().ip())
+            .await
+        else {
+            self.shard.metrics().connection_rejected();
+            return socket.shutdown();
+        };
+        let socket = Rc::new(socket);
+        let (id, unsent) = self.admit(&socket, permit);
+        executor::spawn_local(self.serve(service, id, socket, unsent)).detach();
+    }
+
+    /// Tells a broker from a client by the first byte. The clients' limits must not keep a broker out, so a client that
+    /// they would keep waiting is closed.
+    async fn accept_peer_or_client(
+        self: Rc<Self>,
+        service: Rc<S>,
+        socket: Socket,
+        _permit: Permit,
+    ) {
+        let first = executor::timeout(UNDECIDED_TIME_MAX, socket.peek()).await;
+        if matches!(first, Ok(Ok(Some(byte))) if byte == peer::PREAMBLE[0]) {
+            return accept_peer(&self.shard, socket).await;
+        }
+        if executor::timeout(
+            UNDECIDED_TIME_MAX,
+            Rc::clone(&self).accept_client(service, socket),
+        )
+        .await
+        .is_err()
+        {
+            self.shard.metrics().connection_rejected();
+        }
     }
 
     /// Makes room for a new connection where there is none, and notes it.
@@ -275,7 +322,29 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
     listener: Listener,
     connections: Rc<Connections<S>>,
 ) {
-    accept_for(listener, Rc::clone(&connections.service), connections).await;
+    accept_for(
+        listener,
+        Rc::clone(&connections.service),
+        connections,
+        false,
+    )
+    .await;
+}
+
+/// Resolves when this process has registered. If that takes long, connections are closed meanwhile, so that clients
+/// try another node instead of waiting, or believing outdated metadata.
+pub(super) async fn refuse_until_registered(listener: &Listener, shard: &Shard) {
+    const BACKLOG_WAIT: Duration = Duration::from_secs(1);
+    let refuse = async {
+        loop {
+            executor::sleep(BACKLOG_WAIT).await;
+            while let Ok(socket) = listener.accept().await {
+                socket.shutdown();
+                executor::yield_if_needed().await;
+            }
+        }
+    };
+    futures_lite::future::or(shard.peers().registered.pass(), refuse).await;
 }
 
 /// Accepts the connections of one listener, which `service` serves. All listeners share the limits.
@@ -283,24 +352,24 @@ pub(super) async fn accept_for<S: Service<<ShardDisk as Disk>::File>>(
     listener: Listener,
     service: Rc<S>,
     connections: Rc<Connections<S>>,
+    takes_peers: bool,
 ) {
     /// After a failure such as EMFILE: time for connections to close.
     const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
+    let undecided = Semaphore::new(UNDECIDED_CONNECTIONS_MAX);
     loop {
         match listener.accept().await {
             Ok(socket) => {
-                let quotas = &connections.places.connection_quotas;
-                let Some(permit) = quotas.admit(socket.peer().ip()).await else {
-                    connections.shard.metrics().connection_rejected();
-                    socket.shutdown();
-                    executor::yield_if_needed().await;
-                    continue;
-                };
-                let socket = Rc::new(socket);
-                let (id, unsent) = connections.admit(&socket, permit);
-                let serving =
-                    Rc::clone(&connections).serve(Rc::clone(&service), id, socket, unsent);
-                executor::spawn_local(serving).detach();
+                let (connections, service) = (Rc::clone(&connections), Rc::clone(&service));
+                if takes_peers {
+                    let permit = undecided.acquire(1).await;
+                    executor::spawn_local(
+                        connections.accept_peer_or_client(service, socket, permit),
+                    )
+                    .detach();
+                } else {
+                    connections.accept_client(service, socket).await;
+                }
                 // Others have their turn while a thousand connect.
                 executor::yield_if_needed().await;
             }

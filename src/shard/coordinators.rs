@@ -1,5 +1,5 @@
 //! The coordinators of this shard: a state machine for each partition of `__consumer_offsets` and
-//! `__transaction_state` that lives here.
+//! `__transaction_state` that it leads, loaded anew in each leader epoch.
 //!
 //! ```text
 //!   request or timer -> machine decides -> records replayed at once, and gathered
@@ -25,7 +25,7 @@ mod subscriptions;
 pub mod transactions;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,15 +34,18 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tracing::{debug, warn};
 
+use super::commits::COMMIT_WAIT_MAX;
 use super::mailbox::Router;
 use super::messages::{PartitionKey, ShardDisk};
 use super::partitions::Partitions;
 use super::timers::Timers;
-use crate::base::{PartitionIndex, ProducerSession, TimestampMs};
-use crate::cluster::{MetadataImage, placement};
+use crate::base::time::monotonic_now;
+use crate::base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
+use crate::cluster::MetadataImage;
 use crate::coordinator::Text;
 use crate::io::executor;
 use crate::io::local::{Notify, OneshotReceiver};
+use crate::partition::replica::commit::CommitTarget;
 use crate::partition::{Partition, PartitionError};
 use crate::protocol::batch::Compression;
 use crate::protocol::marker::EndMarker;
@@ -167,6 +170,8 @@ type TimerKey<K> = (PartitionKey, Option<<K as Kind>::Timer>);
 /// One partition's coordinator.
 pub struct Hosted<K: Kind> {
     key: PartitionKey,
+    /// In which it was loaded; it appends in no other.
+    leader_epoch: LeaderEpoch,
     condition: Cell<Condition>,
     machine: RefCell<K::Machine>,
     outbox: RefCell<Outbox<K>>,
@@ -178,6 +183,10 @@ pub struct Hosted<K: Kind> {
 impl<K: Kind> Hosted<K> {
     pub fn key(&self) -> PartitionKey {
         self.key
+    }
+
+    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
     }
 
     /// Whether the machine knows all that the log has, and its place was not taken.
@@ -274,46 +283,67 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn hosted(&self, key: PartitionKey) -> Option<Rc<Hosted<K>>> {
-        self.0.hosted.borrow().get(&key).cloned()
+        // Its partition changes its role a moment before the image is shown.
+        self.0
+            .hosted
+            .borrow()
+            .get(&key)
+            .cloned()
+            .filter(|hosted| self.log_of(hosted).is_ok())
     }
 
     // --- partitions --------------------------------------------------------------------------
 
-    /// Hosts the partitions of the topic that the image places here, and no others.
+    /// Hosts the partitions of the topic that this shard leads, and no others.
     fn host(&self, image: &MetadataImage) {
-        let (shard, shard_count) = (self.0.router.shard(), self.0.router.shard_count());
-        let topic = image.topic(K::TOPIC);
-        let mut wanted = BTreeSet::new();
-        for (partition, _) in topic.iter().flat_map(|topic| (0..).zip(&topic.partitions)) {
-            let topic_id = topic.map_or_else(Default::default, |topic| topic.id);
-            if placement::shard_of(topic_id, partition, shard_count) == shard {
-                wanted.insert(PartitionKey {
-                    topic_id,
+        let mut wanted = BTreeMap::new();
+        if let Some(topic) = image.topic(K::TOPIC) {
+            for (partition, _) in (0..).zip(&topic.partitions) {
+                let key = PartitionKey {
+                    topic_id: topic.id,
                     partition,
-                });
+                };
+                if let Ok(replica) = self.0.partitions.get(key)
+                    && replica.is_leader()
+                {
+                    wanted.insert(key, replica.leader_epoch());
+                }
             }
         }
         let absent: Vec<Rc<Hosted<K>>> = {
             let mut hosted = self.0.hosted.borrow_mut();
-            let absent = hosted.extract_if(.., |key, _| !wanted.contains(key));
+            let absent = hosted.extract_if(.., |key, hosted| {
+                wanted.get(key) != Some(&hosted.leader_epoch)
+            });
             absent.map(|(_, hosted)| hosted).collect()
         };
         for hosted in absent {
             self.abandon(&hosted);
+            K::note_usage(self);
         }
-        for key in wanted {
+        for (key, leader_epoch) in wanted {
             if !self.0.hosted.borrow().contains_key(&key) {
-                self.open(key);
+                self.open(key, leader_epoch);
             }
         }
     }
 
-    fn open(&self, key: PartitionKey) {
+    /// The coordinator's log, as long as this node leads it in the coordinator's epoch.
+    fn log_of(&self, hosted: &Hosted<K>) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
+        let partition = self.0.partitions.get(hosted.key)?;
+        partition
+            .check_leadership(hosted.leader_epoch)
+            .map_err(|_| PartitionError::NotLeader)?;
+        Ok(partition)
+    }
+
+    fn open(&self, key: PartitionKey, leader_epoch: LeaderEpoch) {
         if self.0.is_stopped.get() {
             return;
         }
         let hosted = Rc::new(Hosted {
             key,
+            leader_epoch,
             condition: Cell::new(Condition::Loading),
             machine: RefCell::new(self.0.kind.new_machine(self.0.image.borrow().as_ref())),
             outbox: RefCell::default(),
@@ -322,8 +352,10 @@ impl<K: Kind> Coordinators<K> {
             length: log::Length::default(),
         });
         self.0.hosted.borrow_mut().insert(key, Rc::clone(&hosted));
-        let partition = self.0.partitions.get(key);
-        if partition.is_ok_and(|partition| partition.is_empty()) {
+        if self
+            .log_of(&hosted)
+            .is_ok_and(|partition| partition.is_empty())
+        {
             // The usual case of a new topic: its first clients need not come back.
             hosted.condition.set(Condition::Active);
             return;
@@ -333,12 +365,15 @@ impl<K: Kind> Coordinators<K> {
 
     /// Lets go of all who wait for the partition's coordinator.
     fn abandon(&self, hosted: &Hosted<K>) {
-        hosted.condition.set(Condition::Gone);
+        let was_gone = hosted.condition.replace(Condition::Gone) == Condition::Gone;
         let unsent = std::mem::take(&mut *hosted.outbox.borrow_mut());
         let mut machine = hosted.machine.borrow_mut();
         self.0.kind.abandon(&mut machine, unsent.outputs);
-        let mut timers = self.0.timers.borrow_mut();
-        timers.retain(|(partition, _)| *partition != hosted.key);
+        // Otherwise the timers may be its successor's.
+        if !was_gone {
+            let mut timers = self.0.timers.borrow_mut();
+            timers.retain(|(partition, _)| *partition != hosted.key);
+        }
     }
 
     async fn load(self, hosted: Rc<Hosted<K>>) {
@@ -354,7 +389,7 @@ impl<K: Kind> Coordinators<K> {
                     known = K::count(&hosted.machine.borrow()), elapsed = ?started.elapsed(),
                     "loaded a partition of {}", K::TOPIC);
             }
-            Err(_) if self.0.is_stopped.get() => {}
+            Err(_) if self.0.is_stopped.get() || self.log_of(&hosted).is_err() => {}
             Err(reason) => {
                 warn!(
                     partition = hosted.key.partition,
@@ -454,7 +489,10 @@ impl<K: Kind> Coordinators<K> {
                 return;
             };
             let outbox = std::mem::take(&mut *hosted.outbox.borrow_mut());
-            if let Err(error) = partition.wait_flushed(outbox.end).await {
+            let deadline = monotonic_now() + COMMIT_WAIT_MAX;
+            let wait =
+                partition.commit_wait(CommitTarget::SyncedRecords(outbox.end), Some(deadline));
+            if let Err(error) = partition.wait_for(wait).await {
                 hosted.outbox.borrow_mut().outputs.extend(outbox.outputs);
                 self.give_up(&hosted, &error);
                 return;
@@ -477,7 +515,7 @@ impl<K: Kind> Coordinators<K> {
     ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
         let append = || {
-            let partition = self.0.partitions.get(hosted.key)?;
+            let partition = self.log_of(hosted)?;
             for batch in batches {
                 let bytes = batch.build(Compression::None);
                 self.note_growth(hosted, bytes.len());
@@ -495,8 +533,8 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    fn give_up(&self, hosted: &Hosted<K>, error: &PartitionError) {
-        if self.0.is_stopped.get() {
+    fn give_up(&self, hosted: &Hosted<K>, error: &impl std::fmt::Display) {
+        if self.0.is_stopped.get() || self.log_of(hosted).is_err() {
             return self.abandon(hosted);
         }
         warn!(%error, partition = hosted.key.partition,
@@ -507,13 +545,15 @@ impl<K: Kind> Coordinators<K> {
     /// Puts a fresh coordinator in the place of one that knows what the log does not.
     fn reload(&self, hosted: &Hosted<K>, pause: Duration) {
         self.abandon(hosted);
-        let key = hosted.key;
+        let (key, leader_epoch) = (hosted.key, hosted.leader_epoch);
         let this = self.clone();
         executor::spawn_local(async move {
             executor::sleep(pause).await;
-            let is_gone = |it: &Rc<Hosted<K>>| it.condition.get() == Condition::Gone;
+            let is_gone = |it: &Rc<Hosted<K>>| {
+                it.condition.get() == Condition::Gone && it.leader_epoch == leader_epoch
+            };
             if this.0.hosted.borrow().get(&key).is_some_and(is_gone) {
-                this.open(key);
+                this.open(key, leader_epoch);
             }
         })
         .detach();

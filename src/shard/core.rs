@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::appends::AppendQueues;
+use super::calls::{Calls, PartitionCall};
+use super::commits::{Produce, deadline_after};
 use super::coordinators::{
     GroupCoordinators, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TransactionCoordinators,
     partition_of_group,
@@ -15,15 +17,16 @@ use super::coordinators::{
 use super::mailbox::{Router, Stopping};
 use super::markers::key_of;
 use super::messages::{
-    Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey, PartitionRead, ReadCall,
-    ShardDisk,
+    Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey, PartitionRead, ProduceItem,
+    ReadCall, ShardDisk,
 };
-use super::openings::{Openings, Placed};
+use super::openings::Openings;
 use super::partitions::{Found, Partitions};
-use crate::base::{Offset, ShardId, TimestampMs};
+use super::replication::Peers;
+use crate::base::{LeaderEpoch, Offset, ShardId};
 use crate::cluster::MetadataImage;
 use crate::coordinator::transaction::{self, TransactionError};
-use crate::coordinator::{GroupError, MemoryBudget, Reply, Request};
+use crate::coordinator::{GroupError, MemoryBudget, Reply, Request, Text};
 use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
@@ -68,6 +71,8 @@ pub struct Shard {
     transactions: TransactionCoordinators,
     openings: Openings,
     append_queues: AppendQueues,
+    calls: Calls,
+    peers: Peers,
     metrics: Arc<ShardMetrics>,
     request_budget: RequestBudget,
     unsent: Rc<CoreUnsent>,
@@ -99,12 +104,14 @@ impl Shard {
             &config.transactions,
             budget,
         );
-        Rc::new_cyclic(|this| Self {
+        let shard = Rc::new_cyclic(|this| Self {
             this: this.clone(),
             coordinators,
             transactions,
             openings: Openings::default(),
             append_queues: AppendQueues::new(),
+            calls: Calls::new(router.shard_count()),
+            peers: Peers::new(),
             router,
             image: RefCell::new(image),
             partitions,
@@ -112,12 +119,26 @@ impl Shard {
             request_budget: RequestBudget::new(request_budget_bytes),
             unsent: Rc::default(),
             offsets_commit_timeout: config.offsets_commit_timeout(),
-        })
+        });
+        shard.start_jobs();
+        shard
     }
 
     /// For tasks that need not keep it alive.
     pub(super) fn weak(&self) -> Weak<Self> {
         self.this.clone()
+    }
+
+    fn strong(&self) -> Rc<Self> {
+        self.this.upgrade().expect("a shard lives in its Rc")
+    }
+
+    pub(super) fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
+    pub(super) fn peers(&self) -> &Peers {
+        &self.peers
     }
 
     pub(super) fn openings(&self) -> &Openings {
@@ -185,6 +206,7 @@ impl Shard {
         *self.image.borrow_mut() = Arc::clone(image);
         self.coordinators.follow(image);
         self.transactions.follow(image);
+        self.peers.follow(image, self.partitions.own_id().is_some());
     }
 
     /// Asks the coordinator of the group that the request names. Resolves when it is asked, in the
@@ -261,16 +283,11 @@ impl Shard {
     pub fn start(&self, call: Call) -> StartedCall {
         let partitions = self.partitions.clone();
         match call {
-            Call::Produce(items) => {
-                start_commit(partitions, self.append_all(items.into_iter().map(Ok)))
-            }
+            Call::Produce(items) => self.start_produce(None, items),
             Call::ProduceTransactional {
                 transactional_id,
                 items,
-            } => start_commit(
-                partitions,
-                self.place_transactional(transactional_id, items),
-            ),
+            } => self.start_produce(Some(transactional_id), items),
             Call::Read(read) => {
                 // Before the first wait: whoever asked may go during the read, and `Unwatch` comes then.
                 if let Some(watcher) = read.watcher {
@@ -339,61 +356,41 @@ impl Shard {
         request.partitions.iter().all(is_known)
     }
 
+    fn start_produce(
+        &self,
+        transactional_id: Option<Text>,
+        items: Vec<ProduceItem>,
+    ) -> StartedCall {
+        let call = Produce {
+            transactional_id,
+            deadline: deadline_after(i32::MAX),
+            refused: Vec::new(),
+        };
+        let replies = call.start(&self.strong(), items);
+        StartedCall::local(async {
+            CallReply::Produce(
+                replies
+                    .await
+                    .into_iter()
+                    .map(|reply| reply.map_err(Into::into))
+                    .collect(),
+            )
+        })
+    }
+
     /// Appends the markers at once; the reply waits for the commits.
     fn start_end_transactions(&self, markers: Vec<(PartitionKey, EndMarker)>) -> StartedCall {
-        let now = TimestampMs::now();
-        let append = |(key, marker)| -> Pin<Box<dyn Future<Output = Result<(), PartitionError>>>> {
-            // Offsets in a transaction are its group's.
-            if let Some(committed) = self.coordinators.end_transaction(key, &marker) {
-                return Box::pin(committed);
-            }
-            let append = || {
-                let partition = self.partitions.get(key)?;
-                let is_new = !partition.knows_producer(marker.producer.id);
-                let end = partition.end_transaction(&marker, now)?;
-                if is_new && !self.partitions.admission().admit_marker() {
-                    partition.forget_producer(marker.producer.id);
-                }
-                Ok((partition, end))
-            };
-            let appended: Result<_, PartitionError> = append();
-            Box::pin(async move {
-                let (partition, end) = appended?;
-                // The coordinator forgets the transaction then.
-                partition.wait_flushed(end).await
-            })
-        };
+        let shard = self.strong();
+        let append = |(key, marker)| shard.append_marker(key, &marker);
         let appended: Vec<_> = markers.into_iter().map(append).collect();
         StartedCall::local(async move {
             let mut answers = Vec::with_capacity(appended.len());
             for committed in appended {
-                answers.push(committed.await);
+                answers.push(async { committed?.await }.await);
             }
             CallReply::EndTransactions(answers)
         })
     }
-}
-
-/// The reply to a produce call, once its batches are appended and committed.
-fn start_commit(partitions: Partitions, placed: Placed) -> StartedCall {
-    StartedCall::new(async move { Ok(commit(partitions, placed.appended().await?).await) })
-}
-
-/// Waits for the commits, and for room for more: a producer that hears nothing sends no more than fits its share of
-/// the memory for requests.
-async fn commit(partitions: Partitions, appended: Vec<Appended>) -> CallReply {
-    let mut answers = Vec::with_capacity(appended.len());
-    for result in appended {
-        answers.push(match result {
-            Ok((partition, produced)) => {
-                let end = produced.last_offset.next();
-                partition.wait_committed(end).await.map(|()| produced)
-            }
-            Err(error) => Err(error),
-        });
-    }
-    partitions.wait_for_room().await;
-    CallReply::Produce(answers)
 }
 
 /// Less room than the response's limit divided by this is not worth a look into further files: the
@@ -479,6 +476,7 @@ async fn delete_records(
     for (key, before) in questions {
         let partition = partitions.get(key);
         let answer = partition.and_then(|partition| {
+            partition.check_leadership(LeaderEpoch::UNKNOWN)?;
             partition.check_deletable()?;
             let start = partition.delete_records(before)?;
             moved.push(key);

@@ -13,9 +13,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use slab::Slab;
 
+use super::calls::Job;
 use super::messages::{Answer, Call, CallReply, Request, WatchId};
 use super::routes::Routes;
 use crate::base::ShardId;
@@ -33,6 +35,10 @@ pub struct Stopping;
 pub struct Address {
     requests: flume::Sender<Request>,
     answers: flume::Sender<Answer>,
+    /// For typed [calls](super::calls).
+    jobs: flume::Sender<Job>,
+    /// Until the shard takes it.
+    job_receiver: Arc<Mutex<Option<flume::Receiver<Job>>>>,
 }
 
 impl Address {
@@ -49,9 +55,20 @@ impl Address {
         let _ = self.answers.send(answer);
     }
 
+    pub(super) fn send_job(&self, job: Job) -> Result<(), Stopping> {
+        self.jobs.send(job).map_err(|_| Stopping)
+    }
+
+    pub(super) fn take_jobs(&self) -> Option<flume::Receiver<Job>> {
+        self.job_receiver
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+    }
+
     /// Messages that wait, for the metrics.
     pub fn depth(&self) -> usize {
-        self.requests.len() + self.answers.len()
+        self.requests.len() + self.answers.len() + self.jobs.len()
     }
 }
 
@@ -70,10 +87,13 @@ pub fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
         .map(|_| {
             let (request_sender, requests) = flume::bounded(capacity);
             let (answer_sender, answers) = flume::unbounded();
+            let (jobs, job_receiver) = flume::unbounded();
             (
                 Address {
                     requests: request_sender,
                     answers: answer_sender,
+                    jobs,
+                    job_receiver: Arc::new(Mutex::new(Some(job_receiver))),
                 },
                 Inbox { requests, answers },
             )

@@ -1,31 +1,43 @@
 //! Tells partitions how transactions ended: again and again until each has its marker, or is no more.
 //!
 //! ```text
-//!   coordinator: the end is committed --> markers, one call an owner --> coordinator: marked
+//!   coordinator: the end is committed --> markers, one call a leader --> coordinator: marked
 //!                                              ^      |
 //!                                              `------' what failed, after a pause
 //! ```
 //! A coordinator that loads its partition anew sends the markers anew; what went on for the one before
 //! stops. **Invariant:** no marker is sent when its transaction has been completed, so none ends the
-//! producer's next one.
+//! producer's next one. One that is still on its way to another node is refused there by its [`MarkerStamp`].
 
+use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use tracing::{info, warn};
 
-use super::coordinators::transactions::{HostedEnding, TRANSACTIONS_TOPIC};
+use super::calls::{Lane, PartitionCall, Replies};
+use super::coordinators::transactions::HostedEnding;
 use super::core::Shard;
-use super::messages::{Call, CallReply, PartitionKey};
-use super::scatter::scatter;
-use crate::base::TopicPartition;
+use super::messages::PartitionKey;
+use super::replication::REQUEST_TIMEOUT;
+use super::replication::messages::{
+    ITEMS_PER_MESSAGE_MAX, MarkerOutcome, PeerRequest, PeerResponse, StampedMarker,
+};
+use crate::base::time::monotonic_now;
+use crate::base::{NodeId, TimestampMs, TopicPartition};
 use crate::cluster::MetadataImage;
 use crate::io::executor;
 use crate::partition::PartitionError;
+use crate::partition::replica::commit::CommitTarget;
+use crate::partition::replication::MarkerStamp;
 use crate::protocol::marker::EndMarker;
 
-/// Before markers that failed are sent again.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Before markers that failed are sent again; it doubles up to the maximum.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Failures are usual during an election. They are logged every so many attempts.
+const ATTEMPTS_PER_LOG_LINE: u32 = 10;
 
 /// Runs as long as the shard does.
 pub async fn send_markers(shard: Rc<Shard>) {
@@ -36,66 +48,185 @@ pub async fn send_markers(shard: Rc<Shard>) {
 }
 
 async fn send_all(shard: Rc<Shard>, mut endings: Vec<HostedEnding>) {
-    loop {
-        send_once(&shard, &mut endings).await;
+    let mut pause = RETRY_PAUSE_MIN;
+    for attempt in (1..=ATTEMPTS_PER_LOG_LINE).cycle() {
+        endings.retain(|it| it.hosted.is_active());
+        send_once(&shard, &mut endings, attempt == ATTEMPTS_PER_LOG_LINE).await;
         endings.retain(|it| it.hosted.is_active() && !it.ending.partitions.is_empty());
         if endings.is_empty() {
             return;
         }
-        executor::sleep(RETRY_PAUSE).await;
-        endings.retain(|it| it.hosted.is_active());
+        executor::sleep(pause).await;
+        pause = (2 * pause).min(RETRY_PAUSE_MAX);
     }
 }
 
+/// The markers for one leader.
+#[derive(Default)]
+struct Outgoing {
+    markers: Vec<StampedMarker>,
+    /// For each marker, the index of its ending and its partition.
+    targets: Vec<(usize, TopicPartition)>,
+}
+
 /// Sends a marker to each partition; what then has one is no longer in the endings.
-async fn send_once(shard: &Rc<Shard>, endings: &mut [HostedEnding]) {
+async fn send_once(shard: &Rc<Shard>, endings: &mut [HostedEnding], logs_failures: bool) {
     let image = shard.image();
-    let mut markers = Vec::new();
-    for ending in endings.iter() {
-        let marker = marker_of(&image, ending);
-        let partitions = ending.ending.partitions.iter();
-        let keys = partitions.filter_map(|it| key_of(&image, it));
-        markers.extend(keys.map(|key| (key, marker)));
-    }
-    let open = |reply| match reply {
-        CallReply::EndTransactions(answers) => Some(answers),
-        _ => None,
-    };
-    let sent = scatter(shard, markers, |(key, _)| *key, Call::EndTransactions, open).await;
-    let mut answers = sent.gather().await.into_iter();
-    for ending in endings {
-        let id = &ending.ending.transactional_id;
-        let (mut marked, mut left) = (Vec::new(), Vec::new());
-        for partition in std::mem::take(&mut ending.ending.partitions) {
-            // Who was not asked is no more, and nothing is open there.
-            let answer = match key_of(&image, &partition) {
-                Some(_) => answers.next().unwrap_or(Err(PartitionError::Stopping)),
-                None => Ok(()),
+    let mut by_leader: BTreeMap<NodeId, Outgoing> = BTreeMap::new();
+    let mut marked = vec![Vec::new(); endings.len()];
+    for (index, HostedEnding { hosted, ending }) in endings.iter_mut().enumerate() {
+        let coordinator_epoch = hosted.leader_epoch().0;
+        let marker = EndMarker {
+            producer: ending.producer,
+            result: ending.result,
+            coordinator_epoch,
+        };
+        for partition in std::mem::take(&mut ending.partitions) {
+            let target = image
+                .topic(&partition.topic)
+                .and_then(|topic| topic.partition(partition.partition));
+            let Some((key, target)) = key_of(&image, &partition).zip(target) else {
+                // Deleted, so nothing is open there.
+                marked[index].push(partition);
+                continue;
             };
-            match answer {
-                Ok(()) => marked.push(partition),
-                Err(error) if is_over(&error) => {
-                    warn!(%id, %partition, %error, "a transaction was over before its coordinator ended it");
-                    marked.push(partition);
+            let outgoing = by_leader.entry(target.leader).or_default();
+            if outgoing.markers.len() == ITEMS_PER_MESSAGE_MAX {
+                ending.partitions.push(partition);
+                continue;
+            }
+            let stamp = MarkerStamp {
+                leader_epoch: target.leader_epoch,
+                coordinator_partition: hosted.key().partition,
+                serial: shard.next_marker_serial(coordinator_epoch),
+            };
+            outgoing.markers.push(StampedMarker { key, marker, stamp });
+            outgoing.targets.push((index, partition));
+        }
+    }
+    let send = |(leader, outgoing): (NodeId, Outgoing)| {
+        (
+            outgoing.targets,
+            executor::spawn_local(send_to(Rc::clone(shard), leader, outgoing.markers)),
+        )
+    };
+    for (targets, sent) in by_leader.into_iter().map(send).collect::<Vec<_>>() {
+        let mut outcomes = sent.await.into_iter();
+        for (index, partition) in targets {
+            let ending = &mut endings[index].ending;
+            let id = &*ending.transactional_id;
+            match outcomes
+                .next()
+                .unwrap_or_else(|| MarkerOutcome::Retry("its leader is not available".to_owned()))
+            {
+                MarkerOutcome::Committed => marked[index].push(partition),
+                MarkerOutcome::Superseded(error) => {
+                    warn!(id, %partition, error, "a transaction was over before its coordinator ended it");
+                    marked[index].push(partition);
                 }
-                Err(error) => {
-                    info!(%id, %partition, %error, "a transaction cannot be ended here yet");
-                    left.push(partition);
+                MarkerOutcome::Retry(error) => {
+                    if logs_failures {
+                        info!(id, %partition, error, "a transaction cannot be ended here yet");
+                    }
+                    ending.partitions.push(partition);
                 }
             }
         }
-        ending.ending.partitions = left;
+    }
+    for (ending, marked) in endings.iter().zip(marked) {
         shard.transactions().note_marked(ending, marked);
     }
 }
 
-fn marker_of(image: &MetadataImage, ending: &HostedEnding) -> EndMarker {
-    let topic = image.topic(TRANSACTIONS_TOPIC);
-    let coordinator = topic.and_then(|topic| topic.partition(ending.hosted.key().partition));
-    EndMarker {
-        producer: ending.ending.producer,
-        result: ending.ending.result,
-        coordinator_epoch: coordinator.map_or(0, |partition| partition.leader_epoch.0),
+async fn send_to(
+    shard: Rc<Shard>,
+    leader: NodeId,
+    markers: Vec<StampedMarker>,
+) -> Vec<MarkerOutcome> {
+    if leader == shard.partitions().config().node_id {
+        return shard.fan_out(WriteMarkers, markers).await.await;
+    }
+    match shard
+        .request_peer(leader, PeerRequest::Markers(markers))
+        .await
+    {
+        Some(PeerResponse::Markers(outcomes)) => outcomes,
+        Some(PeerResponse::Verify(_) | PeerResponse::Busy) | None => Vec::new(),
+    }
+}
+
+/// Appends a coordinator's markers on their partitions' leader.
+#[derive(Clone)]
+pub(super) struct WriteMarkers;
+
+impl PartitionCall for WriteMarkers {
+    const LANE: Lane = Lane::Marker;
+    type Item = StampedMarker;
+    type Reply = MarkerOutcome;
+
+    fn key(item: &StampedMarker) -> PartitionKey {
+        item.key
+    }
+
+    fn start(self, shard: &Rc<Shard>, markers: Vec<StampedMarker>) -> Replies<MarkerOutcome> {
+        let append = |StampedMarker { key, marker, stamp }| {
+            shard.partitions().get(key)?.admit_marker(stamp)?;
+            shard.append_marker(key, &marker)
+        };
+        let appended: Vec<Result<_, PartitionError>> = markers.into_iter().map(append).collect();
+        Box::pin(async move {
+            let mut outcomes = Vec::with_capacity(appended.len());
+            for committed in appended {
+                outcomes.push(match async { committed?.await }.await {
+                    Ok(()) => MarkerOutcome::Committed,
+                    Err(error) if is_over(&error) => MarkerOutcome::Superseded(error.to_string()),
+                    Err(error) => MarkerOutcome::Retry(error.to_string()),
+                });
+            }
+            outcomes
+        })
+    }
+
+    fn stopping() -> MarkerOutcome {
+        MarkerOutcome::Retry(PartitionError::Stopping.to_string())
+    }
+}
+
+type MarkerCommit = Pin<Box<dyn Future<Output = Result<(), PartitionError>>>>;
+
+impl Shard {
+    /// Appends a marker at once. The future resolves when the marker is committed, or the state that refuses it:
+    /// the coordinator forgets the transaction in both cases.
+    pub(super) fn append_marker(
+        self: &Rc<Self>,
+        key: PartitionKey,
+        marker: &EndMarker,
+    ) -> Result<MarkerCommit, PartitionError> {
+        let partition = self.writable(key, true)?;
+        // Offsets in a transaction are its group's.
+        let appended: MarkerCommit = match self.coordinators().end_transaction(key, marker) {
+            Some(committed) => Box::pin(committed),
+            None => {
+                let is_new = !partition.knows_producer(marker.producer.id);
+                let appended = partition.end_transaction(marker, TimestampMs::now());
+                if appended.is_ok() && is_new && !self.partitions().admission().admit_marker() {
+                    partition.forget_producer(marker.producer.id);
+                }
+                Box::pin(std::future::ready(appended.map(drop)))
+            }
+        };
+        let wait = partition.commit_wait(
+            CommitTarget::SyncedRecords(partition.log_end()),
+            Some(monotonic_now() + REQUEST_TIMEOUT),
+        );
+        let shard = Rc::clone(self);
+        Ok(Box::pin(async move {
+            let outcome = appended.await;
+            if outcome.as_ref().err().is_none_or(is_over) {
+                shard.wait_for_commit(&partition, wait).await?;
+            }
+            outcome
+        }))
     }
 }
 

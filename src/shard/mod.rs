@@ -8,13 +8,16 @@
 //! [`openings`] (batches of transactions), [`scatter`] (one request to many shards),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
 //! [`compaction`], [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
-//! before the start).
+//! before the start). In a cluster also: `calls` (typed calls), `commits` (requests that wait for the ISR),
+//! `replication` (connections between brokers), `verification` (of transactions).
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
 
-mod admission;
+pub(crate) mod admission;
 mod appends;
+pub(crate) mod calls;
+pub(crate) mod commits;
 pub mod compaction;
 pub mod connections;
 pub mod coordinators;
@@ -27,13 +30,19 @@ pub mod openings;
 pub mod partitions;
 pub(crate) mod patterns;
 pub mod removal;
+mod replication;
 pub mod routes;
 pub mod runtime;
 pub mod scatter;
 pub mod sweep;
 pub mod timers;
+mod verification;
 
 pub use core::Shard;
+pub(crate) use replication::{
+    ClusterLink,
+    status::{ReplicaLag, ReplicaStatus},
+};
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};
 
 use crate::cluster::MetadataImage;

@@ -6,15 +6,16 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 
-use super::core::{Appended, Shard};
-use super::mailbox::Stopping;
+use super::appends::{Appended, Appending};
+use super::core::Shard;
+
 use super::messages::{PartitionKey, ProduceItem};
 use crate::base::{ProducerSession, TimestampMs, TopicPartition};
 use crate::coordinator::Text;
+use crate::coordinator::transaction::TransactionError;
 use crate::coordinator::transaction::messages::AddPartitions;
-use crate::coordinator::transaction::{Reply, Request, TransactionError};
 use crate::io::executor;
 use crate::io::local::{OneshotReceiver, OneshotSender, oneshot};
 use crate::partition::PartitionError;
@@ -70,18 +71,8 @@ impl Openings {
 
 /// Batches that are in their logs, or refused, or will be.
 pub enum Placed {
-    Now(Vec<Appended>),
-    Later(OneshotReceiver<Vec<Appended>>),
-}
-
-impl Placed {
-    /// Resolves when every batch is in its log or refused.
-    pub(super) async fn appended(self) -> Result<Vec<Appended>, Stopping> {
-        match self {
-            Self::Now(appended) => Ok(appended),
-            Self::Later(appended) => appended.await.map_err(|_| Stopping),
-        }
-    }
+    Now(Vec<super::core::Appended>),
+    Later(OneshotReceiver<Vec<super::core::Appended>>),
 }
 
 impl Shard {
@@ -90,7 +81,7 @@ impl Shard {
         &self,
         transactional_id: Text,
         items: Vec<ProduceItem>,
-    ) -> Placed {
+    ) -> Appending {
         let now = TimestampMs::now();
         let mut queues = self.openings().queues.borrow_mut();
         let queue = queues.get_mut(&transactional_id);
@@ -113,7 +104,7 @@ impl Shard {
                 executor::spawn_local(work_off(shard, transactional_id)).detach();
             }
         }
-        Placed::Later(receiver)
+        Appending::Later(receiver)
     }
 
     /// What has to be confirmed before the batch may be appended. One that is malformed needs nothing: it is
@@ -128,7 +119,7 @@ impl Shard {
             first_sequence: header.base_sequence,
             has_own_epoch: item.produce_version >= OWN_EPOCHS_FROM,
         };
-        let partition = self.partitions().get(item.key).ok()?;
+        let partition = self.writable(item.key, false).ok()?;
         let guard = partition.begin_verification(opening, now)?;
         let config = self.partitions().config();
         if opening.has_own_epoch || config.transaction_partition_verification_enable {
@@ -140,23 +131,40 @@ impl Shard {
     }
 
     /// Asks the coordinator where it is needed, then appends.
-    async fn append_verified(&self, transactional_id: &Text, items: Vec<ProduceItem>) -> Placed {
+    async fn append_verified(
+        self: &Rc<Self>,
+        transactional_id: &Text,
+        items: Vec<ProduceItem>,
+    ) -> Appending {
         let mut attempts = 0;
         let outcomes = loop {
             attempts += 1;
             let now = TimestampMs::now();
             let guards: Vec<_> = items.iter().map(|item| self.guard(item, now)).collect();
+            let epoch_of = |item: &ProduceItem| {
+                Ok::<_, PartitionError>(self.writable(item.key, false)?.leader_epoch())
+            };
+            let epochs: Vec<_> = items.iter().map(epoch_of).collect();
             let verdicts = self.verify(transactional_id, &items, &guards).await;
             let mut verdicts = verdicts.into_iter();
             let mut is_void = false;
-            let outcomes = items.iter().zip(guards).map(|(item, guard)| {
-                let Some((_, guard)) = guard else {
-                    return Ok(());
-                };
-                verdicts.next().unwrap_or(Err(PartitionError::Stopping))?;
-                let partition = self.partitions().get(item.key)?;
-                partition.confirm(guard).inspect_err(|_| is_void = true)
-            });
+            let outcomes = items
+                .iter()
+                .zip(guards)
+                .zip(epochs)
+                .map(|((item, guard), epoch)| {
+                    let verdict = guard.and_then(|_| verdicts.next());
+                    // Whether it needs a guard was judged in that epoch.
+                    if epoch? != epoch_of(item)? {
+                        return Err(PartitionError::NotLeader);
+                    }
+                    let Some((_, guard)) = guard else {
+                        return Ok(());
+                    };
+                    verdict.unwrap_or(Err(PartitionError::Stopping))?;
+                    let partition = self.partitions().get(item.key)?;
+                    partition.confirm(guard).inspect_err(|_| is_void = true)
+                });
             let outcomes: Vec<Result<(), PartitionError>> = outcomes.collect();
             // The end of the transaction before came to the partition while the coordinator was asked.
             if !is_void || attempts == ATTEMPTS_MAX {
@@ -172,7 +180,7 @@ impl Shard {
 
     /// The coordinator's word on each of the guards.
     async fn verify(
-        &self,
+        self: &Rc<Self>,
         transactional_id: &Text,
         items: &[ProduceItem],
         guards: &[Option<(ProducerSession, Guard)>],
@@ -215,10 +223,7 @@ impl Shard {
             verify_only: !has_own_epoch,
         };
         let count = request.partitions.len();
-        let answers = match self.transact(Request::AddPartitions(request)).await {
-            Reply::AddPartitions(answers) => answers,
-            _ => Err(TransactionError::NotAvailable),
-        };
+        let answers = self.verify_partitions(request).await;
         let refusal = |error| Err(verification_error(error, producer));
         match answers {
             Ok(answers) => answers

@@ -2,8 +2,9 @@
 
 mod moving;
 mod producers;
+mod roles;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
@@ -20,6 +21,7 @@ use super::removal::Doomed;
 use super::sweep::stray_name;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
+use crate::cluster::reports::Incarnation;
 use crate::cluster::{MetadataImage, TopicImage, placement};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
@@ -58,6 +60,10 @@ struct Inner {
     metrics: Arc<ShardMetrics>,
     logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
     admission: RefCell<Admission>,
+    /// Of this process. Without one, every partition is opened as its own sole leader.
+    incarnation: Cell<Option<Incarnation>>,
+    /// Replicas that had records, and no folder at startup.
+    lost: RefCell<Vec<PartitionKey>>,
     watchers: Watchers,
     /// Files that are to be removed.
     doomed: Doomed,
@@ -115,6 +121,8 @@ impl Partitions {
             router,
             metrics,
             admission: RefCell::new(admission),
+            incarnation: Cell::new(None),
+            lost: RefCell::default(),
             watchers: Watchers::default(),
             doomed: Doomed::default(),
         }))
@@ -133,6 +141,7 @@ impl Partitions {
             Some(Slot::Offline(offline)) => Err(PartitionError::Offline {
                 reason: offline.reason.clone(),
             }),
+            None if self.exists(key) => Err(PartitionError::NotLeader),
             None => Err(PartitionError::NotHere),
         }
     }
@@ -173,24 +182,29 @@ impl Partitions {
     /// Only topics that changed are looked at: with thousands of them, each new one would hold up the
     /// core's clients.
     pub async fn apply(&self, image: &MetadataImage, found: &mut Found) {
+        let former_id = self.own_id();
         let mut former = self.0.image.replace(image.clone());
         self.drop_absent(&former, image).await;
-        if self.follow_settings(image) {
-            // The defaults of all topics may have changed.
+        if self.follow_settings(image) || self.own_id() != former_id {
+            // The defaults or the roles of all topics may have changed.
             former = MetadataImage::empty("");
         }
         let broker = self.config();
         let mut missing = Vec::new();
+        let mut changed = Vec::new();
         for topic in image.topics_changed_since(&former) {
             let config = TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides);
-            for (partition, _) in (0..).zip(&topic.partitions) {
+            for (partition, assigned) in (0..).zip(&topic.partitions) {
                 let key = PartitionKey {
                     topic_id: topic.id,
                     partition,
                 };
-                if self.0.router.routes().owner_of(key) != self.0.router.shard() {
+                if self.0.router.routes().owner_of(key) != self.0.router.shard()
+                    || !assigned.replicas.contains(&broker.node_id)
+                {
                     continue;
                 }
+                changed.push(key);
                 match self.0.logs.get(key) {
                     Some(Slot::Online(partition)) => partition.set_config(config.clone()),
                     Some(Slot::Offline(_)) => {}
@@ -198,7 +212,11 @@ impl Partitions {
                 }
             }
         }
+        // Elections do not wait for new folders.
+        self.assign_roles(changed).await;
+        let new: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
         self.open_all(missing, found).await;
+        self.assign_roles(new).await;
     }
 
     /// Takes over what was set for the broker while it runs. True where that changed.
@@ -317,7 +335,7 @@ impl Partitions {
                     logged,
                     ..this.setup(key, &topic, config, 0)
                 };
-                let opened = Partition::open(&this.0.storage, setup).await;
+                let opened = this.open(key, setup).await;
                 opened
                     .map(Rc::new)
                     .inspect_err(|reason| this.0.metrics.partition_offline(&name, reason))

@@ -10,13 +10,15 @@ use futures_lite::future::or;
 use tracing::{info, warn};
 
 use super::compaction::{DiskShare, keep_compact};
-use super::connections::{Connections, Places, accept_for};
+use super::connections::{Connections, Places, accept_for, refuse_until_registered};
 use super::core::Shard;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
 use super::messages::{Answer, PartitionKey, Request, ShardCosts, ShardDisk};
 use super::partitions::{Found, Partitions};
 use super::removal::keep_short;
+use super::replication::status::ReplicaStatus;
+use super::replication::{ClusterLink, replicate};
 use crate::base::ShardId;
 use crate::base::limits::INDEX_CACHE_BYTES;
 use crate::cluster::MetadataImage;
@@ -145,6 +147,25 @@ impl ShardsHandle {
         found
     }
 
+    /// Resolves when every core has answered, which shows that none is stuck. `None` if the shards are stopping.
+    pub(crate) async fn replica_status(&self) -> Option<ReplicaStatus> {
+        let (sender, answers) = flume::bounded(self.0.len());
+        for address in &self.0 {
+            let sender = sender.clone();
+            address
+                .send_job(Box::new(move |shard| {
+                    drop(sender.try_send(ReplicaStatus::of(shard)))
+                }))
+                .ok()?;
+        }
+        drop(sender);
+        let mut status = ReplicaStatus::default();
+        for _ in &self.0 {
+            status.merge(answers.recv_async().await.ok()?);
+        }
+        Some(status)
+    }
+
     /// Asks all shards to flush and end.
     pub async fn stop(&self) {
         for address in &self.0 {
@@ -162,13 +183,14 @@ impl Shards {
         setup: ShardsSetup,
         make_service: impl Fn(Rc<Shard>) -> S + Clone + Send + 'static,
     ) -> Result<Self, ExecutorError> {
-        Self::spawn_with_listeners(setup, move |shard| vec![make_service(shard)])
+        Self::spawn_with_listeners(setup, None, move |shard| vec![make_service(shard)])
     }
 
     /// The same with several listeners. `setup.listeners` has a socket for each shard of the first listener, then of
     /// the second, and so on; `make_services` returns a service for each listener.
     pub(crate) fn spawn_with_listeners<S: Service<<ShardDisk as Disk>::File>>(
         setup: ShardsSetup,
+        link: Option<ClusterLink>,
         make_services: impl Fn(Rc<Shard>) -> Vec<S> + Clone + Send + 'static,
     ) -> Result<Self, ExecutorError> {
         let cores = setup.cores;
@@ -201,6 +223,7 @@ impl Shards {
             };
             let seed = ShardSeed {
                 shard: ShardId(shard),
+                link: link.clone(),
                 config: Arc::clone(&setup.config),
                 image: Arc::clone(&setup.image),
                 addresses: addresses.clone(),
@@ -279,6 +302,7 @@ fn report_stall(metrics: &ShardMetrics, stall: &Stall) {
 /// What one shard is made of, on its way to its executor.
 struct ShardSeed {
     shard: ShardId,
+    link: Option<ClusterLink>,
     config: Arc<BrokerConfig>,
     image: Arc<MetadataImage>,
     addresses: Vec<Address>,
@@ -317,6 +341,9 @@ impl ShardSeed {
             Arc::clone(&self.metrics),
             found.generation() + 1,
         );
+        if let Some(link) = &self.link {
+            partitions.set_incarnation(link.incarnation);
+        }
         partitions.apply(&self.image, &mut found).await;
         partitions.finish_recovery(found).await?;
         let shard = Shard::new(
@@ -340,6 +367,7 @@ impl ShardSeed {
             listeners,
             background: Vec::new(),
             moving: None,
+            link: self.link,
             image_turn: Semaphore::new(1),
         };
         let ended = host.take_requests(self.inbox.requests).await;
@@ -363,6 +391,7 @@ async fn take_answers(router: Rc<Router>, answers: flume::Receiver<Answer>) {
 /// Carries out what comes into the mailbox.
 struct Host<S> {
     shard: Rc<Shard>,
+    link: Option<ClusterLink>,
     config: Arc<BrokerConfig>,
     compaction_share: Arc<DiskShare>,
     connections: Rc<Connections<S>>,
@@ -444,6 +473,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     .detach();
                 }
                 Request::Hold { key, done } => {
+                    self.shard.drain_jobs();
                     let shard = Rc::clone(&self.shard);
                     let held = shard.router().routes().hold(key);
                     executor::spawn_local(async move {
@@ -487,11 +517,23 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.shard.transactions().start(self.shard.image());
         let markers = send_markers(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(markers));
-        for (listener, service) in self.listeners.drain(..) {
+        let peer_listener = self.link.as_ref().and_then(|link| link.peer_listener);
+        match &self.link {
+            None => self.shard.peers().registered.open(),
+            Some(link) if peer_listener.is_some() => self.background.push(executor::spawn_local(
+                replicate(Rc::clone(&self.shard), link.clone()),
+            )),
+            Some(_) => {}
+        }
+        for (index, (listener, service)) in self.listeners.drain(..).enumerate() {
             let listener = listener
                 .into_listener()
                 .map_err(|error| format!("cannot listen: {error}"))?;
-            let accept = accept_for(listener, service, Rc::clone(&self.connections));
+            let (shard, connections) = (Rc::clone(&self.shard), Rc::clone(&self.connections));
+            let accept = async move {
+                refuse_until_registered(&listener, &shard).await;
+                accept_for(listener, service, connections, peer_listener == Some(index)).await;
+            };
             self.background.push(executor::spawn_local(accept));
         }
         let bound = Rc::clone(&self.connections).bound_unsent();
@@ -519,6 +561,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         for task in self.background.into_iter().chain(self.moving) {
             task.cancel().await;
         }
+        self.shard.stop_jobs().await;
+        self.shard.peers().stop();
         self.connections.close_all();
         self.shard.coordinators().stop();
         self.shard.transactions().stop();

@@ -112,6 +112,15 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         online.collect()
     }
 
+    pub fn offline(&self) -> Vec<PartitionKey> {
+        self.slots
+            .borrow()
+            .iter()
+            .filter(|(_, slot)| matches!(slot, Slot::Offline(_)))
+            .map(|(key, _)| *key)
+            .collect()
+    }
+
     /// Takes a log out of later checkpoints. The caller retires it.
     pub fn remove(&self, key: PartitionKey) -> Option<Slot<L>> {
         self.slots.borrow_mut().remove(&key)

@@ -1,7 +1,9 @@
 //! What a transaction coordinator answers instead of doing what was asked.
 
 /// Each has exactly one Kafka error code, named in its comment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize,
+)]
 pub enum TransactionError {
     /// COORDINATOR_LOAD_IN_PROGRESS (14)
     #[error("the transactional id's partition of __transaction_state is being loaded")]

@@ -58,9 +58,9 @@ impl Length {
 impl<K: Kind> Coordinators<K> {
     /// Replays the partition's log; returns the number of records.
     pub(super) async fn replay_log(&self, hosted: &Hosted<K>) -> Result<usize, String> {
-        let partition = self.0.partitions.get(hosted.key);
+        let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
-        // What the log took may still be waiting for room on the disk; it will be there.
+        // The log's tail may still wait for disk space or for the followers; an earlier leader may have committed it.
         let committed = partition.wait_committed(partition.log_end()).await;
         committed.map_err(|error| error.to_string())?;
         let mut offset = partition.log_start();
@@ -121,7 +121,7 @@ impl<K: Kind> Coordinators<K> {
     }
 
     async fn write_all_known(&self, hosted: &Rc<Hosted<K>>) -> Result<(), String> {
-        let partition = self.0.partitions.get(hosted.key);
+        let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
         // What is below was replayed, and is among what is known.
         let start = partition.log_end();

@@ -66,6 +66,8 @@ impl Partitions {
         self.0.logs.adopt(key, partition);
         let router = &self.0.router;
         router.routes().release(key, router.shard());
+        // This shard may have a newer image than the one that it came from.
+        self.assign_roles([key]).await;
     }
 
     /// What the partitions cost since this was asked last.

@@ -1,0 +1,75 @@
+//! Batches for partitions that the producer heard of from another node before this one did.
+//!
+//! A partition accepts any sequence number from a new producer. So its owner must learn that a first batch was refused,
+//! or it would take the second and lose the first.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
+use crate::base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
+use crate::base::{PartitionIndex, TimestampMs};
+use crate::protocol::batch::BatchHeader;
+use crate::protocol::produce::TopicRef;
+use crate::shard::admission::{FirstBatch, REFUSAL_KEPT_MS};
+use crate::shard::messages::PartitionKey;
+
+#[derive(Default)]
+pub(super) struct EarlyBatches {
+    /// The first sequence number refused, and when, by a hash of topic, partition and producer: names may be long.
+    refused: RefCell<HashMap<u64, (i32, TimestampMs)>>,
+    hasher: RandomState,
+    next_expiry_ms: Cell<i64>,
+}
+
+impl EarlyBatches {
+    pub fn refuse(
+        &self,
+        topic: &TopicRef,
+        partition: PartitionIndex,
+        batch: &[u8],
+        now: TimestampMs,
+    ) {
+        let Some(header) = BatchHeader::parse(batch)
+            .ok()
+            .filter(BatchHeader::has_producer)
+        else {
+            return;
+        };
+        self.expire(now);
+        let mut refused = self.refused.borrow_mut();
+        if refused.len() < REFUSED_PRODUCERS_PER_CORE_MAX {
+            refused
+                .entry(self.hasher.hash_one((topic, partition, header.producer())))
+                .or_insert((header.base_sequence, now));
+        }
+    }
+
+    /// The refused batch that came before this one, if any.
+    pub fn take(&self, topic: &TopicRef, key: PartitionKey, batch: &[u8]) -> Option<FirstBatch> {
+        if self.refused.borrow().is_empty() {
+            return None;
+        }
+        self.expire(TimestampMs::now());
+        let producer = BatchHeader::parse(batch).ok()?.producer();
+        let (sequence, _) = self.refused.borrow_mut().remove(&self.hasher.hash_one((
+            topic,
+            key.partition,
+            producer,
+        )))?;
+        Some(FirstBatch {
+            key,
+            producer,
+            sequence,
+        })
+    }
+
+    fn expire(&self, now: TimestampMs) {
+        if now.0 >= self.next_expiry_ms.get() {
+            self.next_expiry_ms.set(now.0 + 1000);
+            self.refused
+                .borrow_mut()
+                .retain(|_, (_, at)| now.0 - at.0 < REFUSAL_KEPT_MS);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The calls of clients that change a log and wait for the ISR: Produce and DeleteRecords.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::admission::FirstBatch;
+use super::calls::{Lane, PartitionCall, Replies};
+use super::core::Shard;
+use super::messages::{PartitionKey, ProduceItem, ShardDisk};
+use crate::base::time::monotonic_now;
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::coordinator::Text;
+use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
+use crate::partition::{Partition, PartitionError, Produced};
+
+/// A request waits for followers no longer, whatever its timeout: it holds memory and a permit meanwhile.
+pub(super) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// When a request with this timeout stops waiting for followers.
+pub(crate) fn deadline_after(timeout_ms: i32) -> Duration {
+    monotonic_now()
+        + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(COMMIT_WAIT_MAX)
+}
+
+/// Appends batches, and replies when they are acknowledged.
+#[derive(Clone)]
+pub(crate) struct Produce {
+    pub transactional_id: Option<Text>,
+    pub deadline: Duration,
+    /// Earlier batches of these producers, which were refused because this node did not know their partition yet.
+    pub refused: Vec<FirstBatch>,
+}
+
+impl PartitionCall for Produce {
+    const LANE: Lane = Lane::Client;
+    type Item = ProduceItem;
+    type Reply = Result<Produced, CommitError>;
+
+    fn key(item: &ProduceItem) -> PartitionKey {
+        item.key
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<ProduceItem>) -> Replies<Self::Reply> {
+        for first in self
+            .refused
+            .into_iter()
+            .filter(|first| shard.owner_of(first.key) == shard.id())
+        {
+            shard.partitions().admission().refused(
+                first,
+                &PartitionError::NotHere,
+                TimestampMs::now(),
+            );
+        }
+        let count = items.len();
+        let requires_all = items.iter().any(|item| item.requires_all);
+        let appending = match self.transactional_id {
+            None => shard.append_all(items.into_iter().map(Ok)),
+            Some(id) => shard.place_transactional(id, items),
+        };
+        let shard = Rc::clone(shard);
+        Box::pin(async move {
+            let mut replies = Vec::with_capacity(count);
+            for appended in appending.appended().await.unwrap_or_default() {
+                replies.push(
+                    async {
+                        let AppendedBatch {
+                            partition,
+                            produced,
+                            leader_epoch,
+                        } = appended?;
+                        let end = produced.last_offset.next();
+                        if requires_all {
+                            let wait = CommitWait {
+                                target: CommitTarget::Records(end),
+                                leader_epoch,
+                                deadline: Some(self.deadline),
+                            };
+                            shard.wait_for_commit(&partition, wait).await?;
+                        } else {
+                            partition.wait_durable(end, leader_epoch).await?;
+                        }
+                        Ok(produced)
+                    }
+                    .await,
+                );
+            }
+            replies.resize_with(count, Self::stopping);
+            // A producer that hears nothing sends no more than fits its share of the memory for requests.
+            shard.partitions().wait_for_room().await;
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping.into())
+    }
+}
+
+/// A batch in its leader's log, not yet acknowledged.
+pub(super) struct AppendedBatch {
+    pub partition: Rc<Partition<ShardDisk>>,
+    pub produced: Produced,
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// Waits for the ISR on whichever core has the partition.
+#[derive(Clone)]
+pub(crate) struct AwaitCommit;
+
+impl PartitionCall for AwaitCommit {
+    const LANE: Lane = Lane::Commit;
+    type Item = (PartitionKey, CommitWait);
+    type Reply = Result<(), CommitError>;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.0
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        let waits: Vec<_> = items
+            .into_iter()
+            .map(|(key, wait)| (shard.partitions().get(key), wait))
+            .collect();
+        Box::pin(async move {
+            let mut replies = Vec::with_capacity(waits.len());
+            for (partition, wait) in waits {
+                replies.push(async { partition?.wait_for(wait).await }.await);
+            }
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping.into())
+    }
+}
+
+impl Shard {
+    pub(super) async fn wait_for_commit(
+        self: &Rc<Self>,
+        partition: &Partition<ShardDisk>,
+        wait: CommitWait,
+    ) -> Result<(), CommitError> {
+        match partition.wait_for(wait).await {
+            Err(CommitError::Moved) => Box::pin(self.wait_on_owner(partition.key(), wait)).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Resolves when the followers in the ISR have saved the log start that DeleteRecords has set on the leader.
+    pub(crate) async fn wait_for_log_start(
+        self: &Rc<Self>,
+        key: PartitionKey,
+        start: Offset,
+        deadline: Duration,
+    ) -> Result<(), CommitError> {
+        let wait = CommitWait {
+            target: CommitTarget::LogStart(start),
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            deadline: Some(deadline),
+        };
+        self.wait_on_owner(key, wait).await
+    }
+
+    async fn wait_on_owner(
+        self: &Rc<Self>,
+        key: PartitionKey,
+        wait: CommitWait,
+    ) -> Result<(), CommitError> {
+        loop {
+            match self.call_one(AwaitCommit, (key, wait)).await {
+                Err(CommitError::Moved) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}

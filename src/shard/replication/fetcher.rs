@@ -1,0 +1,276 @@
+//! A follower core's connection to one leader node. Each partition has one fetch outstanding, sent again as soon as its
+//! response is appended, and reports its progress after each flush.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_lite::future::or;
+use tracing::warn;
+
+use super::key_queue::KeyQueue;
+use super::messages::{Fetched, ITEMS_PER_MESSAGE_MAX, PositionUpdate, Purpose};
+use super::{LogLimit, handshake};
+use crate::base::{LeaderEpoch, NodeId, TimestampMs};
+use crate::config::cluster::ClusterConfig;
+use crate::io::executor;
+use crate::io::local::Gate;
+use crate::io::socket::Socket;
+use crate::net::peer::{self, PeerError, PeerReader};
+use crate::partition::replica::follower::FetchError;
+use crate::partition::replication::Position;
+use crate::shard::core::Shard;
+use crate::shard::messages::PartitionKey;
+use crate::shard::timers::Timers;
+
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The first pause after a failure, which mostly is that the leader has not heard of its election yet. It doubles up to
+/// `replica.fetch.backoff.ms`.
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+
+/// Stops the fetcher when it is dropped, after the response that is being applied.
+pub(super) struct FetcherHandle(Rc<Fetcher>);
+
+struct Fetcher {
+    shard: Rc<Shard>,
+    leader: NodeId,
+    config: ClusterConfig,
+    followed: RefCell<HashMap<PartitionKey, Followed>>,
+    due: KeyQueue,
+    retries: RefCell<Timers<PartitionKey>>,
+    stopped: Gate,
+    failures: LogLimit,
+}
+
+struct Followed {
+    waker: Waker,
+    /// The leader epoch of the fetch that is outstanding.
+    fetching: Option<LeaderEpoch>,
+    sent: Option<Position>,
+    backoff: Duration,
+}
+
+impl FetcherHandle {
+    pub fn start(shard: &Rc<Shard>, leader: NodeId) -> Self {
+        let fetcher = Rc::new(Fetcher {
+            shard: Rc::clone(shard),
+            leader,
+            config: shard.partitions().config().cluster(),
+            followed: RefCell::default(),
+            due: KeyQueue::new(),
+            retries: RefCell::default(),
+            stopped: Gate::closed(),
+            failures: LogLimit::default(),
+        });
+        executor::spawn_local(Rc::clone(&fetcher).run()).detach();
+        Self(fetcher)
+    }
+
+    /// Has the fetcher look at a partition. It drops by itself those that no longer follow its leader on this core.
+    pub fn follow(&self, key: PartitionKey) {
+        let new = || Followed {
+            waker: self.0.due.waker(key),
+            fetching: None,
+            sent: None,
+            backoff: Duration::ZERO,
+        };
+        self.0
+            .followed
+            .borrow_mut()
+            .entry(key)
+            .or_insert_with(new)
+            .waker
+            .wake_by_ref();
+    }
+}
+
+impl Drop for FetcherHandle {
+    fn drop(&mut self) {
+        self.0.stopped.open();
+    }
+}
+
+impl Fetcher {
+    async fn run(self: Rc<Self>) {
+        let mut backoff = Duration::ZERO;
+        while !self.stopped.is_open() {
+            let started = Instant::now();
+            let Err(error) = self.connect_and_fetch().await;
+            if !self.stopped.is_open() && self.failures.allows() {
+                warn!(leader = self.leader.0, address = handshake::address_of(&self.shard, self.leader), %error, "cannot fetch from a leader; retrying");
+            }
+            for followed in self.followed.borrow_mut().values_mut() {
+                followed.fetching = None;
+                followed.waker.wake_by_ref();
+            }
+            backoff = self.longer(backoff.saturating_sub(started.elapsed()));
+            or(executor::sleep(backoff), self.stopped.pass()).await;
+        }
+    }
+
+    fn longer(&self, backoff: Duration) -> Duration {
+        (2 * backoff)
+            .min(self.config.replica_fetch_backoff)
+            .max(BACKOFF_MIN)
+    }
+
+    async fn connect_and_fetch(self: &Rc<Self>) -> Result<Infallible, PeerError> {
+        let purpose = Purpose::Fetch {
+            partition_bytes_max: self.config.replica_fetch_bytes_max,
+            response_bytes_max: self.config.replica_fetch_response_bytes_max,
+        };
+        let socket = self
+            .unless_stopped(handshake::connect(&self.shard, self.leader, purpose))
+            .await?;
+        let (this, sending_socket) = (Rc::clone(self), Rc::clone(&socket));
+        let sending = executor::spawn_local(async move {
+            let Err(_) = this.send(&sending_socket).await;
+            sending_socket.shutdown();
+        });
+        let ended = self.receive(&socket).await;
+        socket.shutdown();
+        sending.cancel().await;
+        ended
+    }
+
+    async fn unless_stopped<T>(
+        &self,
+        step: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
+        or(
+            async {
+                self.stopped.pass().await;
+                Err(PeerError::Closed)
+            },
+            step,
+        )
+        .await
+    }
+
+    async fn send(&self, socket: &Socket) -> Result<Infallible, PeerError> {
+        let mut ping_at = Instant::now() + PING_INTERVAL;
+        loop {
+            let wake_at = self
+                .retries
+                .borrow()
+                .next()
+                .map_or(ping_at, |at| at.min(ping_at));
+            let wait = wake_at.saturating_duration_since(Instant::now());
+            let keys = executor::timeout(wait, self.due.next(ITEMS_PER_MESSAGE_MAX))
+                .await
+                .unwrap_or_default();
+            let updates: Vec<PositionUpdate> = keys
+                .into_iter()
+                .filter_map(|key| self.update_of(key))
+                .collect();
+            if !updates.is_empty() {
+                peer::send(socket, &updates).await?;
+            }
+            let now = Instant::now();
+            while let Some(key) = self.retries.borrow_mut().pop_due(now) {
+                if let Some(followed) = self.followed.borrow().get(&key) {
+                    followed.waker.wake_by_ref();
+                }
+            }
+            if now >= ping_at {
+                ping_at = now + PING_INTERVAL;
+                peer::send(socket, &Vec::<PositionUpdate>::new()).await?;
+            }
+            executor::yield_if_needed().await;
+        }
+    }
+
+    /// What the leader has yet to hear about the partition.
+    fn update_of(&self, key: PartitionKey) -> Option<PositionUpdate> {
+        let mut all = self.followed.borrow_mut();
+        let Some(partition) = self
+            .shard
+            .partitions()
+            .get(key)
+            .ok()
+            .filter(|it| it.leader() == Some(self.leader))
+        else {
+            all.remove(&key);
+            return None;
+        };
+        let followed = all.get_mut(&key)?;
+        partition.watch(&followed.waker);
+        let position = partition.position()?;
+        let is_fetch =
+            followed.fetching != Some(position.leader_epoch) && !self.retries.borrow().runs(&key);
+        if is_fetch {
+            followed.fetching = Some(position.leader_epoch);
+        }
+        let has_changed = followed.sent.replace(position) != Some(position);
+        (is_fetch || has_changed).then_some(PositionUpdate {
+            key,
+            position,
+            is_fetch,
+        })
+    }
+
+    async fn receive(&self, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
+        // A response has at least one batch, however large the topic allows that to be.
+        let mut reader = PeerReader::new(socket, i32::MAX as usize);
+        let silence_max = self.config.replica_socket_timeout.max(2 * PING_INTERVAL);
+        loop {
+            let next = executor::timeout(
+                silence_max,
+                self.unless_stopped(reader.next::<Vec<Fetched>>()),
+            );
+            let (responses, mut batches) = next.await.map_err(|_| PeerError::TimedOut)??;
+            for fetched in responses {
+                let length = usize::try_from(fetched.batch_bytes)
+                    .ok()
+                    .filter(|length| *length <= batches.len());
+                let length = length.ok_or(PeerError::Malformed("a response lacks its batches"))?;
+                self.apply(fetched, batches.split_to(length)).await;
+                executor::yield_if_needed().await;
+            }
+            self.shard.partitions().wait_for_room().await;
+        }
+    }
+
+    async fn apply(&self, Fetched { key, response, .. }: Fetched, batches: Bytes) {
+        let leader_epoch = response.leader_epoch;
+        let applied = match self.shard.partitions().get(key) {
+            Ok(partition) if partition.leader() == Some(self.leader) => {
+                partition
+                    .apply_fetched(response, batches, TimestampMs::now())
+                    .await
+            }
+            _ => Err(FetchError::Stale),
+        };
+        if let Err(FetchError::Failed(reason)) = &applied
+            && self.failures.allows()
+        {
+            let image = self.shard.image();
+            let topic = image.topic_by_id(key.topic_id).map(|topic| &*topic.name);
+            warn!(
+                topic,
+                partition = key.partition,
+                leader = self.leader.0,
+                reason,
+                "cannot replicate a partition; retrying"
+            );
+        }
+        if let Some(followed) = self.followed.borrow_mut().get_mut(&key)
+            && followed.fetching == Some(leader_epoch)
+        {
+            followed.fetching = None;
+            if applied.is_ok() {
+                followed.backoff = Duration::ZERO;
+            } else {
+                followed.backoff = self.longer(followed.backoff);
+                self.retries
+                    .borrow_mut()
+                    .set(key, Instant::now() + followed.backoff);
+            }
+            followed.waker.wake_by_ref();
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The messages between brokers; [`crate::net::peer`] frames them. Postcard encodes fields and variants by position, so
+//! any change here needs a new protocol version.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerSession};
+use crate::coordinator::transaction::TransactionError;
+use crate::partition::replication::{FetchResponse, MarkerStamp, Position, ReplicaId};
+use crate::protocol::marker::EndMarker;
+use crate::shard::messages::PartitionKey;
+
+/// A frame without batches that is larger ends its connection.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Positions or markers; further ones go into the next message.
+pub(crate) const ITEMS_PER_MESSAGE_MAX: usize = 4096;
+
+/// The first frame of a connection. Its response is `Result<(), String>`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub cluster_id: String,
+    pub from: ReplicaId,
+    pub to: NodeId,
+    /// The connection is served by this shard, modulo the node's count: with equal counts, by the partitions' owner.
+    pub shard: u16,
+    pub purpose: Purpose,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// `Vec<PositionUpdate>` up, `Vec<Fetched>` down. An empty list is a ping, and is answered with one.
+    Fetch {
+        partition_bytes_max: usize,
+        response_bytes_max: usize,
+    },
+    /// `(id, PeerRequest)` up, `(id, PeerResponse)` down, in any order.
+    Requests,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct PositionUpdate {
+    pub key: PartitionKey,
+    pub position: Position,
+    /// Asks for one response, whenever there is something new. Otherwise it only reports progress.
+    pub is_fetch: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Fetched {
+    pub key: PartitionKey,
+    pub response: FetchResponse,
+    /// Its share of the batches behind the message.
+    pub batch_bytes: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum PeerRequest {
+    Markers(Vec<StampedMarker>),
+    Verify(Verify),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum PeerResponse {
+    Markers(Vec<MarkerOutcome>),
+    Verify(Verdicts),
+    /// Too many requests of this kind are in progress.
+    Busy,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct StampedMarker {
+    pub key: PartitionKey,
+    pub marker: EndMarker,
+    pub stamp: MarkerStamp,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum MarkerOutcome {
+    Committed,
+    /// A later producer or coordinator has ended the transaction in this partition, and that is committed.
+    Superseded(String),
+    Retry(String),
+}
+
+/// Kafka's AddPartitionsToTxn between brokers.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Verify {
+    /// A coordinator of an older epoch must not answer.
+    pub coordinator_epoch: LeaderEpoch,
+    pub transactional_id: String,
+    pub producer: ProducerSession,
+    pub partitions: Vec<(String, PartitionIndex)>,
+    pub verify_only: bool,
+}
+
+/// One for each partition of the request, or one for all.
+pub(crate) type Verdicts = Result<Vec<Result<(), TransactionError>>, TransactionError>;

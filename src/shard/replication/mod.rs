@@ -1,0 +1,131 @@
+//! Connections between brokers, core to core, on the shards' rings.
+//!
+//! Reading order: [`messages`], [`handshake`], [`fetcher`] (a follower core's connection to a leader node), [`session`]
+//! (its other end), [`requests`] (markers and transaction verification), [`upkeep`], [`status`].
+//!
+//! Deliberately absent: decisions. They are in `partition`, where the simulation runs them.
+
+mod fetcher;
+mod handshake;
+mod key_queue;
+pub(super) mod messages;
+mod requests;
+mod session;
+pub(super) mod status;
+mod upkeep;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use super::core::Shard;
+use crate::base::NodeId;
+use crate::cluster::MetadataImage;
+use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
+use crate::io::local::{Gate, Notify, Semaphore};
+use crate::partition::replication::MarkerSerial;
+
+pub(super) use handshake::accept_peer;
+pub(super) use upkeep::replicate;
+
+/// How long a marker or a verification may take before it is tried again.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections from other brokers that one core serves; further ones are refused. Each core of a peer opens two.
+const PEER_CONNECTIONS_PER_CORE_MAX: usize = 1024;
+
+/// Ties the shards to their node's control plane.
+#[derive(Clone)]
+pub(crate) struct ClusterLink {
+    pub incarnation: Incarnation,
+    /// A change that finds it full is sent again later.
+    pub isr_changes: flume::Sender<Vec<IsrChange>>,
+    /// The index of the inter-broker listener; `None` on a node that takes no peers.
+    pub peer_listener: Option<usize>,
+}
+
+/// One shard's relations to other brokers.
+pub(super) struct Peers {
+    /// Opens when requests see an image with this process's registration. Older images may be of any age.
+    pub registered: Gate,
+    /// Opens when the shard stops, which ends the connections.
+    stopping: Gate,
+    image_changed: Notify,
+    places: Semaphore,
+    clients: RefCell<BTreeMap<NodeId, Rc<requests::Client>>>,
+    marker_count: Cell<u64>,
+    refusals: LogLimit,
+    request_failures: LogLimit,
+}
+
+impl Peers {
+    pub fn new() -> Self {
+        Self {
+            registered: Gate::closed(),
+            stopping: Gate::closed(),
+            image_changed: Notify::new(),
+            places: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),
+            clients: RefCell::default(),
+            marker_count: Cell::new(0),
+            refusals: LogLimit::default(),
+            request_failures: LogLimit::default(),
+        }
+    }
+
+    pub fn follow(&self, image: &MetadataImage, is_registered: bool) {
+        if is_registered {
+            self.registered.open();
+        }
+        for (node, client) in self.clients.borrow().iter() {
+            if live_epoch(image, *node) != Some(client.broker_epoch) {
+                client.close();
+            }
+        }
+        self.image_changed.notify_all();
+    }
+
+    pub fn stop(&self) {
+        self.stopping.open();
+        self.clients
+            .borrow()
+            .values()
+            .for_each(|client| client.close());
+    }
+}
+
+impl Shard {
+    pub(super) fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
+        let count = &self.peers().marker_count;
+        MarkerSerial {
+            coordinator_epoch,
+            broker_epoch: self
+                .partitions()
+                .own_id()
+                .map_or(BrokerEpoch(0), |own| own.broker_epoch),
+            number: count.replace(count.get() + 1),
+        }
+    }
+}
+
+/// The broker epoch of a node that is not fenced.
+fn live_epoch(image: &MetadataImage, node: NodeId) -> Option<BrokerEpoch> {
+    image.broker(node).filter(|broker| !broker.fenced)?;
+    Some(image.registration(node)?.epoch)
+}
+
+/// Lets one log line through every ten seconds.
+#[derive(Default)]
+struct LogLimit(Cell<Option<Instant>>);
+
+impl LogLimit {
+    fn allows(&self) -> bool {
+        let is_due = self
+            .0
+            .get()
+            .is_none_or(|last| last.elapsed() >= Duration::from_secs(10));
+        if is_due {
+            self.0.set(Some(Instant::now()));
+        }
+        is_due
+    }
+}

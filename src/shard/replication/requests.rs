@@ -1,0 +1,186 @@
+//! Requests of transaction coordinators and leaders to other nodes. Responses come in any order, so a verification
+//! that waits for a marker does not hold that marker up.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use futures_lite::future::or;
+use tracing::warn;
+
+use super::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse, Purpose};
+use super::{REQUEST_TIMEOUT, handshake, live_epoch};
+use crate::base::NodeId;
+use crate::cluster::reports::BrokerEpoch;
+use crate::io::executor;
+use crate::io::local::{Gate, OneshotSender, Semaphore, oneshot};
+use crate::io::socket::Socket;
+use crate::net::peer::{self, PeerError, PeerReader};
+use crate::shard::core::Shard;
+use crate::shard::markers::WriteMarkers;
+
+/// Requests of each kind that a connection may have in progress. Further ones fail at once, and are retried.
+const IN_PROGRESS_MAX: usize = 1024;
+
+/// A shard's connection to one run of another node.
+pub(super) struct Client {
+    pub broker_epoch: BrokerEpoch,
+    unsent: flume::Sender<(u64, PeerRequest)>,
+    waiting: RefCell<HashMap<u64, OneshotSender<PeerResponse>>>,
+    next_id: Cell<u64>,
+    closed: Gate,
+}
+
+impl Shard {
+    /// `None` if the node is fenced, unreachable or too slow. It may carry the request out all the same, later too.
+    pub(in crate::shard) async fn request_peer(
+        self: &Rc<Self>,
+        node: NodeId,
+        request: PeerRequest,
+    ) -> Option<PeerResponse> {
+        let client = self
+            .client(node)
+            .filter(|client| !client.closed.is_open())?;
+        let id = client.next_id.replace(client.next_id.get() + 1);
+        client.unsent.try_send((id, request)).ok()?;
+        let (sender, response) = oneshot();
+        client.waiting.borrow_mut().insert(id, sender);
+        let response = executor::timeout(REQUEST_TIMEOUT, response).await;
+        client.waiting.borrow_mut().remove(&id);
+        response.ok()?.ok()
+    }
+
+    fn client(self: &Rc<Self>, node: NodeId) -> Option<Rc<Client>> {
+        let peers = self.peers();
+        if let Some(client) = peers.clients.borrow().get(&node)
+            && !client.closed.is_open()
+        {
+            return Some(Rc::clone(client));
+        }
+        let broker_epoch = live_epoch(&self.image(), node).filter(|_| !peers.stopping.is_open())?;
+        let (unsent, queue) = flume::bounded(IN_PROGRESS_MAX);
+        let client = Rc::new(Client {
+            broker_epoch,
+            unsent,
+            waiting: RefCell::default(),
+            next_id: Cell::new(0),
+            closed: Gate::closed(),
+        });
+        peers.clients.borrow_mut().insert(node, Rc::clone(&client));
+        executor::spawn_local(Rc::clone(&client).run(Rc::clone(self), node, queue)).detach();
+        Some(client)
+    }
+}
+
+impl Client {
+    /// Fails the requests in progress. The next one connects again.
+    pub fn close(&self) {
+        self.closed.open();
+        self.waiting.take();
+    }
+
+    async fn run(
+        self: Rc<Self>,
+        shard: Rc<Shard>,
+        node: NodeId,
+        queue: flume::Receiver<(u64, PeerRequest)>,
+    ) {
+        let exchange = async {
+            let socket = handshake::connect(&shard, node, Purpose::Requests).await?;
+            or(send_all(&socket, queue), self.receive(&socket)).await
+        };
+        let Err(error) = or(exchange, async {
+            self.closed.pass().await;
+            Err(PeerError::Closed)
+        })
+        .await;
+        if !matches!(error, PeerError::Closed) && shard.peers().request_failures.allows() {
+            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions; retrying");
+        }
+        self.close();
+    }
+
+    async fn receive(&self, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
+        let mut reader = PeerReader::new(socket, MESSAGE_BYTES_MAX);
+        loop {
+            let ((id, response), _) = reader.next::<(u64, PeerResponse)>().await?;
+            if let Some(waiting) = self.waiting.borrow_mut().remove(&id) {
+                // The caller may have gone.
+                let _ = waiting.send(response);
+            }
+            executor::yield_if_needed().await;
+        }
+    }
+}
+
+async fn send_all(
+    socket: &Socket,
+    queue: flume::Receiver<impl serde::Serialize>,
+) -> Result<Infallible, PeerError> {
+    loop {
+        let message = queue.recv_async().await.map_err(|_| PeerError::Closed)?;
+        peer::send(socket, &message).await?;
+    }
+}
+
+pub(super) async fn serve(shard: &Rc<Shard>, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
+    let (responses, queue) = flume::bounded(IN_PROGRESS_MAX);
+    or(
+        receive_requests(shard, socket, responses),
+        send_all(socket, queue),
+    )
+    .await
+}
+
+async fn receive_requests(
+    shard: &Rc<Shard>,
+    socket: &Rc<Socket>,
+    responses: flume::Sender<(u64, PeerResponse)>,
+) -> Result<Infallible, PeerError> {
+    let mut reader = PeerReader::new(socket, MESSAGE_BYTES_MAX);
+    let (markers, verifications) = (
+        Semaphore::new(IN_PROGRESS_MAX),
+        Semaphore::new(IN_PROGRESS_MAX),
+    );
+    loop {
+        executor::yield_if_needed().await;
+        let ((id, request), _) = reader.next::<(u64, PeerRequest)>().await?;
+        let permits = match request {
+            PeerRequest::Markers(_) => &markers,
+            PeerRequest::Verify(_) => &verifications,
+        };
+        let Some(permit) = permits.try_acquire(1) else {
+            responses
+                .send_async((id, PeerResponse::Busy))
+                .await
+                .map_err(|_| PeerError::Closed)?;
+            continue;
+        };
+        let (response, responses) = (start(shard, request).await, responses.clone());
+        executor::spawn_local(async move {
+            // The connection may have ended.
+            let _ = responses.send_async((id, response.await)).await;
+            drop(permit);
+        })
+        .detach();
+    }
+}
+
+/// Markers are started here, in the order of their serial numbers.
+async fn start(
+    shard: &Rc<Shard>,
+    request: PeerRequest,
+) -> Pin<Box<dyn Future<Output = PeerResponse>>> {
+    match request {
+        PeerRequest::Markers(markers) => {
+            let outcomes = shard.fan_out(WriteMarkers, markers).await;
+            Box::pin(async { PeerResponse::Markers(outcomes.await) })
+        }
+        PeerRequest::Verify(request) => {
+            let shard = Rc::clone(shard);
+            Box::pin(async move { PeerResponse::Verify(shard.verify_for_peer(request).await) })
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! The leader's end of a follower core's connection. Each partition's fetch is parked on its own until there is
+//! something new. Progress is read while responses are sent.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::task::Waker;
+
+use futures_lite::future::or;
+
+use super::key_queue::KeyQueue;
+use super::messages::{Fetched, MESSAGE_BYTES_MAX, PositionUpdate};
+use crate::base::limits::FETCH_RESPONSE_BYTES_MAX;
+use crate::base::time::monotonic_now;
+use crate::io::disk::{Disk, Extent};
+use crate::io::executor;
+use crate::io::local::Gate;
+use crate::io::socket::Socket;
+use crate::net::peer::{self, PeerError, PeerReader};
+use crate::partition::replica::serving::{FollowerMessage, Served};
+use crate::partition::replication::{FetchOutcome, Position, ReplicaId};
+use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::core::Shard;
+use crate::shard::messages::{PartitionKey, ShardDisk};
+
+/// Partitions that are read for one response.
+const PARTITIONS_PER_RESPONSE_MAX: usize = 256;
+/// Parked fetches of partitions that this node does not know yet. Beyond it, the connection is closed.
+const UNKNOWN_PARTITIONS_MAX: usize = 16_384;
+
+#[derive(Clone)]
+pub(super) struct Parked {
+    key: PartitionKey,
+    position: Position,
+    waker: Waker,
+}
+
+struct Session<'a> {
+    shard: &'a Rc<Shard>,
+    socket: &'a Rc<Socket>,
+    call: Serve,
+    parked: RefCell<HashMap<PartitionKey, Parked>>,
+    due: KeyQueue,
+    pinged: Gate,
+}
+
+pub(super) async fn serve(
+    shard: &Rc<Shard>,
+    socket: &Rc<Socket>,
+    call: Serve,
+) -> Result<Infallible, PeerError> {
+    let session = Session {
+        shard,
+        socket,
+        call,
+        parked: RefCell::default(),
+        due: KeyQueue::new(),
+        pinged: Gate::closed(),
+    };
+    or(session.receive(), session.respond()).await
+}
+
+impl Session<'_> {
+    async fn receive(&self) -> Result<Infallible, PeerError> {
+        let mut reader = PeerReader::new(self.socket, MESSAGE_BYTES_MAX);
+        loop {
+            let (updates, _) = reader.next::<Vec<PositionUpdate>>().await?;
+            if updates.is_empty() {
+                self.pinged.open();
+            }
+            updates.iter().for_each(|update| self.park(update));
+            if self.parked.borrow().len()
+                > self.shard.image().partition_count() + UNKNOWN_PARTITIONS_MAX
+            {
+                return Err(PeerError::Malformed("too many unknown partitions"));
+            }
+            drop(
+                self.shard
+                    .fan_out(RecordProgress(self.call.from), updates)
+                    .await,
+            );
+            executor::yield_if_needed().await;
+        }
+    }
+
+    fn park(
+        &self,
+        &PositionUpdate {
+            key,
+            position,
+            is_fetch,
+        }: &PositionUpdate,
+    ) {
+        let mut parked = self.parked.borrow_mut();
+        if is_fetch {
+            let fetch = parked.entry(key).or_insert_with(|| Parked {
+                key,
+                position,
+                waker: self.due.waker(key),
+            });
+            fetch.position = position;
+            fetch.waker.wake_by_ref();
+        } else if let Some(fetch) = parked.get_mut(&key)
+            && fetch.is_at(&position)
+        {
+            // The owner may learn of its leadership only after this progress, and before the fetch.
+            fetch.position = position;
+        }
+    }
+
+    async fn respond(&self) -> Result<Infallible, PeerError> {
+        loop {
+            let pinged = async {
+                self.pinged.pass().await;
+                Vec::new()
+            };
+            let keys = or(self.due.next(PARTITIONS_PER_RESPONSE_MAX), pinged).await;
+            let fetches: Vec<Parked> = keys
+                .iter()
+                .filter_map(|key| self.parked.borrow().get(key).cloned())
+                .collect();
+            let served = self.shard.fan_out(self.call, fetches.clone()).await.await;
+            let (mut responses, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
+            for (fetch, served) in fetches.into_iter().zip(served) {
+                let Some((response, extents)) = served else {
+                    continue;
+                };
+                // Each owner has read up to the whole limit.
+                if bytes >= self.call.response_bytes_max {
+                    fetch.waker.wake();
+                    continue;
+                }
+                let mut parked = self.parked.borrow_mut();
+                if !parked
+                    .get(&fetch.key)
+                    .is_some_and(|newest| newest.is_at(&fetch.position))
+                {
+                    continue;
+                }
+                parked.remove(&fetch.key);
+                let batch_bytes = extents.iter().map(Extent::len).sum();
+                responses.push(Fetched {
+                    key: fetch.key,
+                    response,
+                    batch_bytes,
+                });
+                batches.extend(extents);
+                bytes += batch_bytes;
+            }
+            if !responses.is_empty() || self.pinged.is_open() {
+                self.pinged.close();
+                let sent = peer::send_with_batches::<<ShardDisk as Disk>::File>(
+                    self.socket,
+                    &responses,
+                    batches,
+                )
+                .await?;
+                let metrics = self.shard.metrics();
+                metrics.count_fetched_from_files(sent.spliced, sent.read);
+                metrics.count_fetched_from_memory(bytes - sent.spliced - sent.read);
+            }
+            executor::yield_if_needed().await;
+        }
+    }
+}
+
+impl Parked {
+    fn is_at(&self, position: &Position) -> bool {
+        (self.position.leader_epoch, self.position.end) == (position.leader_epoch, position.end)
+    }
+}
+
+#[derive(Clone)]
+struct RecordProgress(ReplicaId);
+
+impl PartitionCall for RecordProgress {
+    const LANE: Lane = Lane::Replication;
+    type Item = PositionUpdate;
+    type Reply = ();
+
+    fn key(update: &PositionUpdate) -> PartitionKey {
+        update.key
+    }
+
+    fn start(self, shard: &Rc<Shard>, updates: Vec<PositionUpdate>) -> Replies<()> {
+        let (image, now) = (shard.image(), monotonic_now());
+        for PositionUpdate { key, position, .. } in &updates {
+            if let Ok(partition) = shard.partitions().get(*key) {
+                // The response to the follower's fetch says what is wrong.
+                let _ = partition.record_progress(FollowerMessage {
+                    from: self.0,
+                    position,
+                    image: &image,
+                    now,
+                });
+            }
+        }
+        Box::pin(std::future::ready(vec![(); updates.len()]))
+    }
+
+    fn stopping() {}
+}
+
+/// Reads for parked fetches. `None` is the reply for one that stays parked, and will be woken.
+#[derive(Clone, Copy)]
+pub(super) struct Serve {
+    from: ReplicaId,
+    partition_bytes_max: usize,
+    response_bytes_max: u64,
+}
+
+impl Serve {
+    pub fn new(from: ReplicaId, partition_bytes_max: usize, response_bytes_max: usize) -> Self {
+        let response_bytes_max = response_bytes_max.clamp(1, FETCH_RESPONSE_BYTES_MAX);
+        Self {
+            from,
+            partition_bytes_max: partition_bytes_max.clamp(1, response_bytes_max),
+            response_bytes_max: response_bytes_max as u64,
+        }
+    }
+}
+
+impl PartitionCall for Serve {
+    const LANE: Lane = Lane::Replication;
+    type Item = Parked;
+    type Reply = Option<Served<ShardDisk>>;
+
+    fn key(fetch: &Parked) -> PartitionKey {
+        fetch.key
+    }
+
+    fn start(self, shard: &Rc<Shard>, fetches: Vec<Parked>) -> Replies<Self::Reply> {
+        let shard = Rc::clone(shard);
+        Box::pin(async move {
+            let (mut replies, mut bytes) = (Vec::with_capacity(fetches.len()), 0);
+            for Parked {
+                key,
+                position,
+                waker,
+            } in &fetches
+            {
+                let served = match shard.partitions().get(*key) {
+                    _ if bytes >= self.response_bytes_max => {
+                        waker.wake_by_ref();
+                        None
+                    }
+                    Ok(partition) => {
+                        let message = FollowerMessage {
+                            from: self.from,
+                            position,
+                            image: &shard.image(),
+                            now: monotonic_now(),
+                        };
+                        partition
+                            .serve_fetch(message, self.partition_bytes_max, waker)
+                            .await
+                    }
+                    Err(_) => Some((position.respond(FetchOutcome::Stale), Vec::new())),
+                };
+                bytes += served
+                    .iter()
+                    .flat_map(|(_, extents)| extents)
+                    .map(Extent::len)
+                    .sum::<u64>();
+                replies.push(served);
+            }
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        None
+    }
+}

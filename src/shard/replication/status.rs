@@ -1,0 +1,70 @@
+//! What the shards tell their node about their replicas, for heartbeats and metrics.
+
+use std::time::Duration;
+
+use crate::base::NodeId;
+use crate::cluster::reports::ReplicaReport;
+use crate::shard::core::Shard;
+use crate::shard::messages::PartitionKey;
+
+/// A replicated partition whose flush takes longer stops its node's heartbeats, so that others take over.
+const FLUSH_DELAY_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplicaStatus {
+    pub report: ReplicaReport,
+    pub has_stuck_flush: bool,
+    /// Of the followers of the partitions that this node leads.
+    pub lag: Vec<ReplicaLag>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReplicaLag {
+    pub key: PartitionKey,
+    pub follower: NodeId,
+    /// From what the follower has reported as flushed to the leader's LEO.
+    pub records: u64,
+}
+
+impl ReplicaStatus {
+    pub(in crate::shard) fn of(shard: &Shard) -> Self {
+        let partitions = shard.partitions();
+        let report = ReplicaReport {
+            offline: partitions.offline(),
+            lost: partitions.lost(),
+            log_ends: Vec::new(),
+        };
+        let mut status = Self {
+            report,
+            ..Self::default()
+        };
+        for (key, partition) in partitions.online() {
+            if partition.leader().is_none() && partition.leader_epoch().0 >= 0 {
+                status
+                    .report
+                    .log_ends
+                    .push((key, partition.leader_epoch(), partition.end()));
+            }
+            status.has_stuck_flush |= partition.flush_delay() > FLUSH_DELAY_MAX;
+            status.lag.extend(
+                partition
+                    .follower_lags()
+                    .into_iter()
+                    .map(|(follower, records)| ReplicaLag {
+                        key,
+                        follower,
+                        records,
+                    }),
+            );
+        }
+        status
+    }
+
+    pub(in crate::shard) fn merge(&mut self, other: Self) {
+        self.report.offline.extend(other.report.offline);
+        self.report.lost.extend(other.report.lost);
+        self.report.log_ends.extend(other.report.log_ends);
+        self.has_stuck_flush |= other.has_stuck_flush;
+        self.lag.extend(other.lag);
+    }
+}
