@@ -51,7 +51,7 @@ impl LeaderEpochs {
 
     /// Notes that `epoch` appends from `start` on. Call it with each batch: only a new epoch
     /// changes anything. Entries that contradict the new one are dropped. True when something
-    /// changed: write the checkpoint before the batch is acknowledged.
+    /// changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;
@@ -106,6 +106,28 @@ impl LeaderEpochs {
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let above = self.0.partition_point(|(_, start)| *start <= offset);
         above.checked_sub(1).map(|index| self.0[index].0)
+    }
+
+    /// The entries that start at or after `from` and before `until`.
+    pub(crate) fn beginning_in(&self, from: Offset, until: Offset) -> &[(LeaderEpoch, Offset)] {
+        let index = |offset| self.0.partition_point(|(_, start)| *start < offset);
+        self.0.get(index(from)..index(until)).unwrap_or_default()
+    }
+
+    /// Takes a batch that recovery found. The entries may be ahead of the scan, or left over from a lost tail.
+    pub(crate) fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset, last_offset: Offset) {
+        let is_before_all = self
+            .0
+            .first()
+            .is_some_and(|(_, start)| last_offset < *start);
+        let agrees = |offset| self.epoch_at(offset) == Some(epoch);
+        if !(is_before_all
+            || (agrees(last_offset)
+                && (agrees(base_offset) || self.epoch_at(base_offset).is_none())))
+        {
+            self.truncate_from_end(base_offset);
+            self.assign(epoch, base_offset);
+        }
     }
 
     /// The log now starts at `log_start`: forgets the epochs that ended before it, and lets the

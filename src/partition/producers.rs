@@ -396,13 +396,16 @@ impl ProducerStates {
     /// Records a batch found in the log after the snapshot, without judging it. Batches that the
     /// state covers already, and batches without a producer id, change nothing.
     pub fn replay(&mut self, batch: AppendedBatch, now: TimestampMs) {
+        self.apply(batch, now);
+    }
+
+    /// [`replay`](Self::replay), which also tells whether a transaction begins with the batch.
+    pub(crate) fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
         let covered = self
             .producers
             .get(&batch.producer_id)
             .is_some_and(|producer| batch.last_offset <= producer.last_offset());
-        if batch.producer_id.0 >= 0 && !covered {
-            self.update(batch, now);
-        }
+        batch.producer_id.0 >= 0 && !covered && self.update(batch, now)
     }
 
     /// Whether a transaction of this epoch is open here.

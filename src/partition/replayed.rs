@@ -17,17 +17,65 @@ use crate::storage::{AbortedTransaction, BatchView, DerivedState};
 pub struct Replayed {
     pub producers: ProducerStates,
     pub epochs: LeaderEpochs,
+    /// What their file has.
+    saved_epochs: LeaderEpochs,
     /// The clock when the log is opened: what a producer's silence is counted from.
     opened_at: TimestampMs,
+}
+
+/// What a batch does to the transaction of its producer.
+pub(crate) enum TransactionChange {
+    Began,
+    Ended { first_offset: Offset },
 }
 
 impl Replayed {
     pub fn new(epochs: LeaderEpochs, opened_at: TimestampMs) -> Self {
         Self {
             producers: ProducerStates::new(),
+            saved_epochs: epochs.clone(),
             epochs,
             opened_at,
         }
+    }
+
+    pub(crate) fn without_producers(&self, now: TimestampMs) -> Self {
+        Self {
+            saved_epochs: self.saved_epochs.clone(),
+            ..Self::new(self.epochs.clone(), now)
+        }
+    }
+
+    /// Updates the producers with a stored batch, without judging it.
+    pub(crate) fn apply(
+        &mut self,
+        batch: &BatchView<'_>,
+        now: TimestampMs,
+    ) -> Option<TransactionChange> {
+        let attributes = Attributes(batch.attributes());
+        let base_offset = batch.base_offset();
+        if attributes.is_control() {
+            // Of a transaction that compaction removed, an empty batch may be left.
+            let marker = EndMarker::decode(&Bytes::copy_from_slice(batch.bytes())).ok()??;
+            let first_offset =
+                self.producers
+                    .end(&marker, base_offset, batch.max_timestamp(), now)?;
+            return Some(TransactionChange::Ended { first_offset });
+        }
+        // Compaction leaves the offsets of a batch, not its records.
+        let count = batch.last_offset().0 - base_offset.0 + 1;
+        let appended = AppendedBatch {
+            producer_id: batch.producer_id(),
+            epoch: batch.producer_epoch(),
+            last_sequence: last_sequence(batch.base_sequence(), count as i32),
+            base_offset,
+            last_offset: batch.last_offset(),
+            timestamp: batch.max_timestamp(),
+            is_transactional: attributes.is_transactional(),
+        };
+        self.producers
+            .apply(appended, now)
+            .then_some(TransactionChange::Began)
     }
 }
 
@@ -43,34 +91,30 @@ impl DerivedState for Replayed {
     }
 
     fn replay(&mut self, batch: &BatchView<'_>) {
-        let attributes = Attributes(batch.attributes());
-        let base_offset = batch.base_offset();
-        if attributes.is_control() {
-            // Of a transaction that compaction removed, an empty batch may be left.
-            if let Ok(Some(marker)) = EndMarker::decode(&Bytes::copy_from_slice(batch.bytes())) {
-                let timestamp = batch.max_timestamp();
-                self.producers
-                    .end(&marker, base_offset, timestamp, self.opened_at);
-            }
-            return;
-        }
-        // Compaction leaves the offsets of a batch, not its records.
-        let count = batch.last_offset().0 - base_offset.0 + 1;
-        let appended = AppendedBatch {
-            producer_id: batch.producer_id(),
-            epoch: batch.producer_epoch(),
-            last_sequence: last_sequence(batch.base_sequence(), count as i32),
-            base_offset,
-            last_offset: batch.last_offset(),
-            timestamp: batch.max_timestamp(),
-            is_transactional: attributes.is_transactional(),
-        };
-        self.producers.replay(appended, self.opened_at);
+        self.apply(batch, self.opened_at);
     }
 
     fn scanned(&mut self, batch: &BatchView<'_>) {
-        self.epochs
-            .assign(batch.leader_epoch(), batch.base_offset());
+        self.epochs.observe(
+            batch.leader_epoch(),
+            batch.base_offset(),
+            batch.last_offset(),
+        );
+    }
+
+    fn unsaved_epochs(&self, from: Offset, until: Offset) -> Option<String> {
+        let needed = |epochs: &LeaderEpochs| {
+            let mut epochs = epochs.clone();
+            epochs.truncate_from_end(until);
+            epochs.truncate_from_start(from.plus(-1));
+            epochs
+        };
+        let current = needed(&self.epochs);
+        (current != needed(&self.saved_epochs)).then(|| current.encode())
+    }
+
+    fn epochs_saved(&mut self, text: &str) {
+        self.saved_epochs = LeaderEpochs::decode(text).unwrap_or_default();
     }
 
     fn aborted(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {

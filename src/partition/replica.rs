@@ -1,7 +1,9 @@
 //! A partition: the pure parts (state, producers, epochs) tied to the log.
 
 pub(crate) mod commit;
+pub(crate) mod copying;
 mod cost;
+mod epoch_history;
 pub(crate) mod follower;
 mod leader;
 mod moving;
@@ -9,6 +11,7 @@ mod role;
 pub(crate) mod serving;
 #[cfg(test)]
 mod tests;
+mod truncation;
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -29,8 +32,9 @@ use crate::io::disk::{Disk, DiskFile, Extent};
 use crate::storage::commit::format::Entry;
 use crate::storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
-    encode_partition_metadata, place_file, replace_file,
+    encode_partition_metadata, place_file,
 };
+use crate::storage::truncation::{PENDING_TRUNCATION, finish_pending};
 use crate::storage::{
     AbortedTransaction, Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents,
     LogIdentity, LogSetup, OpenError, PartitionCheckpoint, ReadError, Retention,
@@ -121,7 +125,7 @@ impl<D: Disk> Partition<D> {
             .state
             .borrow_mut()
             .reassigned(Assignment::single(node, epoch), now);
-        partition.enter_epoch(&core.disk, epoch).await?;
+        partition.begin_epoch(epoch);
         Ok(partition)
     }
 
@@ -132,7 +136,11 @@ impl<D: Disk> Partition<D> {
     ) -> Result<Self, String> {
         let disk = &core.disk;
         let epochs = prepare_folder(disk, &setup).await?;
-        let replayed = Rc::new(RefCell::new(Replayed::new(epochs, setup.now)));
+        let has_epochs = epochs.is_some();
+        let replayed = Rc::new(RefCell::new(Replayed::new(
+            epochs.unwrap_or_default(),
+            setup.now,
+        )));
         let replication = Rc::new(Replication::new(RoleState::default(), setup.on_commit));
         let assignment = Assignment::none();
         // The real range is known after recovery; until then nothing is visible.
@@ -154,6 +162,7 @@ impl<D: Disk> Partition<D> {
         let log = Log::open(Rc::clone(core), log_setup, setup.now)
             .await
             .map_err(|error: OpenError| error.to_string())?;
+        log.keep_snapshots_from(lowest_cut(&state));
         let range = LogRange {
             start: log.log_start_offset(),
             end: log.log_end_offset(),
@@ -177,30 +186,16 @@ impl<D: Disk> Partition<D> {
             cost: Cell::default(),
         };
         partition.log_start_saved(range.start);
+        partition
+            .recover_epochs(disk, has_epochs, setup.leader_epoch)
+            .await
+            .map_err(|error| {
+                format!(
+                    "cannot write {LEADER_EPOCH_CHECKPOINT} in {}: {error}",
+                    setup.dir.display()
+                )
+            })?;
         Ok(partition)
-    }
-
-    /// Notes that records from here on are of this epoch, durably.
-    async fn enter_epoch(&self, disk: &D, epoch: LeaderEpoch) -> Result<(), String> {
-        let text = {
-            let mut replayed = self.replayed.borrow_mut();
-            if !replayed.epochs.assign(epoch, self.log.log_end_offset()) {
-                return Ok(());
-            }
-            replayed.epochs.encode()
-        };
-        let dir = self.log.dir();
-        let written = if self.log.log_end_offset() == Offset::ZERO {
-            place_file(disk, dir, LEADER_EPOCH_CHECKPOINT, text.as_bytes()).await
-        } else {
-            replace_file(disk, dir, LEADER_EPOCH_CHECKPOINT, text.as_bytes()).await
-        };
-        written.map_err(|error| {
-            format!(
-                "cannot write {LEADER_EPOCH_CHECKPOINT} in {}: {error}",
-                dir.display()
-            )
-        })
     }
 
     pub(crate) fn log(&self) -> &Log<D, Replayed> {
@@ -427,11 +422,10 @@ impl<D: Disk> Partition<D> {
     ) -> Result<EpochEnd, PartitionError> {
         let state = self.state.borrow();
         state.check_leadership(current)?;
-        Ok(self
-            .replayed
-            .borrow()
-            .epochs
-            .end_offset_for(asked, state.log_end()))
+        // Replication needs the epoch before the log start; clients are told nothing below it.
+        let mut epochs = self.replayed.borrow().epochs.clone();
+        epochs.truncate_from_start(state.log_start());
+        Ok(epochs.end_offset_for(asked, state.log_end()))
     }
 
     /// Moves the log's start up to `before` (the high watermark where none is given) and returns
@@ -444,7 +438,6 @@ impl<D: Disk> Partition<D> {
         let start = self.state.borrow_mut().move_log_start(before)?;
         self.log.advance_log_start(start);
         let mut replayed = self.replayed.borrow_mut();
-        replayed.epochs.truncate_from_start(start);
         replayed.producers.forget_aborted_below(start);
         Ok(start)
     }
@@ -496,6 +489,17 @@ impl<D: Disk> Partition<D> {
         keys_max: usize,
         now: TimestampMs,
     ) -> std::io::Result<Option<Compacted>> {
+        self.compact_below(keys_max, self.removable_below(), now)
+            .await
+    }
+
+    /// As [`Partition::compact`]; tombstones and markers expire only below `removable_below`.
+    pub(crate) async fn compact_below(
+        &self,
+        keys_max: usize,
+        removable_below: Offset,
+        now: TimestampMs,
+    ) -> std::io::Result<Option<Compacted>> {
         let rules = {
             let config = self.config.borrow();
             if !config.cleanup_policy.compact {
@@ -511,7 +515,9 @@ impl<D: Disk> Partition<D> {
         };
         let kept_ends = self.replayed.borrow().producers.last_offsets().collect();
         let stable_end = self.state.borrow().last_stable_offset();
-        self.log.compact(&rules, stable_end, &kept_ends, now).await
+        self.log
+            .compact_below(&rules, stable_end, removable_below, &kept_ends, now)
+            .await
     }
 
     /// Whether segments lie whole below the log's start.
@@ -597,11 +603,18 @@ async fn bytes_of<D: Disk>(extents: Vec<Extent<SharedFile<D>>>) -> std::io::Resu
 }
 
 /// Makes the folder, or reads what it says of itself.
-async fn prepare_folder<D: Disk>(disk: &D, setup: &PartitionSetup) -> Result<LeaderEpochs, String> {
+async fn prepare_folder<D: Disk>(
+    disk: &D,
+    setup: &PartitionSetup,
+) -> Result<Option<LeaderEpochs>, String> {
     let dir = &setup.dir;
     let cannot =
         |what: &str, error: std::io::Error| format!("cannot {what} {}: {error}", dir.display());
-    let names = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT];
+    let names = [
+        PARTITION_METADATA,
+        LEADER_EPOCH_CHECKPOINT,
+        PENDING_TRUNCATION,
+    ];
     let files = disk.read_files(names.map(|name| dir.join(name)).into());
     let mut texts = files.await.into_iter().map(|read| match read {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
@@ -631,19 +644,38 @@ async fn prepare_folder<D: Disk>(disk: &D, setup: &PartitionSetup) -> Result<Lea
                 .map_err(|error| cannot("write into", error))?;
         }
     }
+    if next_text()?.is_some() {
+        // A reset replaces the epochs.
+        finish_pending(disk, dir)
+            .await
+            .map_err(|error| cannot("finish the truncation of", error))?;
+        return Box::pin(prepare_folder(disk, setup)).await;
+    }
     match epochs.map(|text| LeaderEpochs::decode(&text)) {
-        Some(Ok(epochs)) => Ok(epochs),
+        Some(Ok(epochs)) => Ok(Some(epochs)),
         Some(Err(error)) => {
-            // Derived: the batches that recovery scans bring it back as far as they go.
+            // It is rebuilt from the batches.
             tracing::warn!(dir = %dir.display(), %error, "ignoring a damaged {LEADER_EPOCH_CHECKPOINT}");
-            Ok(LeaderEpochs::new())
+            Ok(None)
         }
-        None => Ok(LeaderEpochs::new()),
+        None => Ok(None),
     }
 }
 
 fn saturated(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// Where a truncation may cut at the lowest, unless an unclean election loses committed records.
+fn lowest_cut(state: &Rc<RefCell<PartitionState>>) -> impl Fn() -> Offset + use<> {
+    let state = Rc::clone(state);
+    move || {
+        let state = state.borrow();
+        match state.assignment().replicas.len() {
+            1 => Offset(i64::MAX),
+            _ => state.high_watermark(),
+        }
+    }
 }
 
 /// Has the high watermark follow the log.

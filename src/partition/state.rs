@@ -204,6 +204,34 @@ impl PartitionState {
         self.assert_invariants();
     }
 
+    /// The log was truncated or reset and is flushed. Its records below `kept_below` are the former ones, and
+    /// transactions that begin at `open` have no marker in it.
+    pub(crate) fn truncated(
+        &mut self,
+        log: LogRange,
+        kept_below: Offset,
+        open: impl Iterator<Item = Offset>,
+    ) {
+        (self.log_start, self.durable, self.log_end) = (log.start, log.end, log.end);
+        self.high_watermark = self.high_watermark.min(kept_below).max(log.start);
+        self.leader_high_watermark = self.leader_high_watermark.min(kept_below);
+        self.epoch_start = self.epoch_start.min(log.end);
+        let uncommitted = self.high_watermark..kept_below;
+        self.transactions.retain(|one| {
+            one.marker_offset
+                .is_some_and(|marker| uncommitted.contains(&marker))
+        });
+        self.transactions
+            .extend(open.map(|first_offset| Transaction {
+                first_offset,
+                marker_offset: None,
+            }));
+        self.transactions
+            .make_contiguous()
+            .sort_by_key(|one| one.first_offset);
+        self.assert_invariants();
+    }
+
     /// A transaction begins with a batch at `first_offset`, above those of all others.
     pub fn transaction_began(&mut self, first_offset: Offset) {
         let last = self.transactions.back();

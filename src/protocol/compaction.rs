@@ -8,11 +8,11 @@ use std::borrow::Cow;
 use bytes::{Bytes, BytesMut};
 
 use super::batch::{self, BatchHeader, Compression};
-use super::builder::put_record;
+use super::builder::{BatchBuilder, put_record};
 use super::compression::{DECOMPRESSED_BYTES_MAX, compress_sized};
 use super::contents::{BatchContents, ContentsError, RecordContents};
-use crate::base::TimestampMs;
 use crate::base::limits::BATCH_HEADER_BYTES;
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
 
 /// When a delete marker (a record without a value) may go: `delete.retention.ms` after the compaction
 /// that first saw it, which notes that time in its batch.
@@ -160,6 +160,15 @@ fn with_records<'a>(
         horizon.is_some(),
     );
     Ok(batch::with_records(&head, compression, &packed).freeze())
+}
+
+/// An empty batch without a producer, which stands for offsets whose batches compaction has removed.
+pub(crate) fn gap_filler(base_offset: Offset, last_offset_delta: i32, epoch: LeaderEpoch) -> Bytes {
+    const LAST_OFFSET_DELTA_AT: usize = 23;
+    let mut head = BytesMut::from(BatchBuilder::new(TimestampMs::NONE).build(Compression::None));
+    batch::assign(&mut head, base_offset, epoch);
+    head[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&last_offset_delta.to_be_bytes());
+    emptied(&head)
 }
 
 /// The header alone: it tells the offsets and the producer's last sequence number, and no time.

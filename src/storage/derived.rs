@@ -52,6 +52,17 @@ pub trait DerivedState: 'static {
         let _ = markers;
     }
 
+    /// The contents that the leader epochs' file needs for a log with these offsets, unless it has them.
+    fn unsaved_epochs(&self, from: Offset, until: Offset) -> Option<String> {
+        let _ = (from, until);
+        None
+    }
+
+    /// The leader epochs' file has these contents now.
+    fn epochs_saved(&mut self, text: &str) {
+        let _ = text;
+    }
+
     /// Back to the state of an empty log.
     fn clear(&mut self);
 }

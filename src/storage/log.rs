@@ -8,7 +8,7 @@
 //!                           [--------------- tail cache -----------------]
 //! ```
 //! `flushed <= written <= log end`, `flushed <= durable <= log end` and `log start <= durable`; none of them
-//! goes back. An append places a batch in memory at once, and
+//! goes back but by a [truncation](truncate). An append places a batch in memory at once, and
 //! then goes one of two ways:
 //! - *inline*: the core's commit log takes the batch, and its flush makes it durable. The writer
 //!   puts it into the segment later, in whole blocks, without a flush of its own.
@@ -34,11 +34,13 @@ mod moving;
 mod offsets;
 mod reader;
 mod recovery;
+mod replication;
 mod retention;
 pub mod scan;
 mod segment;
 mod space;
 mod times;
+mod truncate;
 mod upkeep;
 mod writer;
 
@@ -83,6 +85,7 @@ pub use recovery::RecoveryReport;
 pub use retention::Retention;
 pub use space::RESERVE_PART;
 pub use times::TimestampedOffset;
+pub(crate) use truncate::Cut;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
@@ -332,6 +335,8 @@ struct LogInner<D: Disk, S: DerivedState> {
     /// Tasks that wait for room, or for the writer to be idle.
     progress_waiters: Waiters,
     identity: LogIdentity,
+    /// How often the log was truncated or reset, in all runs.
+    truncations: Cell<u32>,
     events: LogEvents,
     state: RefCell<LogState<D::File>>,
     derived: Rc<RefCell<S>>,
@@ -341,6 +346,14 @@ struct LogInner<D: Disk, S: DerivedState> {
     maintenance: Semaphore,
     /// One compaction runs at a time.
     compaction_turn: Semaphore,
+    /// Held throughout a truncation.
+    truncating: Semaphore,
+    /// Keeps a checkpoint and a truncation apart.
+    checkpointing: Semaphore,
+    /// For whoever writes the leader epochs or `dropped-below`.
+    small_files: Semaphore,
+    /// See [`Log::keep_snapshots_from`].
+    committed: RefCell<Box<dyn Fn() -> Offset>>,
 }
 
 /// Whether a log takes appends.
@@ -378,6 +391,9 @@ struct CommitState {
     has_unlogged_writes: bool,
     /// Staging takes the last block too, however little is in it.
     stages_all: bool,
+    /// Acknowledgements that the commit log owes, and before them those for records from before a truncation.
+    due_acks: u16,
+    stale_acks: u16,
     /// The last ones that are pending, which the commit log does not have.
     unlogged_count: usize,
     unlogged_bytes: usize,
@@ -438,6 +454,8 @@ struct LogState<F: crate::io::disk::DiskFile> {
     /// What [`Log::checkpoint`] last returned.
     last_checkpoint: PartitionCheckpoint,
     compaction: CompactionMark,
+    /// See [`Log::dropped_below`].
+    dropped_below: Offset,
     /// How many segments were removed since the log was opened.
     removed_segments: u64,
 }
@@ -450,6 +468,8 @@ struct FlushedLog<F: crate::io::disk::DiskFile> {
     snapshots: Vec<Offset>,
     last_checkpoint: PartitionCheckpoint,
     compaction: CompactionMark,
+    dropped_below: Offset,
+    truncations: u32,
     /// The log's end.
     mark: Mark,
 }
@@ -490,6 +510,7 @@ impl<S: DerivedState> OpenedLog<S> {
             snapshots: flushed.snapshots,
             last_checkpoint: flushed.last_checkpoint,
             compaction: flushed.compaction,
+            dropped_below: flushed.dropped_below,
             removed_segments: 0,
             end_at_tick: log_end,
             is_stirred: false,
@@ -508,6 +529,11 @@ impl<S: DerivedState> OpenedLog<S> {
                 progress_waiters: Waiters::default(),
                 maintenance: Semaphore::new(1),
                 compaction_turn: Semaphore::new(1),
+                truncations: Cell::new(flushed.truncations),
+                truncating: Semaphore::new(1),
+                checkpointing: Semaphore::new(1),
+                small_files: Semaphore::new(1),
+                committed: RefCell::new(Box::new(|| Offset(i64::MAX))),
             }),
         }
     }
@@ -654,9 +680,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// # Errors
     /// The device is full, which may pass, or the log failed or was closed before.
     pub async fn wait_durable(&self, end: Offset) -> Result<(), LogError> {
+        let truncations = self.inner.truncations.get();
         self.inner
             .durable_waiters
             .wait(end.0, || {
+                if self.inner.was_cut(truncations, end) {
+                    return Some(Err(LogError::Closed));
+                }
                 let state = self.inner.state.borrow();
                 if state.durable >= end {
                     return Some(Ok(()));

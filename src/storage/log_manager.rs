@@ -19,6 +19,7 @@ use tracing::warn;
 
 use super::checkpoint::{self, CheckpointEntry};
 use super::commit::format::{Entry, EntryKind, EntryPlace, FileHeader};
+use super::truncation::{tag_ownership, untag_checkpoint};
 use super::{CoreStorage, DerivedState, Log, LogIdentity, PartitionCheckpoint};
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
@@ -158,11 +159,12 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     ) -> Option<impl Future<Output = ()> + use<D, L>> {
         let departed = self.departed.borrow_mut().remove(&key)?;
         let commit_log = self.storage.commit_log()?;
+        let (truncations, _) = untag_checkpoint(departed.state);
         let entry = Entry {
             place: EntryPlace {
                 topic_id: key.topic_id,
                 partition: key.partition,
-                ownership: self.identity(key, departed.moves).ownership,
+                ownership: tag_ownership(truncations, self.identity(key, departed.moves).ownership),
                 leader_epoch: LeaderEpoch::UNKNOWN,
                 segment_base: Offset::ZERO,
                 position: 0,

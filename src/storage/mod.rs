@@ -16,7 +16,9 @@ pub mod checkpoint;
 pub mod commit;
 pub(crate) mod core_folders;
 pub mod derived;
+pub(crate) mod dropped;
 pub mod error;
+mod framing;
 pub mod index;
 pub mod log;
 pub(crate) mod log_manager;
@@ -24,6 +26,7 @@ pub mod names;
 pub mod partition_files;
 pub mod tail;
 pub mod trial;
+pub(crate) mod truncation;
 
 pub(crate) mod waiters;
 

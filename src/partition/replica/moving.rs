@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 
 use super::role::{Replication, RoleState};
-use super::{Partition, PartitionSetup, first_log_config, log_events};
+use super::{Partition, PartitionSetup, first_log_config, log_events, lowest_cut};
 use crate::base::TimestampMs;
 use crate::io::disk::Disk;
 use crate::io::local::Permit;
@@ -48,6 +48,10 @@ impl<D: Disk> Partition<D> {
     /// The device is full or failed, or a background task is at work: the partition is as it was. So it is
     /// where the future is dropped.
     pub async fn take_apart(&self) -> io::Result<PartitionParts> {
+        if self.log.is_truncating() {
+            // It holds the lock, and waits for the segments that the caller keeps.
+            return Err(io::Error::other("the log is being truncated"));
+        }
         let _lock = self.lock_edits().await;
         let log = self.log.take_apart().await?;
         let nothing = Replayed::new(LeaderEpochs::new(), TimestampMs(0));
@@ -81,12 +85,14 @@ impl<D: Disk> Partition<D> {
             derived: Rc::clone(&replayed),
             events: log_events(&state, &replication, setup.on_failed),
         };
+        let log = Log::of_parts(Rc::clone(core), log_setup, parts.log);
+        log.keep_snapshots_from(lowest_cut(&state));
         Self {
             topic_id: setup.identity.topic_id,
             config: RefCell::new(setup.config),
             state,
             replayed,
-            log: Log::of_parts(Rc::clone(core), log_setup, parts.log),
+            log,
             replication,
             cost: Cell::default(),
         }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::keys::NotedKeys;
 use super::writer::run_writer;
 use super::{Condition, Log, LogInner, LogState, Route};
+use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile, local_task};
 use crate::storage::derived::DerivedState;
@@ -39,6 +40,24 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Nothing changed: the batch does not continue the log or is too large, the device is full
     /// (retriable), or the log takes nothing more.
     pub fn append(&self, batch: AppendBatch, now: TimestampMs) -> Result<(), AppendError> {
+        self.append_checked(batch, true, now)
+    }
+
+    /// As [`append`](Self::append), for a batch that a leader has accepted: it may exceed `segment.bytes`.
+    pub(crate) fn append_any_size(
+        &self,
+        batch: AppendBatch,
+        now: TimestampMs,
+    ) -> Result<(), AppendError> {
+        self.append_checked(batch, false, now)
+    }
+
+    fn append_checked(
+        &self,
+        batch: AppendBatch,
+        must_fit_segment: bool,
+        now: TimestampMs,
+    ) -> Result<(), AppendError> {
         let inner = &self.inner;
         let mut state = inner.state.borrow_mut();
         if state.condition == Condition::Full {
@@ -60,7 +79,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             });
         }
         let len = batch.bytes.len();
-        if len as u64 > state.config.segment_bytes.min(i32::MAX as u64) {
+        if len > i32::MAX as usize || (must_fit_segment && len as u64 > state.config.segment_bytes)
+        {
             return Err(AppendError::TooLarge {
                 len,
                 segment_bytes: state.config.segment_bytes,
@@ -71,7 +91,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         inner.place(&mut state, &batch);
         state.active().last_append.set(Some(now));
-        if batch.max_timestamp.0 < 0 {
+        if batch.max_timestamp.0 < 0 && len > BATCH_HEADER_BYTES {
             state.active().has_untimed.set(Some(true));
         }
         let commit_log = inner.core.commit_log();

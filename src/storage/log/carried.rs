@@ -54,7 +54,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         };
         let segment_base = first.chunk.segment_base;
         let place = place(
-            self.inner.identity,
+            self.inner.logged_identity(),
             first.leader_epoch,
             segment_base,
             first.position,

@@ -45,6 +45,7 @@ use crate::io::local::{Begun, Gate, begin};
 use crate::protocol::compaction::{Markers, Remains};
 use crate::storage::batch_view::BatchView;
 use crate::storage::derived::DerivedState;
+use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW, encode_dropped_below};
 use crate::storage::error::ReadError;
 use crate::storage::index::SegmentIndex;
 use crate::storage::names::{FileKind, file_name};
@@ -114,6 +115,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         kept_ends: &HashSet<Offset>,
         now: TimestampMs,
     ) -> io::Result<Option<Compacted>> {
+        self.compact_below(rules, stable_end, Offset(i64::MAX), kept_ends, now)
+            .await
+    }
+
+    /// As [`compact`](Self::compact); tombstones and markers expire only below `removable_below`.
+    pub(crate) async fn compact_below(
+        &self,
+        rules: &CompactionRules,
+        stable_end: Offset,
+        removable_below: Offset,
+        kept_ends: &HashSet<Offset>,
+        now: TimestampMs,
+    ) -> io::Result<Option<Compacted>> {
         let inner = &self.inner;
         let Some(_turn) = inner.compaction_turn.try_acquire(1) else {
             return Ok(None);
@@ -124,10 +138,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let _task = BackgroundTask::begin(inner);
         let removed_segments = || inner.state.borrow().removed_segments;
         let removed_before = removed_segments();
-        let compacted = self.compact_due(rules, stable_end, kept_ends, now).await;
+        let compacted = self
+            .compact_due(rules, stable_end, removable_below, kept_ends, now)
+            .await;
         match compacted {
             // What was to be read is gone: the next time has the rest.
-            Err(_) if removed_segments() != removed_before => Ok(None),
+            Err(_) if removed_segments() != removed_before || inner.is_truncating() => Ok(None),
             compacted => compacted,
         }
     }
@@ -136,6 +152,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         &self,
         rules: &CompactionRules,
         stable_end: Offset,
+        removable_below: Offset,
         kept_ends: &HashSet<Offset>,
         now: TimestampMs,
     ) -> io::Result<Option<Compacted>> {
@@ -153,6 +170,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let rewritten = &candidates[..rewritten];
         let end = rewritten.last().map_or(Offset::ZERO, |last| last.end);
         let gaps_below = mark.gaps_below.max(end);
+        self.save_epochs().await?;
         inner
             .save_mark(CompactionMark { gaps_below, ..mark })
             .await?;
@@ -162,7 +180,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         };
         let mut compacted = Compacted::default();
         let dirty_from = keys.end;
-        let mut rewriting = Rewriting::new(keys, kept_ends, markers);
+        let mut rewriting = Rewriting::new(keys, kept_ends, markers, removable_below);
         for group in self.groups(rewritten) {
             rewriting.end = group.last().map_or(Offset::ZERO, |last| last.end);
             compacted.add(inner.rewrite(group, &mut rewriting).await?);
@@ -360,6 +378,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         loop {
             let condition = self.state.borrow().check_condition();
             condition.map_err(io::Error::other)?;
+            if self.is_truncating() {
+                return Err(io::Error::other("the log is being truncated"));
+            }
             if is_on_pace {
                 return Ok(());
             }
@@ -407,13 +428,27 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 return Err(io::Error::other("segments were removed meanwhile"));
             }
         };
+        let _permit = self.small_files.acquire(1).await;
+        let dropped_below =
+            Some(rewriting.dropped_below).filter(|it| *it > self.state.borrow().dropped_below);
+        if let Some(offset) = dropped_below {
+            replace_file(
+                disk,
+                &self.dir,
+                NEXT_DROPPED_BELOW,
+                &encode_dropped_below(offset),
+            )
+            .await?;
+        }
         // Before their markers are gone: until a marker comes, a consumer would go on leaving out what
         // the producer wrote.
         let over = std::mem::take(&mut rewriting.over);
         self.derived.borrow_mut().forget_aborted(&over);
         disk.rename(&path, &self.dir.join(replacement.name(COMPLETE)))
             .await?;
-        let replaced = self.replace(group, replacement, written_bytes, index).await;
+        let replaced = self
+            .replace(group, replacement, written_bytes, index, dropped_below)
+            .await;
         if let Err(error) = &replaced {
             // The files are half the old ones and half the new: the next start puts them right.
             self.fail(error);
@@ -443,13 +478,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     ) -> io::Result<(u64, SegmentIndex)> {
         let interval_bytes = self.state.borrow().config.index_interval_bytes;
         let file = self.core.disk.open(path, OpenMode::Create).await?;
-        let mut output = Output {
-            file: &file,
-            written_bytes: 0,
-            next: file.allocate(WRITE_BYTES),
-            filled: 0,
-            writing: None,
-        };
+        let mut output = Output::new(&file);
         let mut index = SegmentIndex::new(base);
         for candidate in group {
             self.visit_batches(&candidate.segment, async |batch, last_offset| {
@@ -485,12 +514,22 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         replacement: Replacement,
         size_bytes: u64,
         index: SegmentIndex,
+        dropped_below: Option<Offset>,
     ) -> io::Result<()> {
         let (Some(first), Some(last)) = (group.first(), group.last()) else {
             return Ok(());
         };
         let last_append = self.last_append(&last.segment).await.ok();
         self.core.disk.sync_dir(&self.dir).await?;
+        if dropped_below.is_some() {
+            self.core
+                .disk
+                .rename(
+                    &self.dir.join(NEXT_DROPPED_BELOW),
+                    &self.dir.join(DROPPED_BELOW),
+                )
+                .await?;
+        }
         for candidate in group {
             candidate.segment.doom().await;
             // Who makes the old file's index anew must not do so over the new one's.
@@ -519,6 +558,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 state.segments.drain(at..at + group.len());
                 state.segments.insert(at, Rc::new(segment));
             }
+            state.dropped_below = dropped_below.unwrap_or(state.dropped_below);
             // Memory has the records that are gone.
             let old = state
                 .tail
@@ -547,7 +587,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 }
 
 /// A file that is written from its front, while what comes next is made.
-struct Output<'a, F: DiskFile> {
+pub(super) struct Output<'a, F: DiskFile> {
     file: &'a F,
     /// With what is being written.
     written_bytes: u64,
@@ -557,12 +597,22 @@ struct Output<'a, F: DiskFile> {
     writing: Option<Begun<'a, io::Result<()>>>,
 }
 
-impl<F: DiskFile> Output<'_, F> {
-    fn position(&self) -> u64 {
+impl<'a, F: DiskFile> Output<'a, F> {
+    pub fn new(file: &'a F) -> Self {
+        Self {
+            file,
+            written_bytes: 0,
+            next: file.allocate(WRITE_BYTES),
+            filled: 0,
+            writing: None,
+        }
+    }
+
+    pub fn position(&self) -> u64 {
         self.written_bytes + self.filled as u64
     }
 
-    async fn put(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    pub async fn put(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(bytes.len().min(WRITE_BYTES - self.filled));
             self.next[self.filled..][..now.len()].copy_from_slice(now);
@@ -596,7 +646,7 @@ impl<F: DiskFile> Output<'_, F> {
     }
 
     /// Returns the size, which is on stable media then with all before it.
-    async fn finish(mut self) -> io::Result<u64> {
+    pub async fn finish(mut self) -> io::Result<u64> {
         let size_bytes = self.position();
         if self.filled > 0 {
             let padded = self.filled.next_multiple_of(DISK_BLOCK_BYTES);

@@ -58,6 +58,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// former checkpoint.
     pub async fn checkpoint(&self) -> PartitionCheckpoint {
         let inner = &self.inner;
+        if inner.is_truncating() && inner.checkpointing.free() == 0 {
+            // The log is flushed, and the core's other logs must not wait for it.
+            return PartitionCheckpoint {
+                log_start: self.log_start_offset(),
+                ..self.last_checkpoint()
+            };
+        }
+        let _permit = inner.checkpointing.acquire(1).await;
+        inner.tagged(self.untagged_checkpoint().await)
+    }
+
+    async fn untagged_checkpoint(&self) -> PartitionCheckpoint {
+        let inner = &self.inner;
         let known = {
             let state = &mut *inner.state.borrow_mut();
             state.trim_tail();
@@ -87,7 +100,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// The last known checkpoint, without any work: for a log that could not be closed.
     pub fn last_checkpoint(&self) -> PartitionCheckpoint {
-        self.inner.state.borrow().last_checkpoint.clone()
+        self.inner
+            .tagged(self.inner.state.borrow().last_checkpoint.clone())
     }
 
     async fn new_checkpoint(&self) -> io::Result<PartitionCheckpoint> {
@@ -127,8 +141,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                     .await?;
             }
         }
+        let log_start = self.log_start_offset();
+        self.save_epochs().await?;
         Ok(PartitionCheckpoint {
-            log_start: inner.state.borrow().log_start,
+            log_start,
             durable_offset: durable,
             segment_base: mark.segment_base,
             position: FilePosition(mark.position),
@@ -174,9 +190,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// As [`wait_durable`](Self::wait_durable).
     pub async fn flush_through(&self, end: Offset) -> Result<(), LogError> {
         self.inner.want_flush(end);
+        let truncations = self.inner.truncations.get();
         self.inner
             .progress_waiters
             .wait(0, || {
+                if self.inner.was_cut(truncations, end) {
+                    return Some(Err(LogError::Closed));
+                }
                 let state = self.inner.state.borrow();
                 if state.flushed.offset >= end {
                     return Some(Ok(()));
@@ -228,6 +248,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     pub async fn remove_old_segments(&self, below: Offset) -> io::Result<usize> {
         let inner = &self.inner;
         let _turn = inner.maintenance.acquire(1).await;
+        // Not a reason to stop: on a full device the removal makes room.
+        let _ = self.save_epochs().await;
+        let below = match inner.truncations.get() {
+            0 => below,
+            // The caller's offset may be from before a reset to a lower one.
+            _ => below.min(inner.state.borrow().last_checkpoint.log_start),
+        };
         let mut removed = 0;
         loop {
             let segments = {
@@ -268,6 +295,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Something could not be written; recovery will find the log as after a crash.
     pub async fn close(&self) -> io::Result<PartitionCheckpoint> {
         let inner = &self.inner;
+        drop(inner.truncating.acquire(1).await);
         let end = {
             let mut state = inner.state.borrow_mut();
             state.drains = true;
@@ -319,6 +347,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if (has_changed || embedded.is_none()) && !snapshot.is_empty() {
             inner.save_snapshot(end, &snapshot).await?;
         }
+        let first_base = inner.state.borrow().segments[0].base;
+        let _permit = inner.small_files.acquire(1).await;
+        self.write_epochs(first_base, end).await?;
         active.close();
         let mut state = inner.state.borrow_mut();
         let mark = state.flushed;
@@ -330,7 +361,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             flushed_offset: mark.offset,
             snapshot: embedded,
         };
-        Ok(state.last_checkpoint.clone())
+        Ok(inner.tagged(state.last_checkpoint.clone()))
     }
 
     /// Stops the log and removes its folder: [`retire`](Self::retire), then the files.
@@ -353,6 +384,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         inner.stop().await;
         // Whoever removes files does so by their names, which are soon another topic's.
         let _turn = inner.maintenance.acquire(1).await;
+        let _permit = inner.small_files.acquire(1).await;
         let segments: Vec<_> = {
             let mut state = inner.state.borrow_mut();
             inner.core.tail.release(state.tail.drain(..));
@@ -458,6 +490,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     pub(super) async fn save_snapshot(&self, offset: Offset, snapshot: &[u8]) -> io::Result<()> {
         let name = file_name(offset, FileKind::Snapshot);
         replace_file(&self.core.disk, &self.dir, &name, snapshot).await?;
+        let committed = (self.committed.borrow())();
         let obsolete: Vec<Offset> = {
             let mut state = self.state.borrow_mut();
             if !state.snapshots.contains(&offset) {
@@ -465,6 +498,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 state.snapshots.sort();
             }
             let kept_from = state.snapshots.len().saturating_sub(SNAPSHOTS_KEPT);
+            // A truncation replays from the newest one at or below its cut.
+            let uncommitted = state.snapshots.partition_point(|it| *it <= committed);
+            let kept_from = kept_from.min(uncommitted.saturating_sub(1));
             state.snapshots.drain(..kept_from).collect()
         };
         let path = |offset| self.dir.join(file_name(offset, FileKind::Snapshot));

@@ -1,9 +1,11 @@
 //! A log as a member of its core's commit log.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::task::Poll;
 
 use super::carried::FORMER_FILES;
 use super::{CommitState, Condition, LogIdentity, LogInner, LogState, Route};
@@ -69,7 +71,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Ok(());
         };
         let entry = Entry {
-            place: place(self.identity, LeaderEpoch::UNKNOWN, Offset::ZERO, 0),
+            place: place(
+                self.logged_identity(),
+                LeaderEpoch::UNKNOWN,
+                Offset::ZERO,
+                0,
+            ),
             kind: EntryKind::Deletion,
         };
         commit_log.log_control(entry).await
@@ -79,7 +86,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// pending should be.
     fn log_batch(&self, batch: &mut TailBatch, group: &mut Group<'_>) -> Option<bool> {
         let (epoch, segment_base) = (batch.leader_epoch, batch.chunk.segment_base);
-        let place = place(self.identity, epoch, segment_base, batch.position);
+        let place = place(self.logged_identity(), epoch, segment_base, batch.position);
         let is_logged = batch.look(|bytes| group.push_inline(&place, bytes))?;
         if is_logged {
             batch.logged_in = group.file_number();
@@ -121,6 +128,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 end: below,
                 file_number,
             };
+            state.commit.due_acks += 1;
             group.acknowledge(self.clone(), ack);
         }
         has_more
@@ -316,6 +324,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
         }
         if let Some(end) = durable {
             self.note_in_file(state, group, end);
+            state.commit.due_acks += 1;
             group.acknowledge(self.clone(), Ack::Durable(end));
         }
         // The commit log keeps a member that has more at the front of those that wait.
@@ -326,6 +335,11 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
     fn committed(self: Rc<Self>, ack: Ack) {
         let (moved, stages) = {
             let mut state = self.state.borrow_mut();
+            if state.commit.stale_acks > 0 {
+                state.commit.stale_acks -= 1;
+                return;
+            }
+            state.commit.due_acks -= 1;
             let moved = match ack {
                 Ack::Durable(end) => state.advance_durable(end).then_some(end),
                 Ack::LoggedAgain { end, file_number } => {
@@ -369,7 +383,14 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
     }
 
     fn release(self: Rc<Self>, number: u64) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
-        Box::pin(self.release_file(number))
+        Box::pin(async move {
+            // A truncation flushes the log, and voids the offsets that a release waits for.
+            let before = self.truncations.get();
+            let is_cut = || (self.truncations.get() != before).then_some(Ok(()));
+            let mut release = pin!(self.clone().release_file(number));
+            poll_fn(|context| is_cut().map_or_else(|| release.as_mut().poll(context), Poll::Ready))
+                .await
+        })
     }
 }
 
@@ -388,6 +409,8 @@ impl CommitState {
             again_from: Offset::ZERO,
             stage_through: None,
             stages_all: false,
+            due_acks: 0,
+            stale_acks: 0,
             has_unlogged_writes: false,
         }
     }

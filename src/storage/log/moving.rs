@@ -21,6 +21,7 @@ use crate::io::local::Permit;
 use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::derived::DerivedState;
 use crate::storage::partition_files::CompactionMark;
+use crate::storage::truncation::untag_checkpoint;
 
 /// A log that is flushed whole and that nobody has open, on its way to another core.
 #[derive(Debug)]
@@ -30,15 +31,16 @@ pub struct LogParts {
     tail_block: Option<Vec<u8>>,
     snapshots: Vec<Offset>,
     compaction: CompactionMark,
+    dropped_below: Offset,
     /// What a start has to know of it.
     pub checkpoint: PartitionCheckpoint,
 }
 
 /// While it lives, all that is pending goes to the segment.
-struct Draining<'a, D: Disk, S: DerivedState>(&'a Rc<LogInner<D, S>>);
+pub(super) struct Draining<'a, D: Disk, S: DerivedState>(&'a Rc<LogInner<D, S>>);
 
 impl<'a, D: Disk, S: DerivedState> Draining<'a, D, S> {
-    fn begin(inner: &'a Rc<LogInner<D, S>>) -> Self {
+    pub(super) fn begin(inner: &'a Rc<LogInner<D, S>>) -> Self {
         inner.state.borrow_mut().drains = true;
         Self(inner)
     }
@@ -71,6 +73,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.flush_through(end).await.map_err(io::Error::other)?;
         // What was flushed before may wait for the commit log.
         self.wait_durable(end).await.map_err(io::Error::other)?;
+        self.save_epochs().await?;
         inner.wait_for(|state| state.is_idle()).await?;
         let parts = {
             let mut state = inner.state.borrow_mut();
@@ -100,7 +103,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 tail_block: state.tail_block.take(),
                 snapshots: state.snapshots.clone(),
                 compaction: state.compaction,
-                checkpoint: state.last_checkpoint.clone(),
+                dropped_below: state.dropped_below,
+                checkpoint: inner.tagged(state.last_checkpoint.clone()),
             }
         };
         drop(draining);
@@ -113,6 +117,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// there; of the setup, checkpoint and commit log do not count.
     pub fn of_parts(core: Rc<CoreStorage<D>>, setup: LogSetup<S>, parts: LogParts) -> Self {
         let segments = parts.segments.into_iter();
+        let (truncations, last_checkpoint) = untag_checkpoint(parts.checkpoint);
         let flushed = FlushedLog {
             segments: segments
                 .map(Segment::of_parts)
@@ -120,7 +125,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 .collect::<VecDeque<_>>(),
             tail_block: parts.tail_block,
             snapshots: parts.snapshots,
-            last_checkpoint: parts.checkpoint,
+            last_checkpoint,
+            truncations,
+            dropped_below: parts.dropped_below,
             compaction: parts.compaction,
             mark: parts.mark,
         };

@@ -119,8 +119,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         mut offset: Offset,
         limits: ReadLimits,
     ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
+        let truncations = self.inner.truncations.get();
         loop {
-            match self.read_segment(offset, limits).await? {
+            let step = self.read_segment(offset, limits).await;
+            if self.inner.truncations.get() != truncations || self.inner.is_truncating() {
+                return Err(ReadError::Closed);
+            }
+            match step? {
                 Break(outcome) => return Ok(outcome),
                 Continue(next) => offset = next,
             }
@@ -148,6 +153,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let first = state
                 .tail
                 .partition_point(|batch| batch.last_offset < offset);
+            // A follower copies empty batches, and may lead while they are in memory.
+            if limits.skips_empty
+                && let Some(batch) = state.tail.get(first)
+                && batch.len as usize == BATCH_HEADER_BYTES
+                && batch.base_offset <= offset
+                && batch.last_offset.next() < visible_end
+            {
+                return Ok(Continue(batch.last_offset.next()));
+            }
             if let Some(outcome) = collect(
                 state.tail.range(first..),
                 offset,

@@ -15,6 +15,8 @@
 //! | no checkpoint | all is scanned |
 //! | segments below the log start | a deletion that was interrupted: finished, as far as a snapshot goes |
 //! | a file that compaction had completed | put in the place of those that it stands for |
+//! | a truncation that was interrupted | finished, or forgotten if it was not committed |
+//! | entries and a checkpoint from before the last truncation | ignored |
 //! | no snapshot at or behind the first batch | the state of what is left, from the first batch on |
 //!
 //! A segment gets its file only when all before it is flushed and trimmed; so a bad batch in a
@@ -43,10 +45,14 @@ use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::commit::format::{Entry, HeadersChecksum, Reference};
 use crate::storage::commit::kept::KEPT_ENTRIES;
 use crate::storage::derived::DerivedState;
+use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use crate::storage::error::OpenError;
 use crate::storage::index::{IndexedBatch, SegmentIndex};
 use crate::storage::names::{FileKind, file_name, parse_file_name};
 use crate::storage::partition_files::{COMPACTION_CHECKPOINT, CompactionMark};
+use crate::storage::truncation::{
+    PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION, Truncation, finish_pending,
+};
 
 /// What opening a log took.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -77,6 +83,10 @@ struct Folder {
     /// Sizes of the lists of aborted transactions in bytes, by base offset.
     aborted: BTreeMap<Offset, u64>,
     has_kept_entries: bool,
+    has_truncation: bool,
+    has_pending_truncation: bool,
+    has_dropped_below: bool,
+    has_next_dropped_below: bool,
     has_compaction_checkpoint: bool,
     /// Files that compaction was about to put in the place of others, with their sizes in bytes.
     replacements: Vec<(Replacement, u64)>,
@@ -104,9 +114,15 @@ impl Folder {
                 Some((offset, FileKind::TransactionIndex)) => {
                     folder.aborted.insert(offset, size_bytes);
                 }
-                None if name.ends_with(IN_WORK) => folder.unfinished.push(name),
+                None if name.ends_with(IN_WORK) || name.ends_with(STAGED_SUFFIX) => {
+                    folder.unfinished.push(name)
+                }
                 None => {
                     folder.has_kept_entries |= name == KEPT_ENTRIES;
+                    folder.has_truncation |= name == TRUNCATION;
+                    folder.has_pending_truncation |= name == PENDING_TRUNCATION;
+                    folder.has_dropped_below |= name == DROPPED_BELOW;
+                    folder.has_next_dropped_below |= name == NEXT_DROPPED_BELOW;
                     folder.has_compaction_checkpoint |= name == COMPACTION_CHECKPOINT;
                     let replacement = Replacement::complete(&name);
                     let replacement = replacement.map(|replacement| (replacement, size_bytes));
@@ -115,6 +131,20 @@ impl Folder {
             }
         }
         Ok(folder)
+    }
+
+    /// The folder with no truncation pending, and its last truncation.
+    async fn open<D: Disk>(disk: &D, dir: &Path) -> io::Result<(Self, Option<Truncation>)> {
+        let mut folder = Self::list(disk, dir).await?;
+        if folder.has_pending_truncation {
+            finish_pending(disk, dir).await?;
+            folder = Self::list(disk, dir).await?;
+        }
+        let truncation = match folder.has_truncation {
+            true => Some(Truncation::read(disk, dir, TRUNCATION).await?),
+            false => None,
+        };
+        Ok((folder, truncation))
     }
 
     fn has_indexes(&self, base: Offset) -> bool {
@@ -136,6 +166,7 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     config: &'a LogConfig,
     derived: &'a RefCell<S>,
     folder: Folder,
+    truncation: Option<Truncation>,
     /// Damage below it is not cut.
     durable_offset: Offset,
     /// Direct writes that the commit log knows, by offset, to be compared with what is there.
@@ -170,13 +201,21 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         derived,
         events,
     } = setup;
-    let folder = Folder::list(&core.disk, &dir)
-        .await
-        .map_err(|source| OpenError::Io {
-            dir: dir.clone(),
-            source,
-        })?;
+    let (folder, truncation) =
+        Folder::open(&core.disk, &dir)
+            .await
+            .map_err(|source| OpenError::Io {
+                dir: dir.clone(),
+                source,
+            })?;
+    let checkpoint = match truncation {
+        Some(truncation) => {
+            Some(truncation.checkpoint(checkpoint, folder.logs.keys().next().copied()))
+        }
+        None => checkpoint,
+    };
     let mut recovery = Recovery {
+        truncation,
         core: &core,
         dir: &dir,
         config: &config,
@@ -197,6 +236,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         now,
     };
     let recovered = recovery.recover(checkpoint.as_ref(), logged).await?;
+    let dropped_below = recovery.dropped_below(recovered.log_end).await?;
     let report = recovery.report.clone();
     let compaction = recovery.compaction;
     let snapshots = recovery.folder.snapshots.iter().copied().collect();
@@ -228,6 +268,8 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         snapshots,
         last_checkpoint,
         compaction,
+        dropped_below,
+        truncations: truncation.map_or(0, |it| it.count),
     };
     let log = OpenedLog {
         identity,
@@ -273,7 +315,10 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .await?;
         let flushed_offset = checkpoint.map_or(Offset::ZERO, |known| known.flushed_offset);
         let flushed_offset = flushed_offset.max(self.compaction.gaps_below);
-        let logged = self.with_kept(logged).await?;
+        let mut logged = self.with_kept(logged).await?;
+        if let Some(truncation) = self.truncation {
+            logged.retain(|entry| truncation.precedes(entry.place.ownership));
+        }
         self.apply_logged(logged, flushed_offset, log_start).await?;
         let start = self.find_start(checkpoint, log_start)?;
 

@@ -460,7 +460,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if state.condition == Condition::Full {
             state.condition = Condition::Open;
         }
-        let reference = reference.finish(self.identity, segment.base);
+        let reference = reference.finish(self.logged_identity(), segment.base);
         let is_alone = !has_commit_log || !state.is_strict();
         let is_relaxed = !state.is_strict() && !state.drains;
         // The write may have begun when there was no commit log, or under another flush rule.

@@ -13,10 +13,12 @@ use crate::cli::log::segment::{Gap, Tail, Walked, walk_segment};
 use crate::cli::output::counted;
 use crate::partition::producers::read_snapshot;
 use crate::storage::aborted::decode_aborted;
+use crate::storage::dropped::{DROPPED_BELOW, decode_dropped_below};
 use crate::storage::names::{FileKind, parse_file_name};
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, decode_compaction_mark, decode_leader_epochs,
 };
+use crate::storage::truncation::{PENDING_TRUNCATION, TRUNCATION, Truncation};
 use crate::storage::{KEPT_ENTRIES, Replacement, read_kept};
 
 impl Verification {
@@ -29,6 +31,15 @@ impl Verification {
         self.found.partitions += 1;
         let name = folder.file_name().unwrap_or_default();
         self.bar.set_message(name.to_string_lossy().into_owned());
+        let pending = folder.join(PENDING_TRUNCATION);
+        if pending.exists() {
+            if self.truncation(&pending)?.is_some() {
+                let what = "a truncation that was interrupted; the next start finishes it, and only then can this partition be verified";
+                self.add(&pending, None, what, false);
+            }
+            return Ok(());
+        }
+        let mut truncation = None;
         let mut segments: BTreeMap<Offset, PathBuf> = BTreeMap::new();
         let mut replacements = Vec::new();
         let mut gaps_below = Offset::ZERO;
@@ -66,6 +77,10 @@ impl Verification {
                         }
                     }
                 }
+                None if name == TRUNCATION => truncation = self.truncation(&path)?,
+                None if name == DROPPED_BELOW => {
+                    self.derived_file(&path, |bytes| decode_dropped_below(bytes).map(drop))?
+                }
                 None if name == KEPT_ENTRIES => match read_kept(std::fs::read(&path)?) {
                     Ok(entries) => {
                         if let Some(promise) = &mut promise {
@@ -88,7 +103,21 @@ impl Verification {
             segments.retain(|base, _| !replacement.covers(*base));
             segments.insert(replacement.base, path);
         }
+        if let (Some(truncation), Some(promise)) = (&truncation, &mut promise) {
+            promise.truncated(truncation, segments.keys().next().copied());
+        }
         self.segments(folder, &segments, gaps_below, promise.as_ref())
+    }
+
+    fn truncation(&mut self, path: &Path) -> io::Result<Option<Truncation>> {
+        let decoded = Truncation::decode(&std::fs::read(path)?);
+        if let Err(reason) = &decoded {
+            let what = format!(
+                "{reason}: no start opens the partition with it; move the folder away, to copy it from another replica"
+            );
+            self.add(path, None, what, true);
+        }
+        Ok(decoded.ok())
     }
 
     fn segments(

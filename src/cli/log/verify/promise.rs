@@ -7,11 +7,13 @@ use crate::client::fetched::whole_batches;
 use crate::protocol::batch::BatchHeader;
 use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::commit::format::{Entry, EntryKind};
+use crate::storage::truncation::Truncation;
 
 #[derive(Debug)]
 pub(super) struct Promise {
     pub checkpoint: Option<PartitionCheckpoint>,
-    logged: Vec<Logged>,
+    /// Each with the ownership of its entry.
+    logged: Vec<(u64, Logged)>,
     /// Without a checkpoint of it the partition is new, and not one whose checkpoint is lost.
     is_whole: bool,
 }
@@ -53,8 +55,19 @@ impl Promise {
 
     /// Takes entries that come before those it has.
     pub fn log(&mut self, entries: &[Entry]) {
+        self.logged.splice(
+            ..0,
+            entries
+                .iter()
+                .filter_map(|entry| Some((entry.place.ownership, logged_of(entry)?))),
+        );
+    }
+
+    /// Forgets what was promised before the truncation.
+    pub fn truncated(&mut self, truncation: &Truncation, first_base: Option<Offset>) {
+        self.checkpoint = Some(truncation.checkpoint(self.checkpoint.take(), first_base));
         self.logged
-            .splice(..0, entries.iter().filter_map(logged_of));
+            .retain(|(ownership, _)| truncation.precedes(*ownership));
     }
 
     /// Records below were deleted.
@@ -72,7 +85,7 @@ impl Promise {
             .map_or(Offset::ZERO, |it| it.durable_offset);
         self.logged
             .iter()
-            .fold(known, |durable, entry| match entry {
+            .fold(known, |durable, (_, entry)| match entry {
                 Logged::Inline { end, .. } | Logged::Flushed { end } => durable.max(*end),
                 Logged::Cut { end } => *end,
             })
@@ -80,11 +93,13 @@ impl Promise {
 
     /// How far records can be read, where the segments end at `end`: the commit log has more.
     pub fn covered(&self, end: Offset) -> Offset {
-        self.logged.iter().fold(end, |covered, entry| match entry {
-            Logged::Inline { from, end } if *from <= covered => covered.max(*end),
-            Logged::Inline { .. } | Logged::Flushed { .. } => covered,
-            Logged::Cut { end } => covered.min(*end),
-        })
+        self.logged
+            .iter()
+            .fold(end, |covered, (_, entry)| match entry {
+                Logged::Inline { from, end } if *from <= covered => covered.max(*end),
+                Logged::Inline { .. } | Logged::Flushed { .. } => covered,
+                Logged::Cut { end } => covered.min(*end),
+            })
     }
 
     /// The records that are gone where there is no segment at all.

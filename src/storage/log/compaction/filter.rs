@@ -45,10 +45,19 @@ pub(super) struct Rewriting<'a> {
     pub over: HashSet<Offset>,
     /// A batch could not be decoded and stays whole. Any later tombstone may be for one of its keys.
     keeps_tombstones: bool,
+    /// Tombstones and markers expire only below it.
+    removable_below: Offset,
+    /// Above the last one that has expired.
+    pub dropped_below: Offset,
 }
 
 impl<'a> Rewriting<'a> {
-    pub(super) fn new(keys: Keys, kept_ends: &'a HashSet<Offset>, markers: Markers) -> Self {
+    pub(super) fn new(
+        keys: Keys,
+        kept_ends: &'a HashSet<Offset>,
+        markers: Markers,
+        removable_below: Offset,
+    ) -> Self {
         Self {
             keys: Arc::new(keys),
             kept_ends,
@@ -57,6 +66,8 @@ impl<'a> Rewriting<'a> {
             writers: HashSet::new(),
             over: HashSet::new(),
             keeps_tombstones: false,
+            removable_below,
+            dropped_below: Offset::ZERO,
         }
     }
 
@@ -71,12 +82,18 @@ impl<'a> Rewriting<'a> {
         let Ok(header) = BatchHeader::parse(batch) else {
             return Remains::All;
         };
+        let is_removable = last_offset < self.removable_below;
         if header.attributes.is_control() {
             if self.writers.remove(&header.producer_id) {
                 return Remains::All;
             }
             self.over.insert(header.base_offset);
-            return compact_marker(batch, self.markers, is_needed).unwrap_or(Remains::All);
+            let remains = compact_marker(batch, self.markers, is_needed || !is_removable)
+                .unwrap_or(Remains::All);
+            if remains == Remains::Nothing {
+                self.dropped_below = last_offset.next();
+            }
+            return remains;
         }
         if header.attributes.is_transactional() {
             self.writers.insert(header.producer_id);
@@ -87,20 +104,34 @@ impl<'a> Rewriting<'a> {
         }
         let is_aborted = is_aborted(&header, &*log.derived.borrow());
         let keys = Arc::clone(&self.keys);
-        let markers = (!self.keeps_tombstones).then_some(self.markers);
+        let is_expired =
+            header.attributes.has_delete_horizon() && header.base_timestamp <= self.markers.now;
+        let markers =
+            (!self.keeps_tombstones && (is_removable || !is_expired)).then_some(self.markers);
+        let drops_tombstones = is_expired && markers.is_some();
         let remains = log.core.with_contents(batch, move |batch, contents| {
-            compact_contents(
-                batch,
-                contents,
-                markers,
-                is_needed,
-                |records| match is_aborted {
+            let mut has_dropped = false;
+            let remains = compact_contents(batch, contents, markers, is_needed, |records| {
+                let wanted = match is_aborted {
                     true => vec![false; records.len()],
                     false => keys.are_newest(records),
-                },
-            )
+                };
+                has_dropped |= drops_tombstones
+                    && records
+                        .iter()
+                        .zip(&wanted)
+                        .any(|(record, is_wanted)| *is_wanted && record.value.is_none());
+                wanted
+            })?;
+            Ok((remains, has_dropped))
         });
-        remains.await.unwrap_or_else(|error| {
+        let remains = remains.await.map(|(remains, has_dropped)| {
+            if has_dropped {
+                self.dropped_below = last_offset.next();
+            }
+            remains
+        });
+        remains.unwrap_or_else(|error| {
             if !std::mem::replace(&mut self.keeps_tombstones, true) {
                 tracing::warn!(dir = %log.dir.display(), offset = %header.base_offset, %error,
                     "compaction cannot decode a batch; it keeps the batch and all tombstones after it");

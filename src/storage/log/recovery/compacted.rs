@@ -7,10 +7,15 @@ use super::{Recovery, Start};
 use crate::base::Offset;
 use crate::io::disk::Disk;
 use crate::storage::derived::DerivedState;
+use crate::storage::dropped::{
+    DROPPED_BELOW, NEXT_DROPPED_BELOW, decode_dropped_below, encode_dropped_below,
+};
 use crate::storage::error::OpenError;
 use crate::storage::log::scan::{Found, Scanner};
 use crate::storage::log::segment::Segment;
-use crate::storage::partition_files::{COMPACTION_CHECKPOINT, decode_compaction_mark};
+use crate::storage::partition_files::{
+    COMPACTION_CHECKPOINT, decode_compaction_mark, replace_file,
+};
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// Puts the file in its place that was complete, removes the one that was not, and learns below which
@@ -19,6 +24,16 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let disk = &self.core.disk;
         for name in std::mem::take(&mut self.folder.unfinished) {
             self.io(disk.remove_file(&self.dir.join(name)).await)?;
+        }
+        if self.folder.has_next_dropped_below {
+            let next = self.dir.join(NEXT_DROPPED_BELOW);
+            if self.folder.replacements.is_empty() {
+                self.io(disk.remove_file(&next).await)?;
+            } else {
+                self.io(disk.rename(&next, &self.dir.join(DROPPED_BELOW)).await)?;
+                self.folder.has_dropped_below = true;
+            }
+            self.io(disk.sync_dir(self.dir).await)?;
         }
         for (replacement, size_bytes) in std::mem::take(&mut self.folder.replacements) {
             let range = replacement.base..replacement.end;
@@ -47,6 +62,24 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
         }
         Ok(())
+    }
+
+    /// Reads `dropped-below`. It is beyond the log's end if a crash took the copied batches that it was raised for.
+    pub(super) async fn dropped_below(&self, log_end: Offset) -> Result<Offset, OpenError> {
+        if !self.folder.has_dropped_below {
+            return Ok(Offset::ZERO);
+        }
+        let (disk, path) = (&self.core.disk, self.dir.join(DROPPED_BELOW));
+        let offset = match decode_dropped_below(&self.io(disk.read_file(&path).await)?) {
+            Ok(offset) if offset <= log_end => return Ok(offset),
+            Ok(_) => log_end,
+            Err(reason) => {
+                tracing::warn!(file = %path.display(), %reason, "the file is damaged; assuming that tombstones may be missing from all compacted segments");
+                self.compaction.gaps_below
+            }
+        };
+        self.io(replace_file(disk, self.dir, DROPPED_BELOW, &encode_dropped_below(offset)).await)?;
+        Ok(offset)
     }
 
     /// The snapshot may be older than the last compaction, and know aborted transactions whose markers are gone.

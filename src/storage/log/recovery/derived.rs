@@ -48,8 +48,18 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 .get(nth + 1)
                 .map_or(start.segment_base, |next| next.base);
             if end > from {
-                self.replay(segment, 0, segment.size_bytes.get(), from)
-                    .await?;
+                let whole = Start {
+                    segment_base: segment.base,
+                    position: segment.size_bytes.get(),
+                    offset: end,
+                };
+                // The segment before a cut has just got its index, and may be large.
+                let index = match self.truncation {
+                    Some(it) if it.end == end => self.saved_index(segment, whole).await,
+                    _ => None,
+                };
+                let position = index.map_or(0, |index| index.position_at_or_before(from));
+                self.replay(segment, position, whole.position, from).await?;
             }
         }
         if let Some(segment) = first

@@ -1,0 +1,249 @@
+//! Copies stored batches from a leader's log to a follower's.
+//!
+//! A follower fills each gap that compaction left on the leader with empty batches, one for each leader epoch in
+//! it. So its offsets are contiguous, as recovery requires outside of compacted segments, and its batches tell
+//! all epochs. Its own compaction removes them.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Partition, SharedFile, read_error};
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::io::disk::{Disk, Extent};
+use crate::partition::PartitionError;
+use crate::partition::replayed::TransactionChange;
+use crate::protocol::compaction::gap_filler;
+use crate::storage::{AppendBatch, BatchView};
+
+/// What a follower must know of the log that batches were read from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CopySource {
+    /// See [`Partition::dropped_below`].
+    pub dropped_below: Offset,
+    /// Offsets may be missing below this one.
+    pub gaps_below: Offset,
+    /// The epochs that begin in the compacted part of the range that was read, ascending.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl<D: Disk> Partition<D> {
+    /// Whole stored batches from the one that contains `from`, unflushed ones too. At least one below the LEO.
+    pub(crate) async fn read_for_copy(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<(Vec<Extent<SharedFile<D>>>, CopySource), PartitionError> {
+        loop {
+            let dropped_below = self.dropped_below();
+            let found = self
+                .log
+                .read(from, bytes_max as u64, self.log_end(), true)
+                .await
+                .map_err(read_error)?;
+            if self.dropped_below() != dropped_below {
+                continue; // the batches may be from before or after that compaction
+            }
+            let gaps_below = self.log.gaps_below();
+            let epochs = self
+                .replayed
+                .borrow()
+                .epochs
+                .beginning_in(from, found.end.min(gaps_below))
+                .to_vec();
+            return Ok((
+                found.extents,
+                CopySource {
+                    dropped_below,
+                    gaps_below,
+                    epochs,
+                },
+            ));
+        }
+    }
+
+    /// Verifies the batches and appends them unchanged, in memory. After an error a prefix may be appended.
+    pub(crate) async fn append_copied(
+        &self,
+        mut batches: Bytes,
+        source: &CopySource,
+        leader_epoch: LeaderEpoch,
+        now: TimestampMs,
+    ) -> Result<(), PartitionError> {
+        let from = self.log_end();
+        if let Ok(first) = BatchView::header(&batches)
+            && first.base_offset() < self.log_end()
+            && first.records_count() > 0
+            && self.is_empty()
+        {
+            let len = self.check_copied(&batches, leader_epoch)?.len();
+            let start = self.log_start();
+            Box::pin(self.reset_with(
+                start,
+                self.epoch_before(start),
+                Some(batches.split_to(len)),
+                now,
+            ))
+            .await
+            .map_err(storage_error)?;
+        }
+        if source.dropped_below > from {
+            self.inherit_dropped_below(&batches, source).await?;
+        }
+        while !batches.is_empty() {
+            let batch = self.check_copied(&batches, leader_epoch)?;
+            let (base, end) = (batch.base_offset(), self.log_end());
+            if base > end {
+                self.fill_gap(&batch, source, now)?;
+            }
+            let is_overlapping_filler = base < end && batch.records_count() == 0;
+            let (epoch, next, len) = (
+                batch.leader_epoch(),
+                batch.last_offset().next(),
+                batch.len(),
+            );
+            let bytes = batches.split_to(len);
+            match is_overlapping_filler {
+                true => self.fill_until(next, epoch, now)?,
+                false => self.place_copied(&bytes, now)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Above the highest tombstone or marker that this log lacks. A replica that ends below it may have records
+    /// whose deletion it would never copy.
+    pub(crate) fn dropped_below(&self) -> Offset {
+        self.log.dropped_below().min(self.log_end())
+    }
+
+    /// Only as far as the batches go: what follows may come from another leader.
+    async fn inherit_dropped_below(
+        &self,
+        mut batches: &[u8],
+        source: &CopySource,
+    ) -> Result<(), PartitionError> {
+        let mut end = self.log_end();
+
+        while let Ok(batch) = BatchView::header(batches) {
+            end = end.max(batch.last_offset().next());
+            batches = batches.get(batch.len()..).unwrap_or_default();
+        }
+        self.log
+            .raise_dropped_below(source.dropped_below.min(end))
+            .await
+            .map_err(storage_error)
+    }
+
+    fn check_copied<'a>(
+        &self,
+        batches: &'a [u8],
+        leader_epoch: LeaderEpoch,
+    ) -> Result<BatchView<'a>, PartitionError> {
+        let end = self.log_end();
+        let refused = |reason: String| {
+            storage_error(format!(
+                "the leader's batch for offset {end} is refused: {reason}"
+            ))
+        };
+        let batch = BatchView::whole(batches).map_err(|fault| refused(fault.to_string()))?;
+        let (base, last) = (batch.base_offset(), batch.last_offset());
+        if base < Offset::ZERO || !(end..Offset(i64::MAX)).contains(&last) {
+            return Err(refused(format!("it has offsets {base} to {last}")));
+        }
+        let (epoch, lowest) = (
+            batch.leader_epoch(),
+            self.epoch_before(end).max(LeaderEpoch(0)),
+        );
+        if !(lowest..=leader_epoch).contains(&epoch) {
+            return Err(refused(format!(
+                "its leader epoch {epoch} is not between {lowest} and {leader_epoch}"
+            )));
+        }
+        Ok(batch)
+    }
+
+    fn fill_gap(
+        &self,
+        next: &BatchView<'_>,
+        source: &CopySource,
+        now: TimestampMs,
+    ) -> Result<(), PartitionError> {
+        let gap = self.log_end()..next.base_offset();
+        if gap.end > source.gaps_below {
+            return Err(storage_error(format!(
+                "the leader's batches go on at {} instead of {}, and it has not compacted there",
+                gap.end, gap.start
+            )));
+        }
+        let mut epoch = self.epoch_before(gap.start);
+        let first = source
+            .epochs
+            .partition_point(|(_, start)| *start < gap.start);
+        for (later, start) in source.epochs[first..]
+            .iter()
+            .take_while(|(_, start)| *start < gap.end)
+        {
+            if !(epoch..=next.leader_epoch()).contains(later) {
+                return Err(storage_error(format!(
+                    "the leader's epoch {later} at offset {start} is out of order"
+                )));
+            }
+            self.fill_until(*start, epoch, now)?;
+            epoch = *later;
+        }
+        self.fill_until(gap.end, epoch, now)
+    }
+
+    fn fill_until(
+        &self,
+        end: Offset,
+        epoch: LeaderEpoch,
+        now: TimestampMs,
+    ) -> Result<(), PartitionError> {
+        let base = self.log_end();
+        if end <= base {
+            return Ok(());
+        }
+        let delta = i32::try_from(end.0 - base.0 - 1).map_err(|_| {
+            storage_error(format!(
+                "the leader's gap from {base} to {end} is larger than a segment"
+            ))
+        })?;
+        self.place_copied(&gap_filler(base, delta, epoch.max(LeaderEpoch(0))), now)
+    }
+
+    fn place_copied(&self, bytes: &Bytes, now: TimestampMs) -> Result<(), PartitionError> {
+        let batch = BatchView::header(bytes).map_err(storage_error)?;
+        let (base_offset, last_offset, leader_epoch) = (
+            batch.base_offset(),
+            batch.last_offset(),
+            batch.leader_epoch(),
+        );
+        let appended = AppendBatch {
+            bytes: bytes.clone(),
+            base_offset,
+            last_offset,
+            max_timestamp: batch.max_timestamp(),
+            leader_epoch,
+        };
+        self.log
+            .append_any_size(appended, now)
+            .map_err(storage_error)?;
+        let (mut replayed, mut state) = (self.replayed.borrow_mut(), self.state.borrow_mut());
+        state.appended(last_offset.next());
+        replayed.epochs.truncate_from_end(base_offset);
+        replayed.epochs.assign(leader_epoch, base_offset);
+        match replayed.apply(&batch, now) {
+            Some(TransactionChange::Began) => state.transaction_began(base_offset),
+            Some(TransactionChange::Ended { first_offset }) => {
+                state.transaction_ended(first_offset, base_offset)
+            }
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+fn storage_error(error: impl ToString) -> PartitionError {
+    PartitionError::Storage(error.to_string())
+}

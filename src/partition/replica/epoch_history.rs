@@ -1,0 +1,89 @@
+//! A replica's leader epochs. Their file is written with checkpoints; recovery adds those of the batches that
+//! it scans.
+
+use std::io;
+
+use super::{Partition, bytes_of};
+use crate::base::{LeaderEpoch, Offset};
+use crate::io::disk::Disk;
+use crate::partition::LeaderEpochs;
+use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, place_file};
+use crate::storage::{BatchView, DerivedState};
+
+const READ_BYTES: u64 = 1 << 20;
+
+impl<D: Disk> Partition<D> {
+    /// The epoch of `offset - 1`, for an offset from the log start to the LEO; else unknown.
+    pub(crate) fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
+        let epoch = self.replayed.borrow().epochs.epoch_at(offset.plus(-1));
+        epoch
+            .filter(|_| (self.log_start()..=self.log_end()).contains(&offset))
+            .unwrap_or(LeaderEpoch::UNKNOWN)
+    }
+
+    /// Records from the LEO on are of this epoch.
+    pub(crate) fn begin_epoch(&self, epoch: LeaderEpoch) {
+        self.replayed
+            .borrow_mut()
+            .epochs
+            .assign(epoch, self.log.log_end_offset());
+    }
+
+    /// Makes the epochs and their file agree with a log that was just recovered.
+    pub(super) async fn recover_epochs(
+        &self,
+        disk: &D,
+        has_file: bool,
+        current: LeaderEpoch,
+    ) -> io::Result<()> {
+        let end = self.log_end();
+        if !has_file && end == Offset::ZERO {
+            // Most likely right, which spares the first checkpoint a flush for each new partition.
+            let mut expected = LeaderEpochs::new();
+            expected.assign(current, end);
+            let text = expected.encode();
+            place_file(
+                disk,
+                self.log.dir(),
+                LEADER_EPOCH_CHECKPOINT,
+                text.as_bytes(),
+            )
+            .await?;
+            self.replayed.borrow_mut().epochs_saved(&text);
+        } else if !has_file {
+            let epochs = self.epochs_of_batches().await?;
+            self.replayed.borrow_mut().epochs = epochs;
+        } else if self.epoch_before(end) > LeaderEpoch(0) {
+            // A killed process may have replaced the file without flushing its name.
+            disk.sync_dir(self.log.dir()).await?;
+        }
+        self.replayed.borrow_mut().epochs.truncate_from_end(end);
+        self.log.save_epochs().await
+    }
+
+    async fn epochs_of_batches(&self) -> io::Result<LeaderEpochs> {
+        let mut epochs = LeaderEpochs::new();
+        let (mut next, end) = (self.log_start(), self.log_end());
+        while next < end {
+            let from = next;
+            let found = self
+                .log
+                .read(from, READ_BYTES, end, true)
+                .await
+                .map_err(io::Error::other)?;
+            let bytes = bytes_of::<D>(found.extents).await?;
+            let mut rest = &bytes[..];
+            while let Ok(batch) = BatchView::header(rest) {
+                epochs.assign(batch.leader_epoch(), batch.base_offset());
+                next = batch.last_offset().next();
+                rest = rest.get(batch.len()..).unwrap_or_default();
+            }
+            if next <= from {
+                return Err(io::Error::other(format!(
+                    "no batch is found at offset {from}"
+                )));
+            }
+        }
+        Ok(epochs)
+    }
+}

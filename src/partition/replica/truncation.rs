@@ -1,0 +1,96 @@
+//! A follower's log is cut back to where it matches its leader's, or begins again.
+
+use std::io;
+
+use bytes::Bytes;
+
+use super::Partition;
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::io::disk::Disk;
+use crate::partition::LeaderEpochs;
+use crate::partition::replayed::Replayed;
+use crate::partition::state::LogRange;
+use crate::storage::BatchView;
+use crate::storage::log::Cut;
+
+impl<D: Disk> Partition<D> {
+    /// Removes the records from `end` on, durably. A batch that contains `end` goes whole. Must not be cancelled.
+    pub(crate) async fn truncate_to(&self, end: Offset, now: TimestampMs) -> io::Result<()> {
+        if end < self.log_start() {
+            let reason = format!(
+                "cannot truncate to {end}, below the log start {}",
+                self.log_start()
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+        }
+        if end >= self.log_end() {
+            return Ok(());
+        }
+        let cut = Cut::Prefix {
+            end,
+            epochs: self.replayed.borrow().epochs.entries().to_vec(),
+            keeps_extents: end < self.high_watermark(),
+        };
+        let blank = || self.replayed.borrow().without_producers(now);
+        self.log
+            .truncate(cut, blank, || self.follow_cut(end), now)
+            .await
+    }
+
+    /// Empties the log, which then begins at `start`, durably. Must not be cancelled.
+    pub(crate) async fn reset_to(
+        &self,
+        start: Offset,
+        epoch_before: LeaderEpoch,
+        now: TimestampMs,
+    ) -> io::Result<()> {
+        self.reset_with(start, epoch_before, None, now).await
+    }
+
+    pub(super) async fn reset_with(
+        &self,
+        start: Offset,
+        epoch_before: LeaderEpoch,
+        first_batch: Option<Bytes>,
+        now: TimestampMs,
+    ) -> io::Result<()> {
+        if !(0..i64::MAX).contains(&start.0) {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("a log cannot start at {start}"),
+            ));
+        }
+        let mut epochs = LeaderEpochs::new();
+        epochs.assign(epoch_before, start.plus(-1));
+        if let Some(Ok(batch)) = first_batch.as_deref().map(BatchView::header) {
+            epochs.assign(batch.leader_epoch(), batch.base_offset());
+        }
+        let cut = Cut::Reset {
+            start,
+            epochs: epochs.encode(),
+            first_batch,
+        };
+        self.log
+            .truncate(
+                cut,
+                || Replayed::new(epochs, now),
+                || self.follow_cut(Offset::ZERO),
+                now,
+            )
+            .await
+    }
+
+    fn follow_cut(&self, kept_below: Offset) {
+        let range = LogRange {
+            start: self.log.log_start_offset(),
+            end: self.log.log_end_offset(),
+        };
+        let mut replayed = self.replayed.borrow_mut();
+        replayed.epochs.truncate_from_end(range.end);
+        replayed.producers.forget_aborted_below(range.start);
+        let open = replayed.producers.transactions().open();
+        self.state
+            .borrow_mut()
+            .truncated(range, kept_below.min(range.end), open);
+    }
+}

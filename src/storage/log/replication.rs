@@ -1,0 +1,93 @@
+//! What a log keeps for replication beside its batches: leader epochs, and how far deletions are missing.
+
+use std::io;
+
+use super::{Log, LogIdentity, LogInner};
+use crate::base::Offset;
+use crate::io::disk::Disk;
+use crate::storage::PartitionCheckpoint;
+use crate::storage::derived::DerivedState;
+use crate::storage::dropped::{DROPPED_BELOW, encode_dropped_below};
+use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, replace_file};
+use crate::storage::truncation::{tag_checkpoint, tag_ownership};
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// `committed` tells below which offset no truncation is expected. Snapshots are kept for any cut above.
+    pub(crate) fn keep_snapshots_from(&self, committed: impl Fn() -> Offset + 'static) {
+        *self.inner.committed.borrow_mut() = Box::new(committed);
+    }
+
+    /// Compaction may have removed batches below this offset.
+    pub(crate) fn gaps_below(&self) -> Offset {
+        self.inner.state.borrow().compaction.gaps_below
+    }
+
+    /// Above the highest tombstone or marker that this log lacks.
+    pub(crate) fn dropped_below(&self) -> Offset {
+        self.inner.state.borrow().dropped_below
+    }
+
+    /// Durable when it resolves. The caller keeps the log from being moved, truncated or deleted meanwhile.
+    pub(crate) async fn raise_dropped_below(&self, offset: Offset) -> io::Result<()> {
+        let inner = &self.inner;
+        let _permit = inner.small_files.acquire(1).await;
+        if offset > self.dropped_below() {
+            replace_file(
+                &inner.core.disk,
+                &inner.dir,
+                DROPPED_BELOW,
+                &encode_dropped_below(offset),
+            )
+            .await?;
+            inner.state.borrow_mut().dropped_below = offset;
+        }
+        Ok(())
+    }
+
+    /// Brings the leader epochs' file up to date, if it is not. Due before anything keeps recovery from scanning
+    /// batches: a checkpoint, compaction, or the removal of segments.
+    pub(crate) async fn save_epochs(&self) -> io::Result<()> {
+        let inner = &self.inner;
+        let _permit = inner.small_files.acquire(1).await;
+        let (from, until) = {
+            let state = inner.state.borrow();
+            if state.is_closed() {
+                return Ok(()); // the folder may have another owner by now
+            }
+            (state.segments[0].base, state.log_end)
+        };
+        self.write_epochs(from, until).await
+    }
+
+    /// The caller holds `small_files`.
+    pub(super) async fn write_epochs(&self, from: Offset, until: Offset) -> io::Result<()> {
+        let inner = &self.inner;
+        let unsaved = inner.derived.borrow().unsaved_epochs(from, until);
+        if let Some(text) = unsaved {
+            replace_file(
+                &inner.core.disk,
+                &inner.dir,
+                LEADER_EPOCH_CHECKPOINT,
+                text.as_bytes(),
+            )
+            .await?;
+            inner.derived.borrow_mut().epochs_saved(&text);
+        }
+        Ok(())
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// The checkpoint as its core's file has it.
+    pub(super) fn tagged(&self, checkpoint: PartitionCheckpoint) -> PartitionCheckpoint {
+        tag_checkpoint(self.truncations.get(), checkpoint)
+    }
+
+    /// The identity that commit log entries carry.
+    pub(super) fn logged_identity(&self) -> LogIdentity {
+        LogIdentity {
+            ownership: tag_ownership(self.truncations.get(), self.identity.ownership),
+            ..self.identity
+        }
+    }
+}

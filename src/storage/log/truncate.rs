@@ -1,0 +1,176 @@
+//! Truncates or resets an open log: it is flushed, its files are changed as [`crate::storage::truncation`]
+//! describes, and the result of recovering them replaces its state in one step.
+//!
+//! Appends go to a new segment afterwards, so no position of a file ever holds two different batches.
+
+mod staging;
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_lite::future::yield_now;
+
+use super::moving::Draining;
+use super::{Log, LogEvents, LogInner, LogSetup};
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::io::disk::Disk;
+use crate::storage::derived::DerivedState;
+use crate::storage::truncation::{PENDING_TRUNCATION, finish_pending};
+
+const UNCOMMITTED_TRUNCATION: &str = "truncation.tmp";
+
+/// What is to be left of a log.
+pub(crate) enum Cut {
+    /// The batches below `end`. A batch with records on both sides goes whole.
+    Prefix {
+        end: Offset,
+        /// Where each epoch begins, for the empty batch that ends a log which is cut in a gap.
+        epochs: Vec<(LeaderEpoch, Offset)>,
+        /// Extents beyond `end` must stay readable: the segment is copied instead of being cut.
+        keeps_extents: bool,
+    },
+    /// Nothing: the log begins again at `start`.
+    Reset {
+        start: Offset,
+        /// The new contents of the leader epochs' file.
+        epochs: String,
+        /// A verified batch that begins below `start` and contains it.
+        first_batch: Option<Bytes>,
+    },
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// Cuts the log, durably. The derived state is rebuilt in the result of `blank`; `on_replaced` is called at
+    /// the moment when it and the new offsets take effect. Nobody may append meanwhile, and the future must not be
+    /// dropped while the log is in use.
+    ///
+    /// # Errors
+    /// The device is full and the log is as it was, or the device failed.
+    pub(crate) async fn truncate(
+        &self,
+        cut: Cut,
+        blank: impl FnOnce() -> S,
+        on_replaced: impl FnOnce(),
+        now: TimestampMs,
+    ) -> io::Result<()> {
+        let inner = &self.inner;
+        let _truncating = inner.truncating.acquire(1).await;
+        let _segments = self.keep_segments().await;
+        self.drain().await?;
+        let _checkpointing = inner.checkpointing.acquire(1).await;
+        self.save_epochs().await?;
+        let staged = async {
+            let truncation = self.stage(cut).await?;
+            let disk = &inner.core.disk;
+            disk.write_file(
+                &inner.dir.join(UNCOMMITTED_TRUNCATION),
+                &truncation.encode(),
+            )
+            .await?;
+            disk.sync_dir(&inner.dir).await?;
+            inner.core.sync_folder_entry(&inner.dir).await
+        };
+        if let Err(error) = staged.await {
+            // What is left goes with the next attempt or the next start.
+            let _ = self.remove_staged().await;
+            return Err(error);
+        }
+        // From here on the files no longer match the state: after a failure only a start can go on.
+        let recovered = self
+            .commit(blank(), now)
+            .await
+            .inspect_err(|error| inner.fail(error))?;
+        inner.take_state_of(&recovered.inner);
+        on_replaced();
+        let snapshot = inner.derived.borrow().encode_snapshot();
+        if let Err(error) = inner.save_snapshot(self.log_end_offset(), &snapshot).await {
+            tracing::warn!(dir = %inner.dir.display(), %error, "cannot save a producer snapshot after a truncation; the next start replays more");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_truncating(&self) -> bool {
+        self.inner.is_truncating()
+    }
+
+    /// Afterwards the log needs nothing of any commit log, and none of its tasks runs.
+    async fn drain(&self) -> io::Result<()> {
+        let inner = &self.inner;
+        let _draining = Draining::begin(inner);
+        self.flush_through(self.log_end_offset())
+            .await
+            .map_err(io::Error::other)?;
+        inner.wait_for(|state| state.is_idle()).await?;
+        inner
+            .state
+            .borrow()
+            .check_condition()
+            .map_err(io::Error::other)
+    }
+
+    async fn commit(&self, blank: S, now: TimestampMs) -> io::Result<Self> {
+        let LogInner {
+            core, dir, state, ..
+        } = &*self.inner;
+        let segments = state.borrow().segments.clone();
+        for segment in segments {
+            segment.doom().await;
+            // A reader may be rebuilding its index.
+            while segment.is_saving.get() {
+                yield_now().await;
+            }
+        }
+        core.disk
+            .rename(
+                &dir.join(UNCOMMITTED_TRUNCATION),
+                &dir.join(PENDING_TRUNCATION),
+            )
+            .await?;
+        finish_pending(&core.disk, dir).await?;
+        let setup = LogSetup {
+            identity: self.identity(),
+            dir: dir.clone(),
+            config: self.config(),
+            checkpoint: None,
+            logged: Vec::new(),
+            derived: Rc::new(RefCell::new(blank)),
+            events: LogEvents::default(),
+        };
+        Self::open(Rc::clone(core), setup, now)
+            .await
+            .map_err(io::Error::other)
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    pub(super) fn is_truncating(&self) -> bool {
+        self.truncating.free() == 0
+    }
+
+    /// Whether a wait for `end` that began after so many truncations is for records that may be gone.
+    pub(super) fn was_cut(&self, truncations: u32, end: Offset) -> bool {
+        self.truncations.get() != truncations
+            || (truncations > 0 && end > self.state.borrow().log_end)
+    }
+
+    fn take_state_of(&self, recovered: &Self) {
+        self.state.swap(&recovered.state);
+        self.derived.swap(&recovered.derived);
+        self.truncations.set(recovered.truncations.get());
+        {
+            let (mut new, mut old) = (self.state.borrow_mut(), recovered.state.borrow_mut());
+            self.core.tail.release(old.tail.drain(..));
+            // These describe the log's tasks and its place in queues, not its records.
+            new.config = old.config.clone();
+            new.condition = old.condition.clone();
+            new.is_stirred = old.is_stirred;
+            new.writer_runs = old.writer_runs;
+            new.commit.is_waiting = old.commit.is_waiting;
+            new.commit.stale_acks = old.commit.stale_acks + old.commit.due_acks;
+        }
+        self.durable_waiters.wake_all();
+        self.progress_waiters.wake_all();
+    }
+}

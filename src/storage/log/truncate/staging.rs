@@ -1,0 +1,298 @@
+//! Plans a truncation and writes the files that it needs beside the old ones. The log does not change yet.
+
+use std::io;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+
+use super::Cut;
+use crate::base::{LeaderEpoch, Offset};
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::protocol::compaction::gap_filler;
+use crate::storage::aborted::encode_aborted;
+use crate::storage::dropped::{DROPPED_BELOW, encode_dropped_below};
+use crate::storage::index::SegmentIndex;
+use crate::storage::log::compaction::Output;
+use crate::storage::log::recovery::indexed;
+use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::log::segment::Segment;
+use crate::storage::names::{FileKind, file_name};
+use crate::storage::partition_files::{
+    COMPACTION_CHECKPOINT, CompactionMark, LEADER_EPOCH_CHECKPOINT, encode_compaction_mark,
+};
+use crate::storage::truncation::{COUNT_MAX, STAGED_SUFFIX, Truncation};
+use crate::storage::{BatchView, DerivedState, Log, ReadError};
+
+const COPIED_BYTES_AT_A_TIME: u64 = 256 << 10;
+
+/// The part of a segment below a cut.
+struct Kept {
+    size_bytes: u64,
+    /// Behind its last batch.
+    end: Offset,
+    index: SegmentIndex,
+    /// The cut lies inside a batch with records.
+    splits_batch: bool,
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    pub(super) async fn stage(&self, cut: Cut) -> io::Result<Truncation> {
+        let count = self.inner.truncations.get() + 1;
+        if count > COUNT_MAX {
+            return Err(io::Error::other(format!(
+                "the log was truncated {COUNT_MAX} times, which is the limit; stop the broker and move the partition's folder away, to copy it from another replica"
+            )));
+        }
+        self.remove_staged().await?;
+        let empty_at = |start| Truncation {
+            count,
+            log_start: start,
+            end: start,
+            kept_from: Offset::ZERO,
+            snapshots_from: Offset(i64::MAX),
+            last_base: Offset::UNKNOWN,
+            last_size_bytes: 0,
+        };
+        match cut {
+            Cut::Prefix {
+                end,
+                epochs,
+                keeps_extents,
+            } => {
+                let mut plan = Truncation {
+                    end,
+                    ..empty_at(self.log_start_offset())
+                };
+                self.stage_last_segment(&mut plan, &epochs, keeps_extents)
+                    .await?;
+                self.stage_snapshot(&mut plan).await?;
+                self.stage_marks(plan.end).await?;
+                Ok(plan)
+            }
+            Cut::Reset {
+                start,
+                epochs,
+                first_batch,
+            } => {
+                let mut plan = empty_at(start);
+                if let Some(batch) = first_batch {
+                    self.stage_first_batch(&mut plan, &batch).await?;
+                }
+                self.stage_file(LEADER_EPOCH_CHECKPOINT, epochs.as_bytes())
+                    .await?;
+                self.stage_marks(Offset::ZERO).await?;
+                Ok(plan)
+            }
+        }
+    }
+
+    pub(super) async fn remove_staged(&self) -> io::Result<()> {
+        let disk = &self.inner.core.disk;
+        let names = disk.list_dir(self.dir()).await?;
+        let staged = names.iter().filter(|name| name.ends_with(STAGED_SUFFIX));
+        disk.remove_files(staged.map(|name| self.dir().join(name)).collect())
+            .await
+    }
+
+    async fn stage_last_segment(
+        &self,
+        plan: &mut Truncation,
+        epochs: &[(LeaderEpoch, Offset)],
+        keeps_extents: bool,
+    ) -> io::Result<()> {
+        let (segment, mut kept) = loop {
+            let segment = self
+                .inner
+                .state
+                .borrow()
+                .segments
+                .iter()
+                .rfind(|it| it.base < plan.end)
+                .cloned();
+            let Some(segment) = segment else {
+                return Ok(());
+            };
+            let kept = self
+                .kept_below(&segment, plan.end)
+                .await
+                .map_err(io::Error::other)?;
+            if !kept.splits_batch || plan.end <= plan.log_start {
+                break (segment, kept);
+            }
+            plan.end = kept.end.max(plan.log_start);
+        };
+        let epoch = epochs
+            .iter()
+            .rfind(|(_, start)| *start < plan.end)
+            .map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
+        // Each segment ends with a batch, so that one which lost its end is noticed.
+        let filler = match kept.end < plan.end {
+            true => gap_filler(plan.end.plus(-1), 0, epoch),
+            false => Bytes::new(),
+        };
+        if let Ok(batch) = BatchView::header(&filler) {
+            kept.index.note(
+                indexed(&batch, kept.size_bytes),
+                self.config().index_interval_bytes,
+            );
+        }
+        if !filler.is_empty() || (keeps_extents && kept.size_bytes < segment.size_bytes.get()) {
+            self.stage_copy(&segment, kept.size_bytes, &filler).await?;
+        }
+        plan.last_base = segment.base;
+        plan.last_size_bytes = kept.size_bytes + filler.len() as u64;
+        self.stage_index(plan, kept.index).await
+    }
+
+    async fn kept_below(&self, segment: &Segment<D::File>, end: Offset) -> Result<Kept, ReadError> {
+        let inner = &self.inner;
+        let interval_bytes = self.config().index_interval_bytes;
+        inner.load_index(segment).await?;
+        let mut index = inner.ask_index(segment, SegmentIndex::clone);
+        index.cut(index.position_at_or_before(end.plus(-1)) + 1);
+        let mut kept = Kept {
+            size_bytes: index.rewind_to_last_entry(interval_bytes),
+            end: segment.base,
+            index,
+            splits_batch: false,
+        };
+        let open = inner.open_for_reading(segment).await?;
+        let mut scanner = Scanner::look(&open.file, segment.size_bytes.get());
+        while kept.end < end {
+            match inner.looked_at(segment, scanner.header_at(kept.size_bytes).await)? {
+                Found::Batch(batch) if batch.last_offset() < end => {
+                    kept.index
+                        .note(indexed(&batch, kept.size_bytes), interval_bytes);
+                    kept.size_bytes += batch.len() as u64;
+                    kept.end = batch.last_offset().next();
+                }
+                Found::Batch(batch) => {
+                    kept.splits_batch = batch.base_offset() < end && batch.records_count() > 0;
+                    break;
+                }
+                Found::End => break,
+                Found::Bad(fault) => {
+                    return Err(ReadError::Corrupt {
+                        file: inner.segment_path(segment),
+                        position: kept.size_bytes,
+                        reason: fault.to_string(),
+                    });
+                }
+            }
+        }
+        Ok(kept)
+    }
+
+    async fn stage_copy(
+        &self,
+        segment: &Segment<D::File>,
+        size_bytes: u64,
+        suffix: &[u8],
+    ) -> io::Result<()> {
+        let inner = &self.inner;
+        if !inner.core.has_room(self.dir(), size_bytes).await {
+            let reason =
+                format!("a truncation must copy {size_bytes} bytes of a segment; free some space");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+        }
+        let source = inner
+            .open_for_reading(segment)
+            .await
+            .map_err(io::Error::other)?;
+        let path = self.staged_path(&segment.file_name(FileKind::Log));
+        let file = inner.core.disk.open(&path, OpenMode::Create).await?;
+        let mut output = Output::new(&file);
+        while output.position() < size_bytes {
+            let len = (size_bytes - output.position()).min(COPIED_BYTES_AT_A_TIME) as usize;
+            let bytes = source.file.read_at(output.position(), len).await?;
+            output
+                .put(bytes.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?)
+                .await?;
+        }
+        output.put(suffix).await?;
+        output.finish().await.map(drop)
+    }
+
+    async fn stage_first_batch(&self, plan: &mut Truncation, bytes: &[u8]) -> io::Result<()> {
+        let batch = BatchView::header(bytes).map_err(io::Error::other)?;
+        plan.kept_from = batch.base_offset();
+        plan.last_base = batch.base_offset();
+        plan.last_size_bytes = bytes.len() as u64;
+        plan.end = batch.last_offset().next();
+        self.stage_file(&file_name(plan.last_base, FileKind::Log), bytes)
+            .await?;
+        let mut index = SegmentIndex::new(plan.last_base);
+        index.note(indexed(&batch, 0), self.config().index_interval_bytes);
+        self.stage_index(plan, index).await
+    }
+
+    async fn stage_index(&self, plan: &Truncation, mut index: SegmentIndex) -> io::Result<()> {
+        let name = |kind| file_name(plan.last_base, kind);
+        index.note_time();
+        self.stage_file(
+            &name(FileKind::OffsetIndex),
+            &index.encode_offsets(plan.last_size_bytes),
+        )
+        .await?;
+        self.stage_file(&name(FileKind::TimeIndex), &index.encode_times(plan.end))
+            .await?;
+        // Recovery would write this one, but too late to report a full device.
+        let aborted = self
+            .inner
+            .derived
+            .borrow()
+            .aborted(plan.last_base, plan.end);
+        if !aborted.is_empty() {
+            self.stage_file(&name(FileKind::TransactionIndex), &encode_aborted(&aborted))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the last checkpoint's snapshot, which usually leaves little to replay.
+    async fn stage_snapshot(&self, plan: &mut Truncation) -> io::Result<()> {
+        // An older one may have a transaction open whose marker is gone.
+        plan.snapshots_from = self.dropped_below().min(plan.end);
+        let embedded = self.inner.state.borrow().last_checkpoint.snapshot.clone();
+        match embedded.filter(|(offset, _)| (plan.snapshots_from..=plan.end).contains(offset)) {
+            Some((offset, bytes)) => {
+                self.stage_file(&file_name(offset, FileKind::Snapshot), &bytes)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Lowers what compaction has recorded to `end`.
+    async fn stage_marks(&self, end: Offset) -> io::Result<()> {
+        let mark = self.inner.state.borrow().compaction;
+        let lowered = CompactionMark {
+            gaps_below: mark.gaps_below.min(end),
+            dirty_from: mark.dirty_from.min(end),
+        };
+        if lowered != mark {
+            self.stage_file(
+                COMPACTION_CHECKPOINT,
+                encode_compaction_mark(lowered).as_bytes(),
+            )
+            .await?;
+        }
+        if self.dropped_below() > end {
+            self.stage_file(DROPPED_BELOW, &encode_dropped_below(end))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn stage_file(&self, name: &str, contents: &[u8]) -> io::Result<()> {
+        self.inner
+            .core
+            .disk
+            .write_file(&self.staged_path(name), contents)
+            .await
+    }
+
+    fn staged_path(&self, name: &str) -> PathBuf {
+        self.dir().join(format!("{name}{STAGED_SUFFIX}"))
+    }
+}

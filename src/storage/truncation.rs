@@ -1,0 +1,192 @@
+//! The files that make a truncation or a reset of a log atomic, and that fence what was written before it.
+//!
+//! | step | what a start does after it |
+//! |---|---|
+//! | each new file is written as `NAME.staged` | removes them |
+//! | `truncation.pending` is written | does the rest |
+//! | old files are removed or cut, staged ones renamed, and an empty segment is made at the cut | repeats that |
+//! | `truncation.pending` is renamed to `truncation` | ignores older commit log entries and checkpoints |
+//!
+//! Entries and checkpoints carry the number of truncations that their log had seen. That number belongs to the
+//! partition's folder, so it does not depend on cores or runs.
+//!
+//! ```text
+//! "RMTR"  u32 version  u32 CRC-32C of all that follows
+//! u32 count  i64 log start  i64 end  i64 kept from  i64 snapshots from  i64 last base  u64 last size
+//! ```
+
+use std::io;
+use std::path::Path;
+
+use bytes::{Buf, BufMut};
+
+use super::PartitionCheckpoint;
+use super::framing::{frame, unframe};
+use super::names::{FileKind, file_name, parse_file_name};
+use crate::base::{FilePosition, Offset};
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+
+pub(crate) const TRUNCATION: &str = "truncation";
+pub(crate) const PENDING_TRUNCATION: &str = "truncation.pending";
+pub(crate) const STAGED_SUFFIX: &str = ".staged";
+const MAGIC: &[u8; 4] = b"RMTR";
+/// In the ownership of a commit log entry, the count lies above the generation and the moves.
+const COUNT_SHIFT: u32 = 40;
+pub(super) const COUNT_MAX: u32 = (1 << (u64::BITS - COUNT_SHIFT)) - 1;
+
+/// The last truncation or reset of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Truncation {
+    /// How many the log has had, with this one.
+    pub count: u32,
+    pub log_start: Offset,
+    /// A new segment begins here.
+    pub end: Offset,
+    /// Segments with a lower base are removed.
+    pub kept_from: Offset,
+    /// Snapshots at a lower offset are removed.
+    pub snapshots_from: Offset,
+    /// Of the last segment that is kept; -1 without one.
+    pub last_base: Offset,
+    pub last_size_bytes: u64,
+}
+
+impl Truncation {
+    pub fn encode(&self) -> Vec<u8> {
+        let mut body = Vec::new();
+        body.put_u32(self.count);
+        for offset in [
+            self.log_start,
+            self.end,
+            self.kept_from,
+            self.snapshots_from,
+            self.last_base,
+        ] {
+            body.put_i64(offset.0);
+        }
+        body.put_u64(self.last_size_bytes);
+        frame(MAGIC, &body)
+    }
+
+    pub fn decode(file: &[u8]) -> Result<Self, String> {
+        let mut body = unframe(MAGIC, file)?;
+        if body.len() != 52 {
+            return Err("it has the wrong size".to_owned());
+        }
+        let it = Self {
+            count: body.get_u32(),
+            log_start: Offset(body.get_i64()),
+            end: Offset(body.get_i64()),
+            kept_from: Offset(body.get_i64()),
+            snapshots_from: Offset(body.get_i64()),
+            last_base: Offset(body.get_i64()),
+            last_size_bytes: body.get_u64(),
+        };
+        let is_valid = it.count <= COUNT_MAX && (Offset::ZERO..=it.end).contains(&it.log_start);
+        is_valid
+            .then_some(it)
+            .ok_or_else(|| "its numbers are out of range".to_owned())
+    }
+
+    pub async fn read<D: Disk>(disk: &D, dir: &Path, name: &str) -> io::Result<Self> {
+        // A killed process may have left a name that is not durable, and it is acted upon now.
+        disk.sync_dir(dir).await?;
+        Self::decode(&disk.read_file(&dir.join(name)).await?).map_err(|reason| {
+            let text = format!("the file `{name}` is damaged: {reason}. Stop the broker and move the partition's folder away, to copy it from another replica");
+            io::Error::new(io::ErrorKind::InvalidData, text)
+        })
+    }
+
+    /// Whether an entry with this ownership was logged after this truncation.
+    pub fn precedes(&self, ownership: u64) -> bool {
+        ownership >> COUNT_SHIFT >= u64::from(self.count)
+    }
+
+    /// Where recovery begins: at the core's checkpoint if that was made after this truncation, else at the cut.
+    pub fn checkpoint(
+        &self,
+        saved: Option<PartitionCheckpoint>,
+        first_base: Option<Offset>,
+    ) -> PartitionCheckpoint {
+        match saved.map(untag_checkpoint) {
+            Some((count, checkpoint)) if count >= self.count => checkpoint,
+            _ => PartitionCheckpoint {
+                // A checkpoint that allowed segments to be removed may have been damaged.
+                log_start: self.log_start.max(first_base.unwrap_or_default()),
+                durable_offset: self.end,
+                segment_base: self.end,
+                position: FilePosition(0),
+                flushed_offset: self.end,
+                snapshot: None,
+            },
+        }
+    }
+
+    fn removes(&self, name: &str) -> bool {
+        parse_file_name(name).is_some_and(|(offset, kind)| match kind {
+            FileKind::Snapshot => !(self.snapshots_from..=self.end).contains(&offset),
+            FileKind::TransactionIndex
+            | FileKind::Log
+            | FileKind::OffsetIndex
+            | FileKind::TimeIndex => !(self.kept_from..=self.last_base).contains(&offset),
+        })
+    }
+}
+
+/// Carries out the pending truncation. Durable when it resolves; may be repeated until then.
+pub(crate) async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
+    let truncation = Truncation::read(disk, dir, PENDING_TRUNCATION).await?;
+    let names = disk.list_dir(dir).await?;
+    let removed = names.iter().filter(|name| truncation.removes(name));
+    disk.remove_files(removed.map(|name| dir.join(name)).collect())
+        .await?;
+    for name in &names {
+        if let Some(target) = name.strip_suffix(STAGED_SUFFIX) {
+            disk.rename(&dir.join(name), &dir.join(target)).await?;
+        }
+    }
+    let segment = |base| dir.join(file_name(base, FileKind::Log));
+    if truncation.last_base >= Offset::ZERO {
+        let file = disk
+            .open(&segment(truncation.last_base), OpenMode::Existing)
+            .await?;
+        file.truncate(truncation.last_size_bytes).await?;
+        file.sync_data().await?;
+    }
+    disk.write_file(&segment(truncation.end), &[]).await?;
+    disk.sync_dir(dir).await?;
+    disk.rename(&dir.join(PENDING_TRUNCATION), &dir.join(TRUNCATION))
+        .await?;
+    disk.sync_dir(dir).await
+}
+
+/// The ownership in the commit log entries of a log that was truncated `count` times.
+pub(super) fn tag_ownership(count: u32, ownership: u64) -> u64 {
+    (u64::from(count) << COUNT_SHIFT) | ownership
+}
+
+/// Puts the magic and the count before the embedded snapshot, whose offset is -1 if there is none. The
+/// checkpoint of a log that was never truncated stays as it is.
+pub(super) fn tag_checkpoint(
+    count: u32,
+    mut checkpoint: PartitionCheckpoint,
+) -> PartitionCheckpoint {
+    if count > 0 {
+        let (offset, bytes) = checkpoint.snapshot.unwrap_or((Offset::UNKNOWN, Vec::new()));
+        checkpoint.snapshot = Some((offset, [&MAGIC[..], &count.to_be_bytes(), &bytes].concat()));
+    }
+    checkpoint
+}
+
+pub(super) fn untag_checkpoint(mut checkpoint: PartitionCheckpoint) -> (u32, PartitionCheckpoint) {
+    let mut count = 0;
+    if let Some((offset, bytes)) = &checkpoint.snapshot
+        && let Some((tag, rest)) = bytes
+            .strip_prefix(MAGIC)
+            .and_then(<[u8]>::split_first_chunk)
+    {
+        count = u32::from_be_bytes(*tag);
+        checkpoint.snapshot = (*offset >= Offset::ZERO).then(|| (*offset, rest.to_vec()));
+    }
+    (count, checkpoint)
+}
