@@ -26,4 +26,6 @@ pub mod broker;
 pub mod admin;
 pub mod client;
 
+mod node;
+
 pub mod cli;

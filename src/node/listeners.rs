@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 
 use tracing::info;
 
-use super::resolve;
-use crate::cli::Failure;
+use super::{NodeError, resolve};
 use crate::config::listeners::ClientListener;
 use crate::config::network::NetworkLimits;
 use crate::config::{BrokerConfig, Endpoint};
@@ -24,7 +23,7 @@ pub(super) struct Listeners {
 /// The listeners with the addresses to bind. Blocks to resolve host names.
 pub(super) fn resolve_all(
     config: &BrokerConfig,
-) -> Result<Vec<(SocketAddr, ClientListener)>, Failure> {
+) -> Result<Vec<(SocketAddr, ClientListener)>, NodeError> {
     let listeners = config.client_listeners().into_iter();
     listeners
         .map(|listener| Ok((resolve(&listener.bind, "listeners")?, listener)))
@@ -36,7 +35,7 @@ impl Listeners {
         config: &BrokerConfig,
         resolved: Vec<(SocketAddr, ClientListener)>,
         shard_count: usize,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, NodeError> {
         let limits = NetworkLimits::from_settings(&config.settings);
         let mut all = Self::default();
         for (address, listener) in resolved {
@@ -69,8 +68,8 @@ impl Listeners {
     }
 }
 
-pub(super) fn cannot_listen(address: SocketAddr, option: &str, error: std::io::Error) -> Failure {
-    Failure::run(format!(
+pub(super) fn cannot_listen(address: SocketAddr, option: &str, error: std::io::Error) -> NodeError {
+    NodeError::run(format!(
         "cannot listen on {address}: {error}; stop what uses it, or choose another with {option}"
     ))
 }
