@@ -115,7 +115,11 @@ impl Balancer {
         let mut are_all_there = true;
         for pinned in &config.pinned_partitions {
             let topic = image.topic(&pinned.topic);
-            let topic = topic.filter(|topic| topic.partition(pinned.partition).is_some());
+            let topic = topic.filter(|topic| {
+                topic
+                    .partition(pinned.partition)
+                    .is_some_and(|it| it.replicas.contains(&config.node_id))
+            });
             let shards = self.state.metrics().shards();
             let to = shards.iter().find(|shard| shard.core() == pinned.core);
             let Some(to) = to else {

@@ -11,6 +11,7 @@
 //! Deliberately absent: anything over HTTP that changes the broker.
 
 pub mod balancer;
+pub(crate) mod cluster;
 mod server;
 mod state;
 mod status;

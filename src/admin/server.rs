@@ -8,8 +8,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use serde::Serialize;
 use tokio::sync::watch;
 
+use super::cluster::ClusterStatus;
 use super::state::AdminState;
 use super::status::Status;
 use crate::observability::registry;
@@ -85,11 +87,26 @@ async fn readiness(State(state): State<AdminState>) -> Response {
 
 async fn metrics(State(state): State<AdminState>) -> Response {
     let headers = [(header::CONTENT_TYPE, registry::CONTENT_TYPE)];
-    (headers, state.metrics().render()).into_response()
+    let mut text = state.metrics().render();
+    if let Some(cluster) = state.cluster() {
+        cluster.append_metrics(&mut text);
+    }
+    (headers, text).into_response()
 }
 
-async fn status(State(state): State<AdminState>) -> Json<Status> {
-    Json(Status::of(&state))
+#[derive(Serialize)]
+struct StatusBody {
+    #[serde(flatten)]
+    node: Status,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<ClusterStatus>,
+}
+
+async fn status(State(state): State<AdminState>) -> Json<StatusBody> {
+    Json(StatusBody {
+        node: Status::of(&state),
+        cluster: state.cluster(),
+    })
 }
 
 #[cfg(test)]

@@ -7,10 +7,12 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::sync::Notify;
 
+use super::cluster::{ClusterStatus, QuorumSummary};
 use crate::base::{NodeId, ShardId, TimestampMs};
 use crate::cluster::{MetadataImage, shard_of};
 use crate::config::BrokerConfig;
 use crate::observability::{Health, MetricsRegistry};
+use crate::shard::ReplicaLag;
 use crate::shard::messages::PartitionKey;
 
 /// Moves that are remembered.
@@ -32,6 +34,9 @@ struct Inner {
     /// Rings when there is another image, or when clients are served.
     changed: Notify,
     moves: Mutex<Moves>,
+    /// `None` on a single node.
+    quorum: Mutex<Option<QuorumSummary>>,
+    replica_lag: Mutex<Vec<ReplicaLag>>,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +95,8 @@ impl AdminState {
             image: Mutex::new(Arc::new(MetadataImage::empty(cluster_id))),
             changed: Notify::new(),
             moves: Mutex::default(),
+            quorum: Mutex::default(),
+            replica_lag: Mutex::default(),
         }))
     }
 
@@ -122,6 +129,25 @@ impl AdminState {
         // One assignment: a panic elsewhere cannot have left half of it.
         *self.0.image.lock().unwrap_or_else(PoisonError::into_inner) = image;
         self.0.changed.notify_waiters();
+    }
+
+    pub(crate) fn set_quorum(&self, quorum: QuorumSummary) {
+        *lock(&self.0.quorum) = Some(quorum);
+    }
+
+    pub(crate) fn set_replica_lag(&self, lag: Vec<ReplicaLag>) {
+        *lock(&self.0.replica_lag) = lag;
+    }
+
+    /// `None` on a single node.
+    pub(super) fn cluster(&self) -> Option<ClusterStatus> {
+        let quorum = lock(&self.0.quorum).clone()?;
+        Some(ClusterStatus::new(
+            self.node_id(),
+            &self.image(),
+            quorum,
+            &lock(&self.0.replica_lag),
+        ))
     }
 
     /// Resolves when, after this call, there is another image or clients are served.
@@ -157,7 +183,7 @@ impl AdminState {
         self.0.moves.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn image(&self) -> Arc<MetadataImage> {
+    pub(crate) fn image(&self) -> Arc<MetadataImage> {
         let image = self.0.image.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(&image)
     }
@@ -169,4 +195,8 @@ impl AdminState {
     pub(super) fn node_id(&self) -> NodeId {
         self.0.node_id
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -108,7 +108,10 @@ impl Status {
 fn partition_counts(state: &AdminState, image: &MetadataImage, shard_count: usize) -> Vec<usize> {
     let mut counts = vec![0; shard_count];
     for topic in image.topics() {
-        for index in 0..topic.partitions.len() {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            if !partition.replicas.contains(&state.node_id()) {
+                continue;
+            }
             let owner = state.owner_of(PartitionKey {
                 topic_id: topic.id,
                 partition: i32::try_from(index).unwrap_or(i32::MAX),

@@ -86,10 +86,9 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
         "no coordinator is available",
     );
     let topic = broker.internal_topic(topic).await.ok_or(unavailable)?;
-    let image = broker.image();
     let partition = topic.partition(partition_of_group(key, topic.partitions.len()));
-    let leader = partition.and_then(|partition| image.broker(partition.leader));
-    Ok(broker.as_advertised(leader.ok_or(unavailable)?))
+    let leader = partition.and_then(|partition| broker.view().live_broker(partition.leader));
+    leader.ok_or(unavailable)
 }
 
 pub async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {

@@ -19,9 +19,12 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, text};
+use super::view::ClusterView;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::controller::validate_topic_name;
+use crate::cluster::image::NO_LEADER;
 use crate::cluster::{PartitionImage, TopicImage};
+use crate::shard::messages::PartitionKey;
 
 /// The bits of operations on a topic that the anonymous principal may do without an authorizer:
 /// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS (KIP-430).
@@ -34,10 +37,14 @@ const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 
 const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -> MetadataResponse {
-    let image = broker.image();
+    let view = broker.view();
     let asked_operations = request.include_topic_authorized_operations;
     let topics = match wanted_topics(version, request.topics) {
-        None => image.topics().map(known_topic).collect(),
+        None => view
+            .image
+            .topics()
+            .map(|topic| known_topic(&view, version, topic))
+            .collect(),
         Some(wanted) => {
             // Before version 4 the field did not exist and creation was implied.
             let create = version < 4 || request.allow_auto_topic_creation;
@@ -59,7 +66,7 @@ pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -
             topic.with_topic_authorized_operations(operations)
         })
         .collect();
-    let image = broker.image();
+    let view = broker.view();
     let cluster_operations = if request.include_cluster_authorized_operations {
         CLUSTER_OPERATIONS
     } else {
@@ -67,9 +74,8 @@ pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -
     };
     MetadataResponse::default()
         .with_brokers(
-            image
-                .brokers()
-                .map(|node| broker.as_advertised(node))
+            view.brokers()
+                .filter(|node| !node.fenced)
                 .map(|node| {
                     MetadataResponseBroker::default()
                         .with_node_id(BrokerId(node.id.0))
@@ -79,8 +85,8 @@ pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -
                 })
                 .collect(),
         )
-        .with_cluster_id(Some(text(image.cluster_id())))
-        .with_controller_id(BrokerId(broker.node_id().0))
+        .with_cluster_id(Some(text(view.image.cluster_id())))
+        .with_controller_id(BrokerId(view.admin_broker(broker.node_id()).0))
         .with_topics(topics)
         .with_cluster_authorized_operations(cluster_operations)
 }
@@ -107,7 +113,7 @@ async fn describe_wanted(
     wanted: MetadataRequestTopic,
     create: bool,
 ) -> MetadataResponseTopic {
-    let image = broker.image();
+    let view = broker.view();
     let id = TopicId(wanted.topic_id);
     let failed = |error: ResponseError, name: Option<TopicName>| {
         MetadataResponseTopic::default()
@@ -123,16 +129,16 @@ async fn describe_wanted(
                 Some(wanted.name.unwrap_or_default()),
             );
         }
-        return match image.topic_by_id(id) {
-            Some(topic) => known_topic(topic),
+        return match view.image.topic_by_id(id) {
+            Some(topic) => known_topic(&broker.view(), version, topic),
             None => failed(ResponseError::UnknownTopicId, None),
         };
     }
     let Some(name) = wanted.name else {
         return failed(ResponseError::InvalidRequest, Some(TopicName::default()));
     };
-    if let Some(topic) = image.topic(&name) {
-        return known_topic(topic);
+    if let Some(topic) = view.image.topic(&name) {
+        return known_topic(&broker.view(), version, topic);
     }
     if validate_topic_name(&name).is_err() {
         return failed(ResponseError::InvalidTopicException, Some(name));
@@ -142,21 +148,44 @@ async fn describe_wanted(
     }
     match broker.auto_create(&name).await {
         Ok(()) => match broker.image().topic(&name) {
-            Some(topic) => known_topic(topic),
+            Some(topic) => known_topic(&broker.view(), version, topic),
             None => failed(ResponseError::LeaderNotAvailable, Some(name)),
         },
         Err(error) => failed(error, Some(name)),
     }
 }
 
-fn known_topic(topic: &Arc<TopicImage>) -> MetadataResponseTopic {
+fn known_topic(view: &ClusterView, version: i16, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
+    // Clients of version 0 expect an address for every replica that is listed.
+    let is_listed = |id: &NodeId| version > 0 || view.is_live(*id);
+    let listed = |nodes: &[NodeId]| {
+        nodes
+            .iter()
+            .filter(|id| is_listed(id))
+            .map(|id| BrokerId(id.0))
+            .collect()
+    };
     let partitions = topic.partitions.iter().zip(0..).map(|(partition, index)| {
+        let leader = view.leader(partition);
+        let error = match leader {
+            Err(_) if version < 6 => Some(ResponseError::LeaderNotAvailable),
+            Ok(_) if !partition.replicas.iter().all(is_listed) => {
+                Some(ResponseError::ReplicaNotAvailable)
+            }
+            _ => leader.err(),
+        };
+        let key = PartitionKey {
+            topic_id: topic.id,
+            partition: index,
+        };
         MetadataResponsePartition::default()
+            .with_error_code(error.map_or(0, |error| error.code()))
             .with_partition_index(index)
-            .with_leader_id(BrokerId(partition.leader.0))
+            .with_leader_id(BrokerId(leader.unwrap_or(NO_LEADER).0))
             .with_leader_epoch(partition.leader_epoch.0)
-            .with_replica_nodes(broker_ids(&partition.replicas))
-            .with_isr_nodes(broker_ids(&partition.isr))
+            .with_replica_nodes(listed(&partition.replicas))
+            .with_isr_nodes(listed(&partition.isr))
+            .with_offline_replicas(broker_ids(&view.offline_replicas(key, partition)))
     });
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(text(&topic.name))))
@@ -201,21 +230,21 @@ pub fn describe_cluster(
             .with_error_message(Some(StrBytes::from_static_str(message)))
             .with_cluster_authorized_operations(OPERATIONS_OMITTED);
     }
-    let image = broker.image();
+    let view = broker.view();
     let operations = if request.include_cluster_authorized_operations {
         CLUSTER_OPERATIONS
     } else {
         OPERATIONS_OMITTED
     };
     response
-        .with_cluster_id(text(image.cluster_id()))
-        .with_controller_id(BrokerId(broker.node_id().0))
+        .with_cluster_id(text(view.image.cluster_id()))
+        .with_controller_id(BrokerId(view.admin_broker(broker.node_id()).0))
         .with_brokers(
-            image
-                .brokers()
-                .map(|node| broker.as_advertised(node))
+            view.brokers()
+                .filter(|node| request.include_fenced_brokers || !node.fenced)
                 .map(|node| {
                     DescribeClusterBroker::default()
+                        .with_is_fenced(node.fenced)
                         .with_broker_id(BrokerId(node.id.0))
                         .with_host(text(&node.host))
                         .with_port(i32::from(node.port))
@@ -232,11 +261,12 @@ pub fn describe_topic_partitions(
     broker: &Broker,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let image = broker.image();
+    let view = broker.view();
     let mut names: Vec<TopicName> = request.topics.into_iter().map(|topic| topic.name).collect();
     let asked_for_all = names.is_empty();
     if asked_for_all {
-        names = image
+        names = view
+            .image
             .topics()
             .map(|topic| TopicName(text(&topic.name)))
             .collect();
@@ -273,7 +303,7 @@ pub fn describe_topic_partitions(
             );
             break;
         }
-        let Some(topic) = image.topic(&name) else {
+        let Some(topic) = view.image.topic(&name) else {
             let error = match validate_topic_name(&name) {
                 Ok(()) => ResponseError::UnknownTopicOrPartition,
                 Err(_) => ResponseError::InvalidTopicException,
@@ -286,7 +316,7 @@ pub fn describe_topic_partitions(
             );
             continue;
         };
-        let described = described_partitions(topic, skipped, room);
+        let described = described_partitions(&view, topic, skipped, room);
         let next_partition = skipped + described.len();
         room -= described.len();
         let is_cut = next_partition < topic.partitions.len();
@@ -311,18 +341,24 @@ pub fn describe_topic_partitions(
 }
 
 fn described_partitions(
+    view: &ClusterView,
     topic: &TopicImage,
     skip: usize,
     count_max: usize,
 ) -> Vec<DescribeTopicPartitionsResponsePartition> {
     let describe = |(partition, index): (&PartitionImage, i32)| {
+        let key = PartitionKey {
+            topic_id: topic.id,
+            partition: index,
+        };
         DescribeTopicPartitionsResponsePartition::default()
             .with_partition_index(index)
-            .with_leader_id(BrokerId(partition.leader.0))
+            .with_leader_id(BrokerId(view.leader(partition).unwrap_or(NO_LEADER).0))
             .with_leader_epoch(partition.leader_epoch.0)
             .with_replica_nodes(broker_ids(&partition.replicas))
             .with_isr_nodes(broker_ids(&partition.isr))
-            .with_eligible_leader_replicas(Some(Vec::new()))
+            .with_offline_replicas(broker_ids(&view.offline_replicas(key, partition)))
+            .with_eligible_leader_replicas(Some(broker_ids(&view.image.eligible_leaders(key))))
             .with_last_known_elr(Some(Vec::new()))
     };
     topic

@@ -30,6 +30,7 @@ pub mod replicas;
 pub mod topics;
 pub mod transactional_offsets;
 pub mod transactions;
+mod view;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -37,21 +38,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::base::{NodeId, PartitionIndex};
-use crate::cluster::{BrokerImage, ControlHandle, MetadataImage, TopicImage};
-use crate::config::{BrokerConfig, Endpoint};
+use crate::cluster::{ControlHandle, MetadataImage, TopicImage};
+use crate::config::BrokerConfig;
 use crate::io::local::Semaphore;
 use crate::protocol::fetch::TopicRef;
 use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
 use fetch_session::FetchSessionCache;
 use producer_ids::ProducerIds;
+use view::ClusterView;
 
 /// One shard's part of the broker: it serves the connections that the shard accepted on one listener.
 pub struct Broker {
     shard: Rc<Shard>,
     control: ControlHandle,
-    /// This node's address on the listener; `None` for the one that it registered.
-    advertised: Option<Endpoint>,
+    /// The listener's name; `None` for the first one.
+    listener: Option<String>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: early_batches::EarlyBatches,
@@ -67,7 +69,7 @@ impl Broker {
         Self {
             shard,
             control,
-            advertised: None,
+            listener: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             producer_ids: Rc::default(),
             early_batches: Default::default(),
@@ -75,12 +77,12 @@ impl Broker {
         }
     }
 
-    /// The same broker, for a listener whose clients reach this node at `advertised`.
-    pub(crate) fn on_listener(&self, advertised: Endpoint) -> Self {
+    /// The same broker, for the clients of the named listener.
+    pub(crate) fn on_listener(&self, name: String) -> Self {
         Self {
             shard: Rc::clone(&self.shard),
             control: self.control.clone(),
-            advertised: Some(advertised),
+            listener: Some(name),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),
@@ -88,19 +90,10 @@ impl Broker {
         }
     }
 
-    /// A node with the address that clients of this listener must use. Every address in a response comes from here.
-    fn as_advertised(&self, node: &BrokerImage) -> BrokerImage {
-        let own = self
-            .advertised
-            .clone()
-            .filter(|_| node.id == self.node_id());
-        match own {
-            Some(Endpoint { host, port }) => BrokerImage {
-                host,
-                port,
-                ..node.clone()
-            },
-            None => node.clone(),
+    fn view(&self) -> ClusterView<'_> {
+        ClusterView {
+            image: self.image(),
+            listener: self.listener.as_deref(),
         }
     }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tracing::info;
 
-use super::{NodeError, resolve};
+use super::NodeError;
 use crate::config::listeners::ClientListener;
 use crate::config::network::NetworkLimits;
 use crate::config::{BrokerConfig, Endpoint};
@@ -15,7 +15,7 @@ use crate::io::socket::{BoundListener, probe_address};
 pub(super) struct Listeners {
     /// For each listener, one socket for each shard.
     pub sockets: Vec<BoundListener>,
-    names: Vec<String>,
+    pub names: Vec<String>,
     pub bound: Vec<SocketAddr>,
     pub advertised: Vec<Endpoint>,
 }
@@ -72,4 +72,13 @@ pub(super) fn cannot_listen(address: SocketAddr, option: &str, error: std::io::E
     NodeError::run(format!(
         "cannot listen on {address}: {error}; stop what uses it, or choose another with {option}"
     ))
+}
+
+/// The address to bind. `key` is the setting that the endpoint came from.
+pub(super) fn resolve(endpoint: &Endpoint, key: &str) -> Result<SocketAddr, NodeError> {
+    endpoint.resolve().map_err(|error| {
+        NodeError::Config(format!(
+            "`{key}` must be HOST:PORT of this machine, not `{endpoint}` ({error})"
+        ))
+    })
 }

@@ -39,10 +39,7 @@ pub mod timers;
 mod verification;
 
 pub use core::Shard;
-pub(crate) use replication::{
-    ClusterLink,
-    status::{ReplicaLag, ReplicaStatus},
-};
+pub(crate) use replication::{ClusterLink, status::ReplicaLag};
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};
 
 use crate::cluster::MetadataImage;

@@ -522,7 +522,12 @@ impl Partitions {
 
     /// Closes all partitions and writes the last checkpoint.
     pub async fn close(&self) -> io::Result<()> {
-        self.0.logs.close().await.map(drop)
+        self.close_all().await.map(drop)
+    }
+
+    /// Like [`Self::close`]; true if every log was flushed and closed.
+    pub(super) async fn close_all(&self) -> io::Result<bool> {
+        Ok(self.0.logs.close().await?.is_empty())
     }
 
     /// Keeps the background work going until the task is dropped.

@@ -60,7 +60,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The running shards.
 pub struct Shards {
     addresses: Vec<Address>,
-    handles: Vec<ExecutorHandle<Result<(), String>>>,
+    handles: Vec<ExecutorHandle<Result<bool, String>>>,
     ready: flume::Receiver<()>,
     connection_quotas: Arc<ConnectionQuotas>,
 }
@@ -266,13 +266,18 @@ impl Shards {
     /// # Errors
     /// The first failure, in one line.
     pub fn join(self) -> Result<(), String> {
-        let mut result = Ok(());
+        self.join_clean().map(drop)
+    }
+
+    /// Like [`Self::join`]; true if every log was flushed and closed.
+    pub(crate) fn join_clean(self) -> Result<bool, String> {
+        let mut result = Ok(true);
         for handle in self.handles {
             let ended = handle
                 .join()
                 .map_err(|error| error.to_string())
                 .and_then(|ended| ended);
-            result = result.and(ended);
+            result = result.and_then(|is_clean| Ok(ended? && is_clean));
         }
         result
     }
@@ -319,7 +324,7 @@ impl ShardSeed {
     async fn run<S: Service<<ShardDisk as Disk>::File>>(
         self,
         make_services: impl Fn(Rc<Shard>) -> Vec<S>,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let config = Arc::clone(&self.config);
         let disk = RealDisk::probed_elsewhere();
         let shard_count = u16::try_from(self.addresses.len()).map_err(|error| error.to_string())?;
@@ -371,9 +376,9 @@ impl ShardSeed {
             image_turn: Semaphore::new(1),
         };
         let ended = host.take_requests(self.inbox.requests).await;
-        host.stop().await;
+        let is_clean = host.stop().await;
         answers.cancel().await;
-        ended
+        ended.map(|()| is_clean)
     }
 }
 
@@ -557,7 +562,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         Ok(())
     }
 
-    async fn stop(self) {
+    /// True if every log was flushed and closed.
+    async fn stop(self) -> bool {
         for task in self.background.into_iter().chain(self.moving) {
             task.cancel().await;
         }
@@ -575,9 +581,11 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             }
         };
         let _turn = or(self.image_turn.acquire(1), retries).await;
-        if let Err(error) = self.shard.partitions().close().await {
+        let closed = partitions.close_all().await;
+        if let Err(error) = &closed {
             warn!(%error, "cannot write the last checkpoint; the next start will scan more");
         }
         info!(shard = %self.shard.id(), "stopped");
+        closed.unwrap_or(false)
     }
 }

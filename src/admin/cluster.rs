@@ -1,0 +1,280 @@
+//! The quorum, brokers and replication as this node knows them, for `/v1/status` and `/metrics`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
+use prometheus_client::metrics::{MetricType, gauge::ConstGauge};
+use prometheus_client::registry::Registry;
+use serde::{Deserialize, Serialize};
+
+use crate::base::NodeId;
+use crate::cluster::MetadataImage;
+use crate::cluster::image::NO_LEADER;
+use crate::config::Endpoint;
+use crate::shard::ReplicaLag;
+
+/// Partitions are named as `topic-0`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct ClusterStatus {
+    pub quorum: QuorumSummary,
+    pub brokers: Vec<BrokerStatus>,
+    pub under_replicated_partitions: Vec<String>,
+    pub under_min_isr_partitions: Vec<String>,
+    pub leaderless_partitions: Vec<String>,
+    pub single_copy_topics: Vec<String>,
+    /// The followers that are behind in partitions that this node leads, the furthest first.
+    pub replica_lag: Vec<FollowerLag>,
+    #[serde(skip)]
+    own: OwnCounts,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct QuorumSummary {
+    pub controller: Option<i32>,
+    pub term: u64,
+    pub voters: Vec<i32>,
+    pub learners: Vec<i32>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct BrokerStatus {
+    pub id: i32,
+    pub address: String,
+    pub state: BrokerState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum BrokerState {
+    Active,
+    ShuttingDown,
+    Fenced,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FollowerLag {
+    pub partition: String,
+    pub follower: i32,
+    pub records: u64,
+}
+
+/// Of what this node leads, so that the metrics of all nodes add up.
+#[derive(Debug, Clone, Default)]
+struct OwnCounts {
+    is_controller: bool,
+    under_replicated: usize,
+    under_min_isr: usize,
+    lag_max: BTreeMap<NodeId, u64>,
+}
+
+impl ClusterStatus {
+    pub(super) fn new(
+        node: NodeId,
+        image: &MetadataImage,
+        quorum: QuorumSummary,
+        lag: &[ReplicaLag],
+    ) -> Self {
+        let brokers = image.brokers().map(|broker| BrokerStatus {
+            id: broker.id.0,
+            address: Endpoint {
+                host: broker.host.clone(),
+                port: broker.port,
+            }
+            .to_string(),
+            state: match image.registration(broker.id) {
+                _ if broker.fenced => BrokerState::Fenced,
+                Some(it) if it.is_shutting_down => BrokerState::ShuttingDown,
+                _ => BrokerState::Active,
+            },
+        });
+        let mut status = Self {
+            quorum,
+            brokers: brokers.collect(),
+            ..Self::default()
+        };
+        status.own.is_controller = status.quorum.controller == Some(node.0);
+        status.add_partitions(node, image);
+        for &ReplicaLag {
+            key,
+            follower,
+            records,
+        } in lag
+        {
+            let most = status.own.lag_max.entry(follower).or_default();
+            *most = records.max(*most);
+            if let Some(topic) = image.topic_by_id(key.topic_id).filter(|_| records > 0) {
+                let partition = format!("{}-{}", topic.name, key.partition);
+                status.replica_lag.push(FollowerLag {
+                    partition,
+                    follower: follower.0,
+                    records,
+                });
+            }
+        }
+        status
+            .replica_lag
+            .sort_by_key(|lag| std::cmp::Reverse(lag.records));
+        status
+    }
+
+    fn add_partitions(&mut self, node: NodeId, image: &MetadataImage) {
+        for topic in image.topics() {
+            if topic.partitions.iter().any(|it| it.replicas.len() == 1) {
+                self.single_copy_topics.push(topic.name.to_string());
+            }
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                let name = || format!("{}-{index}", topic.name);
+                let own = usize::from(partition.leader == node);
+                if partition.leader == NO_LEADER {
+                    self.leaderless_partitions.push(name());
+                } else if partition.isr.len() < partition.replicas.len() {
+                    self.under_replicated_partitions.push(name());
+                    self.own.under_replicated += own;
+                    if partition.isr.len() < image.min_in_sync(topic, partition) {
+                        self.under_min_isr_partitions.push(name());
+                        self.own.under_min_isr += own;
+                    }
+                }
+            }
+        }
+    }
+
+    pub(crate) fn brokers_in(&self, state: BrokerState) -> impl Iterator<Item = &BrokerStatus> {
+        self.brokers.iter().filter(move |it| it.state == state)
+    }
+
+    pub(super) fn append_metrics(self, text: &mut String) {
+        let mut registry = Registry::with_prefix("ringmain");
+        registry.register_collector(Box::new(self));
+        if let Err(error) = prometheus_text::encode(text, &registry) {
+            tracing::error!(%error, "metrics cannot be written");
+        }
+    }
+}
+
+impl Collector for ClusterStatus {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let (quorum, own) = (&self.quorum, &self.own);
+        let gauges = [
+            (
+                "quorum_controller_id",
+                "Node id of the controller; -1 if this node knows none",
+                i64::from(quorum.controller.unwrap_or(-1)),
+            ),
+            (
+                "quorum_is_controller",
+                "1 on the controller, otherwise 0",
+                own.is_controller.into(),
+            ),
+            (
+                "quorum_term",
+                "Raft term; it rises with each controller election",
+                quorum.term as i64,
+            ),
+            (
+                "quorum_voters",
+                "Voters of the metadata quorum",
+                quorum.voters.len() as i64,
+            ),
+            (
+                "active_brokers",
+                "Brokers that are neither fenced nor shutting down",
+                self.brokers_in(BrokerState::Active).count() as i64,
+            ),
+            (
+                "fenced_brokers",
+                "Brokers that the controller takes to be down",
+                self.brokers_in(BrokerState::Fenced).count() as i64,
+            ),
+            (
+                "under_replicated_partitions",
+                "Partitions led by this node with a replica outside the ISR",
+                own.under_replicated as i64,
+            ),
+            (
+                "under_min_isr_partitions",
+                "Partitions led by this node whose ISR is below min.insync.replicas",
+                own.under_min_isr as i64,
+            ),
+            (
+                "leaderless_partitions",
+                "Partitions of the cluster without a leader",
+                self.leaderless_partitions.len() as i64,
+            ),
+            (
+                "single_copy_topics",
+                "Topics of the cluster with only one replica",
+                self.single_copy_topics.len() as i64,
+            ),
+        ];
+        for (name, help, value) in gauges {
+            ConstGauge::new(value).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Gauge,
+            )?)?;
+        }
+        let help = "The most offsets that a follower has yet to flush, over the partitions led by this node";
+        let mut family =
+            encoder.encode_descriptor("replica_lag_records_max", help, None, MetricType::Gauge)?;
+        for (follower, records) in &own.lag_max {
+            ConstGauge::new(*records)
+                .encode(family.encode_family(&[("follower", follower.to_string())])?)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::TopicId;
+    use crate::cluster::{MetadataRecord, PartitionImage};
+    use crate::shard::messages::PartitionKey;
+
+    #[test]
+    fn lists_cover_the_cluster_and_gauges_what_the_node_leads() {
+        let topic_id = TopicId::random();
+        let partitions = [&[1, 2, 3][..], &[1, 2], &[2], &[]].map(|isr| PartitionImage {
+            replicas: [1, 2, 3].map(NodeId).into(),
+            ..PartitionImage::new(isr.iter().copied().map(NodeId).collect())
+        });
+        let overrides = [("min.insync.replicas".to_owned(), "2".to_owned())].into();
+        let record = MetadataRecord::TopicCreated {
+            id: topic_id,
+            name: "t".into(),
+            partitions: partitions.into(),
+            overrides,
+        };
+        let image = MetadataImage::empty("c").with([&record]).unwrap();
+        let lag = [(1, 7), (0, 0)].map(|(partition, records)| ReplicaLag {
+            key: PartitionKey {
+                topic_id,
+                partition,
+            },
+            follower: NodeId(3),
+            records,
+        });
+        let status = ClusterStatus::new(NodeId(1), &image, QuorumSummary::default(), &lag);
+        assert_eq!(status.under_replicated_partitions, ["t-1", "t-2"]);
+        assert_eq!(status.under_min_isr_partitions, ["t-2"]);
+        assert_eq!(status.leaderless_partitions, ["t-3"]);
+        assert_eq!(status.replica_lag.len(), 1);
+        let mut text = String::new();
+        status.append_metrics(&mut text);
+        for line in [
+            "quorum_controller_id -1",
+            "under_replicated_partitions 1",
+            "under_min_isr_partitions 0",
+            "replica_lag_records_max{follower=\"3\"} 7",
+        ] {
+            assert!(
+                text.contains(&format!("\nringmain_{line}\n")),
+                "{line}: {text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The cluster as the clients of one listener see it. Every address in a response comes from here.
+
+use std::sync::Arc;
+
+use super::errors::ResponseError;
+use crate::base::NodeId;
+use crate::cluster::{BrokerImage, MetadataImage, PartitionImage};
+use crate::shard::messages::PartitionKey;
+
+pub(super) struct ClusterView<'a> {
+    pub image: Arc<MetadataImage>,
+    /// `None` stands for each node's first client listener.
+    pub listener: Option<&'a str>,
+}
+
+impl ClusterView<'_> {
+    /// The brokers that have this listener, fenced ones included.
+    pub fn brokers(&self) -> impl Iterator<Item = BrokerImage> {
+        self.image.brokers().filter_map(|node| self.broker(node.id))
+    }
+
+    /// `None` if it is unknown, fenced, or lacks this listener.
+    pub fn live_broker(&self, id: NodeId) -> Option<BrokerImage> {
+        self.broker(id).filter(|node| !node.fenced)
+    }
+
+    pub fn is_live(&self, id: NodeId) -> bool {
+        self.image
+            .broker(id)
+            .is_some_and(|node| !node.fenced && self.address(node).is_some())
+    }
+
+    /// Where clients should send admin requests. As in Kafka, it need not be the controller: any live broker will do.
+    pub fn admin_broker(&self, own: NodeId) -> NodeId {
+        let mut candidates = std::iter::once(own).chain(self.image.brokers().map(|node| node.id));
+        candidates
+            .find(|id| self.is_live(*id))
+            .unwrap_or(NodeId(-1))
+    }
+
+    pub fn leader(&self, partition: &PartitionImage) -> Result<NodeId, ResponseError> {
+        let leader = self
+            .image
+            .broker(partition.leader)
+            .filter(|node| !node.fenced);
+        let leader = leader.ok_or(ResponseError::LeaderNotAvailable)?;
+        self.address(leader)
+            .map(|_| leader.id)
+            .ok_or(ResponseError::ListenerNotFound)
+    }
+
+    pub fn offline_replicas(&self, key: PartitionKey, partition: &PartitionImage) -> Vec<NodeId> {
+        let offline = self.image.offline_replicas(key);
+        let replicas = partition.replicas.iter().copied();
+        replicas
+            .filter(|id| offline.contains(id) || !self.is_live(*id))
+            .collect()
+    }
+
+    fn broker(&self, id: NodeId) -> Option<BrokerImage> {
+        let node = self.image.broker(id)?;
+        let (host, port) = self.address(node)?;
+        Some(BrokerImage {
+            host: host.to_owned(),
+            port,
+            ..node.clone()
+        })
+    }
+
+    fn address<'a>(&'a self, node: &'a BrokerImage) -> Option<(&'a str, u16)> {
+        match self.listener.zip(self.image.registration(node.id)) {
+            Some((name, registration)) => registration
+                .listeners
+                .get(name)
+                .map(|it| (&*it.host, it.port)),
+            None => Some((&node.host, node.port)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::TopicId;
+    use crate::cluster::MetadataRecord;
+    use crate::cluster::entries::MetadataEntry;
+    use crate::cluster::image::Registration;
+    use crate::cluster::reports::{BrokerEpoch, Incarnation};
+
+    fn registered(node: i32, listener: &str, fenced: bool) -> [MetadataEntry; 2] {
+        let node = NodeId(node);
+        let broker = BrokerImage {
+            id: node,
+            host: "first".to_owned(),
+            port: 1,
+            rack: None,
+            fenced,
+        };
+        let registration = Box::new(Registration {
+            epoch: BrokerEpoch(1),
+            incarnation: Incarnation(1),
+            directory_id: String::new(),
+            is_shutting_down: false,
+            listeners: [(listener.to_owned(), "named:2".parse().unwrap())].into(),
+            inter_broker: "first:1".parse().unwrap(),
+            controller: None,
+        });
+        [
+            MetadataEntry::Record(MetadataRecord::BrokerRegistered(broker)),
+            MetadataEntry::RegistrationReplaced { node, registration },
+        ]
+    }
+
+    #[test]
+    fn clients_are_sent_only_to_unfenced_brokers_that_have_their_listener() {
+        let entries = [
+            registered(1, "A", true),
+            registered(2, "B", false),
+            registered(3, "A", false),
+        ];
+        let image = MetadataImage::empty("c")
+            .with_entries(entries.as_flattened())
+            .unwrap();
+        let view = ClusterView {
+            image: Arc::new(image),
+            listener: Some("A"),
+        };
+        assert_eq!(
+            view.brokers()
+                .map(|it| (it.id.0, it.port))
+                .collect::<Vec<_>>(),
+            [(1, 2), (3, 2)]
+        );
+        assert_eq!(view.live_broker(NodeId(1)), None);
+        assert_eq!(view.admin_broker(NodeId(1)), NodeId(3));
+        let leader = |node| view.leader(&PartitionImage::new(vec![NodeId(node)]));
+        assert_eq!(leader(-1), Err(ResponseError::LeaderNotAvailable));
+        assert_eq!(leader(1), Err(ResponseError::LeaderNotAvailable));
+        assert_eq!(leader(2), Err(ResponseError::ListenerNotFound));
+        assert_eq!(leader(3), Ok(NodeId(3)));
+        let key = PartitionKey {
+            topic_id: TopicId::ZERO,
+            partition: 0,
+        };
+        let partition = PartitionImage::new([1, 2, 3].map(NodeId).into());
+        assert_eq!(view.offline_replicas(key, &partition), [1, 2].map(NodeId));
+    }
+}

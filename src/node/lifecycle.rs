@@ -1,0 +1,293 @@
+//! Startup, service and shutdown of a node, in order. Runs on the main thread, beside admin HTTP.
+
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::listeners::Listeners;
+use super::quorum_thread::QuorumLink;
+use super::settings::{InForce, update_connection_limits};
+use super::{NodeError, clean_stop};
+use crate::admin::AdminState;
+use crate::admin::balancer::{Balancer, MoveTurn};
+use crate::broker::Broker;
+use crate::broker::dispatch::BrokerService;
+use crate::cluster::MetadataImage;
+use crate::cluster::plane::{BrokerIdentity, Event};
+use crate::cluster::reports::{BrokerEpoch, Incarnation};
+use crate::config::cluster::ClusterConfig;
+use crate::config::{BrokerConfig, format_cores};
+use crate::io::open_files::OpenFiles;
+use crate::net::connection_quotas::ConnectionQuotas;
+use crate::observability::ShardMetrics;
+use crate::shard::sweep::sweep_data_dir;
+use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
+
+/// How long a stop waits for a partition that moves to another core.
+const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The control plane gives up after 30 s by itself. This is for a quorum thread that hangs on its disk.
+const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(35);
+
+pub(super) struct Lifecycle {
+    pub config: Arc<BrokerConfig>,
+    pub cluster: ClusterConfig,
+    pub incarnation: Incarnation,
+    /// One for each core, ascending.
+    pub metrics: Vec<Arc<ShardMetrics>>,
+    pub listeners: Listeners,
+    pub admin_address: SocketAddr,
+    pub state: AdminState,
+    pub defaults: InForce,
+    pub quorum: QuorumLink,
+}
+
+impl Lifecycle {
+    pub async fn run(mut self, open_files: OpenFiles) -> Result<(), NodeError> {
+        let mut signals = Signals::new()
+            .map_err(|error| NodeError::run(format!("cannot handle signals: {error}")))?;
+        let (image, directory_id) = tokio::select! {
+            joined = self.quorum.wait_for(|it| it.joined.clone()) => joined,
+            () = signals.next() => return Ok(()),
+        };
+        self.state.set_image(Arc::clone(&image));
+        let data_dir = self.config.data_dir.clone();
+        let previous_epoch = sweep_data_dir(&data_dir, &image)
+            .and_then(|()| clean_stop::take(&data_dir))
+            .map_err(|error| {
+                NodeError::run(format!(
+                    "cannot read the data directory {}: {error}",
+                    data_dir.display()
+                ))
+            })?;
+        let shards = self.spawn_shards(&image, open_files)?;
+        let handle = shards.handle();
+        // A signal stays pending until the shards have started: one that was stopped earlier would never respond.
+        let (is_open, shards) = spawn_blocking(move || (shards.wait_ready(), shards))
+            .await
+            .map_err(NodeError::run)?;
+        let moving = MoveTurn::default();
+        let mut epoch = None;
+        if is_open
+            && handle.start().await
+            && let Some(status) = handle.replica_status().await
+        {
+            let identity = self.identity(directory_id, previous_epoch);
+            self.quorum
+                .send(Event::ShardsStarted {
+                    image,
+                    identity,
+                    report: status.report,
+                })
+                .await;
+            self.spawn_tasks(&shards, &moving);
+            epoch = self.serve(&mut signals).await.or(previous_epoch);
+            info!("stopping: flushing and closing all partitions");
+        }
+        // A partition between two cores would not be closed.
+        let _no_moves = timeout(MOVE_WAIT_MAX, moving.lock()).await;
+        handle.stop().await;
+        let ended = spawn_blocking(move || shards.join_clean())
+            .await
+            .map_err(NodeError::run)?;
+        info!("all shards have ended");
+        if ended.map_err(NodeError::Run)?
+            && self.cluster.is_clustered()
+            && let Some(epoch) = epoch
+            && let Err(error) = clean_stop::record(&data_dir, epoch)
+        {
+            warn!(%error, "cannot record the clean stop; the controller will take it for a crash");
+        }
+        Ok(())
+    }
+
+    /// Returns after a signal and the controlled shutdown, with this process's broker epoch if it has registered.
+    async fn serve(&self, signals: &mut Signals) -> Option<BrokerEpoch> {
+        tokio::select! {
+            () = self.quorum.wait_for(|it| it.is_ready.then_some(())) => {
+                self.state.set_ready();
+                self.announce();
+                signals.next().await;
+            }
+            () = signals.next() => {}
+        }
+        self.state.set_stopping();
+        let handover = async {
+            self.quorum.send(Event::ShutDown).await;
+            self.quorum.wait_for(|it| it.may_stop).await
+        };
+        tokio::select! {
+            epoch = handover => return epoch,
+            () = signals.next() => {}
+            () = sleep(HANDOVER_WAIT_MAX) => warn!("the controlled shutdown has timed out"),
+        }
+        let image = self.state.image();
+        let own = image.registration(self.config.node_id)?;
+        (own.incarnation == self.incarnation).then_some(own.epoch)
+    }
+
+    fn spawn_shards(
+        &mut self,
+        image: &Arc<MetadataImage>,
+        open_files: OpenFiles,
+    ) -> Result<Shards, NodeError> {
+        let setup = ShardsSetup {
+            config: Arc::clone(&self.config),
+            cores: self.cores(),
+            image: Arc::clone(image),
+            listeners: std::mem::take(&mut self.listeners.sockets),
+            open_files,
+            metrics: self.metrics.clone(),
+            probe_file: self.config.data_dir.join("ringmain.json"),
+        };
+        let link = ClusterLink {
+            incarnation: self.incarnation,
+            isr_changes: self.quorum.isr_changes.clone(),
+            peer_listener: self
+                .cluster
+                .is_clustered()
+                .then_some(self.cluster.inter_broker_listener),
+        };
+        let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
+        Shards::spawn_with_listeners(setup, Some(link), move |shard| {
+            let broker = Broker::new(shard, control.clone());
+            let service = |name| BrokerService(Rc::new(broker.on_listener(name)));
+            names.iter().cloned().map(service).collect()
+        })
+        .map_err(NodeError::run)
+    }
+
+    fn spawn_tasks(&self, shards: &Shards, moving: &MoveTurn) {
+        let bridge = Bridge {
+            quorum: self.quorum.clone(),
+            shards: shards.handle(),
+            state: self.state.clone(),
+        };
+        if self.cluster.is_clustered() {
+            tokio::spawn(
+                bridge
+                    .clone()
+                    .report_liveness(self.cluster.heartbeat_interval),
+            );
+        }
+        tokio::spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
+        let balancer = Balancer {
+            shards: shards.handle(),
+            state: self.state.clone(),
+            config: Arc::clone(&self.config),
+            turn: Arc::clone(moving),
+        };
+        tokio::spawn(balancer.run());
+    }
+
+    fn identity(
+        &self,
+        directory_id: String,
+        previous_epoch: Option<BrokerEpoch>,
+    ) -> BrokerIdentity {
+        let Listeners {
+            names, advertised, ..
+        } = &self.listeners;
+        BrokerIdentity {
+            directory_id,
+            previous_epoch,
+            rack: self.config.rack.clone(),
+            advertised: advertised[0].clone(),
+            listeners: names
+                .iter()
+                .cloned()
+                .zip(advertised.iter().cloned())
+                .collect(),
+            inter_broker: advertised[self.cluster.inter_broker_listener].clone(),
+        }
+    }
+
+    /// The one line on stdout.
+    fn announce(&self) {
+        let line = format!(
+            "ringmain ready kafka={} admin={} node={} cores={} data={}",
+            self.listeners.bound[0],
+            self.admin_address,
+            self.config.node_id,
+            format_cores(&self.cores()),
+            self.config.data_dir.display()
+        );
+        let mut stdout = io::stdout().lock();
+        // Nobody may be listening: that is no reason to stop.
+        let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
+    }
+
+    fn cores(&self) -> Vec<usize> {
+        self.metrics.iter().map(|shard| shard.core()).collect()
+    }
+}
+
+/// Waits for the shards on behalf of the quorum thread.
+#[derive(Clone)]
+struct Bridge {
+    quorum: QuorumLink,
+    shards: ShardsHandle,
+    state: AdminState,
+}
+
+impl Bridge {
+    async fn publish_images(self, defaults: InForce, quotas: Arc<ConnectionQuotas>) {
+        let mut published = 0;
+        loop {
+            let (number, image) = self
+                .quorum
+                .wait_for(|it| it.publish.clone().filter(|(number, _)| *number > published))
+                .await;
+            published = number;
+            if let Some(settings) = defaults.apply(&image) {
+                update_connection_limits(&quotas, &settings).await;
+            }
+            self.shards.publish(Arc::clone(&image)).await;
+            self.state.set_image(image);
+            self.quorum.send(Event::Published).await;
+        }
+    }
+
+    async fn report_liveness(self, interval: Duration) {
+        let mut was_stuck = false;
+        while let Some(status) = self.shards.replica_status().await {
+            self.state.set_replica_lag(status.lag);
+            if !status.has_stuck_flush {
+                self.quorum.send(Event::ShardsAlive(status.report)).await;
+            } else if !was_stuck {
+                warn!(
+                    "a flush is stuck, so this node stops its heartbeats and others take over; check the disk"
+                );
+            }
+            was_stuck = status.has_stuck_flush;
+            sleep(interval).await;
+        }
+    }
+}
+
+struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    async fn next(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}

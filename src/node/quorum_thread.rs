@@ -1,0 +1,214 @@
+//! The thread that runs the [`ControlPlane`] and its connections. It blocks on the metadata files and on nothing else.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::time::MissedTickBehavior;
+
+use super::transport::{self, Outbound, PeerEvent};
+use crate::admin::AdminState;
+use crate::admin::cluster::QuorumSummary;
+use crate::cluster::control::ControlReceiver;
+use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL};
+use crate::cluster::reports::{BrokerEpoch, IsrChange};
+use crate::cluster::store::RealFiles;
+use crate::cluster::{ControlHandle, MetadataImage, control_channel};
+
+/// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
+const QUEUED_EVENTS_MAX: usize = 64;
+const SINGLE_NODE_TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The name under which `/readyz` shows the control plane's reason.
+const HEALTH_PART: &str = "quorum";
+
+pub(super) struct QuorumThread {
+    pub plane: ControlPlane<RealFiles>,
+    /// Time zero of the plane.
+    pub origin: Instant,
+    pub state: AdminState,
+    pub is_clustered: bool,
+}
+
+/// The thread ends when all clones are dropped.
+#[derive(Clone)]
+pub(super) struct QuorumLink {
+    pub control: ControlHandle,
+    pub isr_changes: flume::Sender<Vec<IsrChange>>,
+    events: mpsc::Sender<Event>,
+    progress: watch::Receiver<Progress>,
+}
+
+/// What the control plane has told the rest of the node so far.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The image to start the shards with, and the directory id. `None` until the node belongs to a cluster.
+    pub joined: Option<(Arc<MetadataImage>, String)>,
+    /// The newest image to publish, numbered from 1.
+    pub publish: Option<(u64, Arc<MetadataImage>)>,
+    pub is_ready: bool,
+    pub may_stop: Option<Option<BrokerEpoch>>,
+}
+
+struct Inputs {
+    events: mpsc::Receiver<Event>,
+    requests: ControlReceiver,
+    isr_changes: flume::Receiver<Vec<IsrChange>>,
+    listener: Option<TcpListener>,
+}
+
+impl QuorumLink {
+    pub async fn send(&self, event: Event) {
+        // The thread outlives its links.
+        let _ = self.events.send(event).await;
+    }
+
+    pub async fn wait_for<T>(&self, select: impl Fn(&Progress) -> Option<T>) -> T {
+        let mut progress = self.progress.clone();
+        loop {
+            if let Some(found) = select(&progress.borrow_and_update()) {
+                return found;
+            }
+            progress
+                .changed()
+                .await
+                .expect("the quorum thread outlives its links");
+        }
+    }
+}
+
+impl QuorumThread {
+    pub fn spawn(
+        self,
+        listener: Option<std::net::TcpListener>,
+    ) -> io::Result<(QuorumLink, JoinHandle<()>)> {
+        let runtime = super::runtime()?;
+        let listener = listener
+            .map(|listener| {
+                let _context = runtime.enter();
+                listener.set_nonblocking(true)?;
+                TcpListener::from_std(listener)
+            })
+            .transpose()?;
+        let (control, requests) = control_channel();
+        let (event_sender, events) = mpsc::channel(QUEUED_EVENTS_MAX);
+        let (isr_sender, isr_changes) = flume::bounded(QUEUED_EVENTS_MAX);
+        let (progress_sender, progress) = watch::channel(Progress {
+            joined: self.joined(),
+            ..Progress::default()
+        });
+        let inputs = Inputs {
+            events,
+            requests,
+            isr_changes,
+            listener,
+        };
+        let thread = thread::Builder::new()
+            .name("quorum".to_owned())
+            .spawn(move || {
+                runtime.block_on(self.run(inputs, progress_sender));
+                // Does not wait for a DNS lookup.
+                runtime.shutdown_background();
+            })?;
+        Ok((
+            QuorumLink {
+                control,
+                isr_changes: isr_sender,
+                events: event_sender,
+                progress,
+            },
+            thread,
+        ))
+    }
+
+    async fn run(mut self, mut inputs: Inputs, progress: watch::Sender<Progress>) {
+        let (peer_sender, mut peers) = mpsc::channel(QUEUED_EVENTS_MAX);
+        if let Some(listener) = inputs.listener {
+            tokio::spawn(transport::accept(listener, peer_sender.clone()));
+        }
+        let mut outbound = Outbound::new(peer_sender);
+        let mut ticks = tokio::time::interval(if self.is_clustered {
+            TICK_INTERVAL
+        } else {
+            SINGLE_NODE_TICK_INTERVAL
+        });
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut event = Event::Tick;
+        loop {
+            let is_tick = matches!(event, Event::Tick);
+            for action in self.plane.handle(self.origin.elapsed(), event) {
+                self.perform(action, &mut outbound, &progress);
+            }
+            if is_tick {
+                self.report_status();
+            }
+            // Lets the connections send before the next event blocks on a flush.
+            tokio::task::yield_now().await;
+            event = tokio::select! {
+                _ = ticks.tick() => Event::Tick,
+                Some(event) = peers.recv() => match event {
+                    PeerEvent::Message(message) => Event::Message(message),
+                    PeerEvent::Refused(address) => Event::ConnectionRefused(address),
+                },
+                Ok(changes) = inputs.isr_changes.recv_async() => Event::IsrChanges(changes),
+                Ok(request) = inputs.requests.requests().recv_async(), if self.plane.accepts_requests() => Event::Request(request),
+                event = inputs.events.recv() => match event { Some(event) => event, None => return },
+            };
+        }
+    }
+
+    fn perform(
+        &mut self,
+        action: Action,
+        outbound: &mut Outbound<Message>,
+        progress: &watch::Sender<Progress>,
+    ) {
+        match action {
+            Action::Send { to, message } => outbound.send(&to, &message),
+            Action::ClusterIdAdopted => progress.send_modify(|it| it.joined = self.joined()),
+            Action::Publish(image) => progress.send_modify(|it| {
+                it.publish = Some((
+                    it.publish.as_ref().map_or(1, |(number, _)| number + 1),
+                    image,
+                ));
+            }),
+            Action::Ready => {
+                self.report_status();
+                progress.send_modify(|it| it.is_ready = true);
+            }
+            Action::MayStop { epoch } => progress.send_modify(|it| it.may_stop = Some(epoch)),
+            Action::Fatal(message) => {
+                // A node that may have been replaced must not serve on. The logs recover as after a crash.
+                let _ = writeln!(io::stderr(), "ringmain: {message}");
+                std::process::exit(1);
+            }
+        }
+    }
+
+    fn joined(&self) -> Option<(Arc<MetadataImage>, String)> {
+        Some((
+            Arc::clone(self.plane.image()),
+            self.plane.identity()?.directory_id.clone(),
+        ))
+    }
+
+    fn report_status(&self) {
+        if !self.is_clustered {
+            return;
+        }
+        let status = self.plane.status();
+        match &status.not_ready {
+            Some(reason) => self.state.health().set(HEALTH_PART, reason),
+            None => self.state.health().clear(HEALTH_PART),
+        }
+        let quorum = status.quorum;
+        self.state.set_quorum(QuorumSummary {
+            controller: quorum.leader.map(|node| node.0),
+            term: quorum.term,
+            voters: quorum.voters.iter().map(|node| node.0).collect(),
+            learners: quorum.learners.iter().map(|node| node.0).collect(),
+        });
+    }
+}

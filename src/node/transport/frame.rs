@@ -1,0 +1,97 @@
+//! The bytes on a controller connection. Numbers are big-endian.
+//!
+//! ```text
+//!   preamble, once in each direction:   "RMQUORUM" | protocol version: u16
+//!   frames, from the side that dialed:  length: u32 | CRC-32C of the body: u32 | body (postcard)
+//! ```
+
+use std::io;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+const MAGIC: [u8; 8] = *b"RMQUORUM";
+const VERSION: u16 = 1;
+const HEADER_BYTES: usize = 8;
+/// The largest message is a metadata snapshot.
+pub(super) const BODY_BYTES_MAX: usize = 256 << 20;
+
+/// Why a connection is closed. Holds none of the peer's text.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FrameError {
+    #[error(
+        "it looks like a Kafka client; point it at a client listener, not at the controller listener"
+    )]
+    KafkaClient,
+    #[error("it does not speak Ringmain's controller protocol")]
+    OtherProtocol,
+    #[error(
+        "it speaks version {0} of the controller protocol and this node version {VERSION}; run the same release on both"
+    )]
+    Version(u16),
+    #[error("a message of {0} bytes exceeds the limit of {BODY_BYTES_MAX}")]
+    TooLarge(usize),
+    #[error("a message has a wrong checksum; check the network between the nodes")]
+    Checksum,
+    #[error("a message is malformed ({0})")]
+    Malformed(#[from] postcard::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+pub(super) async fn write_preamble(stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+    stream
+        .write_all(&[&MAGIC[..], &VERSION.to_be_bytes()].concat())
+        .await
+}
+
+pub(super) async fn read_preamble(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), FrameError> {
+    match stream.read_u64().await?.to_be_bytes() {
+        MAGIC => {}
+        // A short length, then an API key and version.
+        [0, 0, high, low, 0, _, 0, _] if high > 0 || low >= 10 => {
+            return Err(FrameError::KafkaClient);
+        }
+        _ => return Err(FrameError::OtherProtocol),
+    }
+    match stream.read_u16().await? {
+        VERSION => Ok(()),
+        other => Err(FrameError::Version(other)),
+    }
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Result<Vec<u8>, FrameError> {
+    let mut frame = postcard::to_extend(message, vec![0; HEADER_BYTES])?;
+    let (header, body) = frame.split_at_mut(HEADER_BYTES);
+    if body.len() > BODY_BYTES_MAX {
+        return Err(FrameError::TooLarge(body.len()));
+    }
+    header[..4].copy_from_slice(&(body.len() as u32).to_be_bytes());
+    header[4..].copy_from_slice(&crc32c::crc32c(body).to_be_bytes());
+    Ok(frame)
+}
+
+pub(super) async fn read_length(stream: &mut (impl AsyncRead + Unpin)) -> Result<u32, FrameError> {
+    let length = stream.read_u32().await?;
+    if length as usize > BODY_BYTES_MAX {
+        return Err(FrameError::TooLarge(length as usize));
+    }
+    Ok(length)
+}
+
+/// The rest of the frame. Memory grows with the bytes that arrive, not with the length that was announced.
+pub(super) async fn read_message<M: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+    length: u32,
+) -> Result<M, FrameError> {
+    let checksum = stream.read_u32().await?;
+    let mut body = Vec::new();
+    if stream.take(length.into()).read_to_end(&mut body).await? < length as usize {
+        return Err(FrameError::Io(io::ErrorKind::UnexpectedEof.into()));
+    }
+    if crc32c::crc32c(&body) != checksum {
+        return Err(FrameError::Checksum);
+    }
+    Ok(postcard::from_bytes(&body)?)
+}

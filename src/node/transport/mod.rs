@@ -1,0 +1,57 @@
+//! Carries the control plane's messages between nodes: [`frame`], [`inbound`], [`outbound`].
+//!
+//! A connection carries messages one way, from the node that dialed. Delivery is best effort: the control plane
+//! repeats what matters, so messages for a slow or unreachable peer are dropped. Peers are not authenticated.
+
+mod frame;
+mod inbound;
+mod outbound;
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use rustix::net::sockopt;
+use tokio::net::TcpStream;
+
+use crate::config::Endpoint;
+pub(super) use inbound::accept;
+pub(super) use outbound::Outbound;
+
+/// For connecting, for the preamble, and for sent bytes to be acknowledged. Without the last, TCP's exponential
+/// backoff would keep a connection silent long after a network partition has healed.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The sender closes a connection that it has not used for this long.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, PartialEq)]
+pub(super) enum PeerEvent<M> {
+    Message(M),
+    /// Nothing listens at this address.
+    Refused(Endpoint),
+}
+
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    sockopt::set_tcp_user_timeout(stream, PEER_TIMEOUT.as_millis() as u32)?;
+    sockopt::set_tcp_keepidle(stream, PEER_TIMEOUT)?;
+    sockopt::set_tcp_keepintvl(stream, PEER_TIMEOUT)?;
+    Ok(sockopt::set_socket_keepalive(stream, true)?)
+}
+
+/// Limits a recurring log message.
+#[derive(Default)]
+struct LogLimit(Option<Instant>);
+
+impl LogLimit {
+    fn allows(&mut self) -> bool {
+        const INTERVAL: Duration = Duration::from_secs(30);
+        let is_due = self.0.is_none_or(|last| last.elapsed() >= INTERVAL);
+        if is_due {
+            self.0 = Some(Instant::now());
+        }
+        is_due
+    }
+}

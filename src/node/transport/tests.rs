@@ -1,0 +1,67 @@
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+
+use super::frame::FrameError;
+use super::*;
+
+const PREAMBLE: &[u8] = b"RMQUORUM\0\x01";
+
+async fn parse(mut bytes: &[u8]) -> Result<String, FrameError> {
+    frame::read_preamble(&mut bytes).await?;
+    let length = frame::read_length(&mut bytes).await?;
+    frame::read_message(&mut bytes, length).await
+}
+
+#[tokio::test]
+async fn bad_input_is_named() {
+    let framed = |bytes: &[u8]| [PREAMBLE, bytes].concat();
+    for (bytes, expected) in [
+        (b"GET / HTTP/1.1\r\n".to_vec(), "does not speak"),
+        (vec![0; 16], "does not speak"),
+        (vec![0, 0, 0, 36, 0, 18, 0, 3], "Kafka client"),
+        (b"RMQUORUM\0\x09".to_vec(), "version 9"),
+        (framed(&[255; 8]), "exceeds the limit"),
+        (framed(&[0, 0, 0, 1, 0, 0, 0, 0, 0]), "wrong checksum"),
+        (framed(&frame::encode(&9_u8).unwrap()), "malformed"),
+    ] {
+        let error = parse(&bytes).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{bytes:?}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn no_cut_or_flipped_bit_goes_unnoticed() {
+    let bytes = [PREAMBLE, &frame::encode(&"vote").unwrap()].concat();
+    assert_eq!(parse(&bytes).await.unwrap(), "vote");
+    for bit in 0..8 * bytes.len() {
+        let mut changed = bytes.clone();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        assert!(parse(&changed).await.is_err(), "bit {bit}");
+        assert!(parse(&bytes[..bit / 8]).await.is_err(), "cut at {bit}");
+    }
+}
+
+#[tokio::test]
+async fn messages_arrive_in_order_after_garbage_and_a_closed_port_is_reported() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let bound = listener.local_addr().unwrap();
+    let address: Endpoint = bound.to_string().parse().unwrap();
+    let (sender, mut events) = mpsc::channel(1);
+    let server = tokio::spawn(accept(listener, sender.clone()));
+
+    let mut stranger = TcpStream::connect(bound).await.unwrap();
+    stranger.write_all(b"not a node").await.unwrap();
+    assert!(stranger.read_u8().await.is_err());
+
+    let mut outbound = Outbound::new(sender);
+    let messages = ["a".to_owned(), "b".repeat(1 << 20), "c".to_owned()];
+    for message in &messages {
+        outbound.send(&address, message);
+    }
+    for message in messages {
+        assert!(events.recv().await == Some(PeerEvent::Message(message)));
+    }
+    server.abort();
+    assert_eq!(events.recv().await, Some(PeerEvent::Refused(address)));
+}
