@@ -11,8 +11,11 @@ use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_line, printable};
 use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
 use cores::{AdminOffline, AdminStatus, Node, fetch_status};
+use replication::Replication;
 
 mod cores;
+mod dev;
+mod replication;
 
 /// Where a broker of ours has its admin HTTP unless told otherwise.
 const ADMIN_PORT: u16 = 9644;
@@ -21,7 +24,7 @@ const GUESS_PATIENCE: Duration = Duration::from_millis(500);
 /// How long the cores are watched to tell what they do in a second.
 const WATCHED: Duration = Duration::from_secs(1);
 
-/// Inspect a cluster.
+/// Inspect a cluster, or run one on this machine.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
@@ -31,9 +34,10 @@ pub struct ClusterArgs {
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
     Status(StatusArgs),
+    Dev(dev::DevArgs),
 }
 
-/// Show brokers, unavailable partitions with the cause, and load per core.
+/// Show brokers, the quorum, unavailable partitions with the cause, and load per core.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -46,7 +50,7 @@ Core statistics and damaged partitions come from Ringmain's admin HTTP server, b
 9644 of the broker's host. If it is unreachable, is_healthy is null, or false if the cluster
 metadata shows a problem.")]
 struct StatusArgs {
-    /// Address of a broker's admin HTTP server, for core statistics
+    /// Address of a broker's admin HTTP server, for the quorum, replica lag and core statistics
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
     /// Show each core's CPU time, queues, batching, fetch sources and partition moves
@@ -62,6 +66,7 @@ struct StatusArgs {
 pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.command {
         ClusterCommand::Status(args) => status(&args),
+        ClusterCommand::Dev(args) => dev::run(&args),
     }
 }
 
@@ -79,6 +84,8 @@ struct Report {
     under_replicated_partitions: Vec<Trouble>,
     /// None where no admin HTTP was found.
     node: Option<Node>,
+    #[serde(flatten)]
+    replication: Option<Replication>,
 }
 
 #[derive(Debug, Serialize)]
@@ -102,12 +109,13 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let info = cluster.info()?;
     let home = cluster.home().address().to_owned();
-    let (node, offline) = match find_node(args, &info, &home)? {
+    let (node, offline, replication) = match find_node(args, &info, &home)? {
         Some((admin, first)) => {
             std::thread::sleep(WATCHED);
-            let second = fetch_status(&admin, args.connect.timeout).map_err(Failure::run)?;
+            let mut second = fetch_status(&admin, args.connect.timeout).map_err(Failure::run)?;
             let offline = second.offline_partitions.clone();
-            (Some(Node::new(admin, &first, second)), offline)
+            let replication = second.cluster.take().map(Replication::new);
+            (Some(Node::new(admin, &first, second)), offline, replication)
         }
         None if args.cores => {
             let reason = format!(
@@ -115,9 +123,12 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             );
             return Err(Failure::run(reason));
         }
-        None => (None, Vec::new()),
+        None => (None, Vec::new(), None),
     };
-    let report = report(&info, node, offline);
+    let mut report = report(&info, node, offline);
+    if let Some(replication) = replication {
+        report.add_replication(replication);
+    }
     match args.json {
         true => print_json(&report),
         false => print_line(&report.text(args.cores)),
@@ -202,6 +213,7 @@ fn report(info: &ClusterInfo, node: Option<Node>, told: Vec<AdminOffline>) -> Re
             .collect(),
         under_replicated_partitions: under_replicated,
         node,
+        replication: None,
     }
 }
 
@@ -215,7 +227,15 @@ fn why_offline(partition: &PartitionInfo) -> String {
         .filter(|replica| !partition.offline.contains(replica))
         .copied()
         .collect();
-    if alive.is_empty() {
+    // With eligible leader replicas (KIP-966), the ISR can be empty.
+    let awaited = if partition.in_sync.is_empty() {
+        &partition.offline
+    } else {
+        &partition.in_sync
+    };
+    if awaited.is_empty() {
+        "no replica is known to have all records; unless an election follows shortly, see the controller's log".to_owned()
+    } else if alive.is_empty() {
         format!(
             "none of its replicas is there; start broker {}",
             list(&partition.replicas)
@@ -224,12 +244,20 @@ fn why_offline(partition: &PartitionInfo) -> String {
         format!(
             "only broker {} is there, and was not in sync; start broker {}",
             list(&alive),
-            list(&partition.in_sync)
+            list(awaited)
         )
     }
 }
 
 impl Report {
+    fn add_replication(&mut self, replication: Replication) {
+        self.controller = replication.quorum.controller;
+        if replication.has_trouble() {
+            self.is_healthy = Some(false);
+        }
+        self.replication = Some(replication);
+    }
+
     fn text(&self, with_core_times: bool) -> String {
         let id = self.cluster_id.as_deref().unwrap_or("without id");
         let mut text = format!(
@@ -247,7 +275,9 @@ impl Report {
             Column::Text("ROLE"),
         ]);
         for broker in &self.brokers {
-            let is_controller = self.controller == Some(broker.id);
+            // Among several brokers, Metadata names an arbitrary one.
+            let is_known = self.replication.is_some() || self.brokers.len() == 1;
+            let is_controller = is_known && self.controller == Some(broker.id);
             brokers.row([
                 broker.id.to_string(),
                 broker.address.clone(),
@@ -260,6 +290,9 @@ impl Report {
         text.push_str(&brokers.text());
         if let Some(node) = &self.node {
             text.push_str(&node.text(with_core_times));
+        }
+        if let Some(replication) = &self.replication {
+            text.push_str(&replication.text());
         }
         for (title, troubles) in [
             ("offline", &self.offline_partitions),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use tracing::warn;
 
 use super::Failure;
@@ -15,7 +16,8 @@ use crate::observability::logging;
 /// Run the broker.
 ///
 /// Prints one line to stdout when it is ready for connections. Logs go to stderr; set RINGMAIN_LOG
-/// to error, warn, info or debug. SIGTERM and SIGINT trigger a clean shutdown.
+/// to error, warn, info or debug. SIGTERM and SIGINT trigger a clean shutdown. A node of a cluster
+/// first hands its partitions over to the others; a second signal skips that.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringmain serve
@@ -41,11 +43,17 @@ pub struct ServeArgs {
     /// CPU cores to run on, one shard each: `all`, or a list such as 0,2-3 [default: all]
     #[arg(long, value_name = "LIST")]
     cores: Option<String>,
+    /// Stop when the parent process, which has this id, ends
+    #[arg(long, value_name = "PID", hide = true)]
+    stop_with_parent: Option<i32>,
 }
 
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
     logging::init();
     end_with_first_panic();
+    if let Some(parent) = args.stop_with_parent {
+        stop_with_parent(parent)?;
+    }
     let overrides = Overrides {
         config: args.config,
         profile: args.profile,
@@ -67,6 +75,17 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         NodeError::Config(message) => Failure::usage(message),
         NodeError::Run(message) => Failure::run(message),
     })
+}
+
+fn stop_with_parent(parent: i32) -> Result<(), Failure> {
+    set_parent_process_death_signal(Some(Signal::TERM)).map_err(Failure::run)?;
+    // It may have ended before the call above.
+    if Pid::as_raw(getppid()) != parent {
+        return Err(Failure::run(format!(
+            "the parent process {parent} has ended"
+        )));
+    }
+    Ok(())
 }
 
 /// Without one of its threads a broker would go on in part, and calls to that thread would never end.

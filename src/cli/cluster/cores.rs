@@ -5,6 +5,7 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
+use crate::admin::cluster::ClusterStatus;
 use crate::base::TimestampMs;
 use crate::cli::output::{Column, Listing, grouped, printable};
 use crate::cli::units::show_bytes;
@@ -79,6 +80,8 @@ pub struct AdminStatus {
     uptime_s: u64,
     shards: Vec<AdminShard>,
     pub offline_partitions: Vec<AdminOffline>,
+    /// Absent on a single node.
+    pub cluster: Option<ClusterStatus>,
     moves: Vec<Moved>,
 }
 
