@@ -12,6 +12,7 @@ use super::fetch_session::{
     FetchAnswer, FetchContext, FetchOutcome, FetchPartition, FetchRequestView, ForgottenPartition,
     SessionError,
 };
+use super::redirects::Redirects;
 use super::{Broker, find_topic, key_of};
 use crate::base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_RESPONSE_BYTES_MAX};
 use crate::base::{Offset, TimestampMs, TopicId};
@@ -24,9 +25,10 @@ use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
 use crate::protocol::fetch::{
     FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse, ForgottenTopic, Piece,
-    TopicRef, encode_response,
+    TopicRef, encode_with_hints,
 };
 use crate::protocol::frame::RequestHeader;
+use crate::protocol::leader_hints::{FETCH_HINTS_FROM, LeaderHints};
 use crate::shard::messages::{
     Call, CallReply, PartitionKey, PartitionRead, ReadCall, ReadItem, SharedExtent, Watcher,
 };
@@ -105,7 +107,7 @@ fn refused(header: &RequestHeader, error: SessionError) -> BrokerOutcome {
         session_id: 0,
         topics: Vec::new(),
     };
-    outcome_of(header, response)
+    outcome_of(header, response, &LeaderHints::default())
 }
 
 fn session_view(image: &MetadataImage, request: FetchRequest, version: i16) -> FetchRequestView {
@@ -403,12 +405,20 @@ fn respond(
         .shard()
         .metrics()
         .count_fetched_from_memory(memory_bytes);
+    let partitions = topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|it| (&topic.topic, it.partition, it.error_code))
+    });
+    let hints =
+        (header.api_version >= FETCH_HINTS_FROM).then(|| Redirects::new(broker).hints(partitions));
     let response = FetchResponse {
         error_code: 0,
         session_id: answer.session_id,
         topics,
     };
-    outcome_of(header, response)
+    outcome_of(header, response, &hints.unwrap_or_default())
 }
 
 fn partition_response(
@@ -458,9 +468,13 @@ fn is_unknown(code: ResponseError) -> bool {
     matches!(code, Code::UnknownTopicOrPartition | Code::UnknownTopicId)
 }
 
-fn outcome_of(header: &RequestHeader, response: FetchResponse<Vec<SharedExtent>>) -> BrokerOutcome {
+fn outcome_of(
+    header: &RequestHeader,
+    response: FetchResponse<Vec<SharedExtent>>,
+    hints: &LeaderHints,
+) -> BrokerOutcome {
     let mut pieces = Vec::new();
-    for piece in encode_response(header, response) {
+    for piece in encode_with_hints(header, response, hints) {
         match piece {
             Piece::Bytes(bytes) => pieces.push(Extent::Memory(bytes)),
             Piece::Records(extents) => pieces.extend(extents),

@@ -26,6 +26,7 @@ pub mod offsets;
 pub mod produce;
 pub mod producer_ids;
 pub mod quotas;
+mod redirects;
 pub mod replicas;
 pub mod topics;
 pub mod transactional_offsets;
@@ -53,7 +54,7 @@ pub struct Broker {
     shard: Rc<Shard>,
     control: ControlHandle,
     /// The listener's name; `None` for the first one.
-    listener: Option<String>,
+    listener: Option<Rc<str>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: early_batches::EarlyBatches,
@@ -82,7 +83,7 @@ impl Broker {
         Self {
             shard: Rc::clone(&self.shard),
             control: self.control.clone(),
-            listener: Some(name),
+            listener: Some(name.into()),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),

@@ -3,6 +3,7 @@
 use super::dispatch::{BrokerOutcome, BrokerStarted};
 use super::errors::{ResponseError, commit_code};
 use super::metadata::is_internal;
+use super::redirects::Redirects;
 use super::{Broker, find_topic, key_of};
 use crate::base::{Offset, TimestampMs};
 use crate::coordinator::Text;
@@ -13,8 +14,9 @@ use crate::partition::replica::commit::CommitError;
 use crate::partition::{PartitionError, Produced};
 use crate::protocol::batch::is_transactional;
 use crate::protocol::frame::RequestHeader;
+use crate::protocol::leader_hints::PRODUCE_HINTS_FROM;
 use crate::protocol::produce::{
-    ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_response,
+    ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_with_hints,
 };
 use crate::protocol::records::{RecordError, RecordsError};
 use crate::shard::calls::Replies;
@@ -94,7 +96,7 @@ pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> Br
         refused,
     };
     let replies = broker.shard.fan_out(call, items).await;
-    let finishing = finish(header, topics, replies, wants_reply);
+    let finishing = finish(header, topics, replies, wants_reply, Redirects::new(broker));
     if permits.is_empty() {
         return Started::Pending(Box::pin(finishing));
     }
@@ -141,6 +143,7 @@ async fn finish(
     mut topics: Vec<ProduceTopicResponse>,
     replies: Replies<Result<Produced, CommitError>>,
     wants_reply: bool,
+    redirects: Redirects,
 ) -> BrokerOutcome {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     let asked = partitions.filter(|one| one.error_code == 0);
@@ -148,7 +151,18 @@ async fn finish(
         *partition = answered(header.api_version, partition.index, answer);
     }
     if wants_reply {
-        return Outcome::Reply(Reply::from_bytes(encode_response(&header, &topics)));
+        let partitions = topics.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|it| (&topic.topic, it.index, it.error_code))
+        });
+        let hints = (header.api_version >= PRODUCE_HINTS_FROM).then(|| redirects.hints(partitions));
+        return Outcome::Reply(Reply::from_bytes(encode_with_hints(
+            &header,
+            &topics,
+            &hints.unwrap_or_default(),
+        )));
     }
     // Without a reply the only way to tell of a failure is to close (as Kafka does).
     let failure = topics

@@ -4,6 +4,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::frame::{RequestHeader, ResponseFrame, patch_length};
+use super::leader_hints::LeaderHints;
 pub use super::produce::TopicRef;
 use super::wire::{Reader, WireError, Writer};
 use crate::base::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
@@ -179,6 +180,16 @@ pub fn encode_response<Records>(
     request: &RequestHeader,
     response: FetchResponse<Records>,
 ) -> Vec<Piece<Records>> {
+    encode_with_hints(request, response, &LeaderHints::default())
+}
+
+pub(crate) fn encode_with_hints<Records>(
+    request: &RequestHeader,
+    response: FetchResponse<Records>,
+    hints: &LeaderHints,
+) -> Vec<Piece<Records>> {
+    const CURRENT_LEADER_TAG: u32 = 1;
+    let mut places = 0..;
     let version = request.api_version;
     let flexible = version >= FLEXIBLE_FROM;
     let mut pieces = Vec::new();
@@ -194,17 +205,17 @@ pub fn encode_response<Records>(
     for topic in response.topics {
         topic.topic.write(&mut buffer, flexible);
         buffer.put_count(topic.partitions.len(), flexible);
-        for partition in topic.partitions {
+        for (partition, place) in topic.partitions.into_iter().zip(&mut places) {
             put_partition(&mut buffer, &partition, version);
             if partition.record_bytes > 0 {
                 record_bytes += partition.record_bytes;
                 cuts.push((buffer.len(), partition.records));
             }
-            buffer.put_no_tags(flexible);
+            hints.put_leader(&mut buffer, place, CURRENT_LEADER_TAG, flexible);
         }
         buffer.put_no_tags(flexible);
     }
-    buffer.put_no_tags(flexible);
+    hints.put_endpoints(&mut buffer, flexible);
     patch_length(&mut buffer, record_bytes);
     let bytes = buffer.freeze();
     let mut start = 0;

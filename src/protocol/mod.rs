@@ -21,6 +21,7 @@ pub mod fetch;
 pub mod frame;
 pub mod guard;
 pub(crate) mod ingest;
+pub(crate) mod leader_hints;
 pub mod marker;
 pub(crate) mod pattern;
 pub mod produce;

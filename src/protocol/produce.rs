@@ -4,6 +4,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::frame::{RequestHeader, ResponseFrame};
+use super::leader_hints::LeaderHints;
 use super::wire::{Reader, WireError, Writer};
 use crate::base::{Offset, PartitionIndex, TimestampMs, TopicId};
 use crate::protocol::records::RecordError;
@@ -135,6 +136,16 @@ pub struct ProducePartitionResponse {
 
 /// Writes the whole response frame.
 pub fn encode_response(request: &RequestHeader, topics: &[ProduceTopicResponse]) -> Bytes {
+    encode_with_hints(request, topics, &LeaderHints::default())
+}
+
+pub(crate) fn encode_with_hints(
+    request: &RequestHeader,
+    topics: &[ProduceTopicResponse],
+    hints: &LeaderHints,
+) -> Bytes {
+    const CURRENT_LEADER_TAG: u32 = 0;
+    let mut places = 0..;
     let version = request.api_version;
     let flexible = version >= FLEXIBLE_FROM;
     let mut frame = ResponseFrame::start(request);
@@ -143,14 +154,15 @@ pub fn encode_response(request: &RequestHeader, topics: &[ProduceTopicResponse])
     for topic in topics {
         topic.topic.write(buffer, flexible);
         buffer.put_count(topic.partitions.len(), flexible);
-        for partition in &topic.partitions {
+        for (partition, place) in topic.partitions.iter().zip(&mut places) {
             put_partition(buffer, partition, version);
+            hints.put_leader(buffer, place, CURRENT_LEADER_TAG, flexible);
         }
         buffer.put_no_tags(flexible);
     }
     // Throttle time: nobody is throttled.
     buffer.put_i32(0);
-    buffer.put_no_tags(flexible);
+    hints.put_endpoints(buffer, flexible);
     frame.finish()
 }
 
@@ -172,7 +184,6 @@ fn put_partition(buffer: &mut BytesMut, partition: &ProducePartitionResponse, ve
         }
         buffer.put_nullable_string(partition.error_message.as_deref(), flexible);
     }
-    buffer.put_no_tags(flexible);
 }
 
 #[cfg(test)]

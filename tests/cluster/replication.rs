@@ -1,5 +1,8 @@
 //! Acknowledgements, the high watermark and the ISR.
 
+use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+
 use crate::harness::{Cluster, wait_equal};
 use crate::support::batch::Batch;
 use crate::support::calls::{self, LATEST, PRODUCE_BY_NAME, code};
@@ -126,4 +129,76 @@ fn leaders_and_followers_move_between_cores_while_producers_wait() {
     cluster[1].kill();
     cluster.revive();
     cluster.stop_and_compare(&[]);
+}
+
+#[test]
+fn a_follower_and_a_node_without_a_replica_name_the_leader() {
+    let cluster = Cluster::start(&[]);
+    cluster.create("t", &[2, 1], &[]);
+    cluster.wait_state("t", 2, &[1, 2]);
+    let metadata = cluster[2].metadata();
+    let port = metadata
+        .brokers
+        .iter()
+        .find(|it| it.node_id.0 == 2)
+        .unwrap()
+        .port;
+    for node in [1, 3] {
+        let mut wire = cluster[node].wire();
+        let produced = wire.call(
+            12,
+            &calls::produce_request("t", 0, -1, Batch::of(&["a"]).build()),
+        );
+        let leader = &produced.responses[0].partition_responses[0].current_leader;
+        assert_eq!(
+            (
+                leader.leader_id.0,
+                leader.leader_epoch,
+                produced.node_endpoints[0].port
+            ),
+            (2, 0, port)
+        );
+        let topic = FetchTopic::default()
+            .with_topic_id(metadata.topics[0].topic_id)
+            .with_partitions(vec![FetchPartition::default()]);
+        let fetched = wire.call(16, &FetchRequest::default().with_topics(vec![topic]));
+        let partition = &fetched.responses[0].partitions[0];
+        assert_eq!(partition.error_code, code::NOT_LEADER_OR_FOLLOWER);
+        assert_eq!(
+            (
+                partition.current_leader.leader_id.0,
+                fetched.node_endpoints[0].port
+            ),
+            (2, port)
+        );
+    }
+}
+
+#[test]
+fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
+    let mut cluster = Cluster::start(&[]);
+    let mut wire = cluster[2].wire();
+    let mut send = |topic, sequence| {
+        let batch = Batch::of(&["a"]).producer(7, 0, sequence).build();
+        wire.call(
+            PRODUCE_BY_NAME,
+            &calls::produce_request(topic, 0, -1, batch),
+        )
+        .responses[0]
+            .partition_responses[0]
+            .error_code
+    };
+    assert_eq!(send("unknown", 0), code::UNKNOWN_TOPIC_OR_PARTITION);
+    cluster.create("unknown", &[2, 3], &[]);
+    cluster.create("followed", &[1, 2], &[("min.insync.replicas", "1")]);
+    assert_eq!(send("followed", 0), code::NOT_LEADER_OR_FOLLOWER);
+    cluster[1].stop();
+    cluster.wait_state("followed", 2, &[2]);
+    for topic in ["unknown", "followed"] {
+        assert_eq!(
+            [1, 0, 1].map(|sequence| send(topic, sequence)),
+            [code::OUT_OF_ORDER_SEQUENCE_NUMBER, 0, 0],
+            "{topic}"
+        );
+    }
 }

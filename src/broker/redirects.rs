@@ -1,0 +1,65 @@
+//! Tells a client that came to the wrong node where the leader is (KIP-951).
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::errors::ResponseError;
+use super::view::ClusterView;
+use super::{Broker, find_topic};
+use crate::base::PartitionIndex;
+use crate::protocol::leader_hints::{LeaderHints, NodeEndpoint};
+use crate::protocol::produce::TopicRef;
+use crate::shard::Shard;
+
+/// Outlives the start of a request: the election may come while that waits.
+pub(super) struct Redirects {
+    shard: Rc<Shard>,
+    listener: Option<Rc<str>>,
+}
+
+impl Redirects {
+    pub fn new(broker: &Broker) -> Self {
+        Self {
+            shard: Rc::clone(&broker.shard),
+            listener: broker.listener.clone(),
+        }
+    }
+
+    /// `partitions` are those of a response, in its order, with their error codes.
+    pub fn hints<'a>(
+        &self,
+        partitions: impl Iterator<Item = (&'a TopicRef, PartitionIndex, i16)>,
+    ) -> LeaderHints {
+        let codes = [
+            ResponseError::NotLeaderOrFollower.code(),
+            ResponseError::FencedLeaderEpoch.code(),
+        ];
+        let replicas = self.shard.partitions();
+        // Requests fail as soon as the replicas have the new image, before it is shown to requests.
+        let view = std::cell::LazyCell::new(|| ClusterView {
+            image: Arc::new(replicas.image()),
+            listener: self.listener.as_deref(),
+        });
+        let mut hints = LeaderHints::default();
+        for (place, (topic, index, code)) in partitions.enumerate() {
+            if codes.contains(&code)
+                && let Some(partition) =
+                    find_topic(&view.image, topic).and_then(|topic| topic.partition(index))
+                && let Some(leader) = view.live_broker(partition.leader)
+            {
+                hints
+                    .leaders
+                    .insert(place, (leader.id, partition.leader_epoch));
+                hints.endpoints.insert(
+                    leader.id,
+                    NodeEndpoint {
+                        host: leader.host,
+                        port: leader.port,
+                        rack: leader.rack,
+                    },
+                );
+            }
+        }
+        hints
+    }
+}

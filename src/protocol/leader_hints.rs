@@ -1,0 +1,65 @@
+//! The current leaders in Produce and Fetch responses (KIP-951), which save clients a Metadata request after an election.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, BytesMut};
+
+use super::wire::Writer;
+use crate::base::{LeaderEpoch, NodeId};
+
+pub(crate) const PRODUCE_HINTS_FROM: i16 = 10;
+pub(crate) const FETCH_HINTS_FROM: i16 = 16;
+const NODE_ENDPOINTS_TAG: u32 = 0;
+
+/// Empty for earlier versions.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderHints {
+    /// By the partition's place in the response, counted through all topics.
+    pub leaders: BTreeMap<usize, (NodeId, LeaderEpoch)>,
+    pub endpoints: BTreeMap<NodeId, NodeEndpoint>,
+}
+
+#[derive(Debug)]
+pub(crate) struct NodeEndpoint {
+    pub host: String,
+    pub port: u16,
+    pub rack: Option<String>,
+}
+
+impl LeaderHints {
+    /// Ends a partition with its tagged fields.
+    pub(super) fn put_leader(&self, buffer: &mut BytesMut, place: usize, tag: u32, flexible: bool) {
+        let Some((node, epoch)) = self.leaders.get(&place) else {
+            return buffer.put_no_tags(flexible);
+        };
+        let mut field = BytesMut::new();
+        field.put_i32(node.0);
+        field.put_i32(epoch.0);
+        field.put_no_tags(true);
+        put_only_tag(buffer, tag, &field);
+    }
+
+    /// Ends the response with its tagged fields.
+    pub(super) fn put_endpoints(&self, buffer: &mut BytesMut, flexible: bool) {
+        if self.endpoints.is_empty() {
+            return buffer.put_no_tags(flexible);
+        }
+        let mut field = BytesMut::new();
+        field.put_count(self.endpoints.len(), true);
+        for (node, endpoint) in &self.endpoints {
+            field.put_i32(node.0);
+            field.put_string(&endpoint.host, true);
+            field.put_i32(endpoint.port.into());
+            field.put_nullable_string(endpoint.rack.as_deref(), true);
+            field.put_no_tags(true);
+        }
+        put_only_tag(buffer, NODE_ENDPOINTS_TAG, &field);
+    }
+}
+
+fn put_only_tag(buffer: &mut BytesMut, tag: u32, field: &[u8]) {
+    buffer.put_unsigned_varint(1);
+    buffer.put_unsigned_varint(tag);
+    buffer.put_unsigned_varint(field.len() as u32);
+    buffer.put_slice(field);
+}
