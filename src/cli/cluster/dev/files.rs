@@ -39,7 +39,7 @@ pub(super) fn prepare(args: &DevArgs) -> Result<Vec<NodeFile>, Failure> {
     }
     let dir =
         std::path::absolute(&args.data_dir).map_err(|error| unusable(&args.data_dir, error))?;
-    check_directory(&dir).map_err(Failure::run)?;
+    check_directory(&dir.join("node-1")).map_err(Failure::run)?;
     if dir.join("ringmain.json").exists() {
         return Err(unusable(&dir, "it is the data directory of a node"));
     }
