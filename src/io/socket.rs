@@ -59,6 +59,15 @@ impl BoundListener {
         Ok(Self(socket))
     }
 
+    /// Closes the connections that wait to be accepted.
+    pub(crate) fn close_pending(&self) {
+        for _ in 0..LISTEN_BACKLOG {
+            if net::accept(&self.0).is_err() {
+                return;
+            }
+        }
+    }
+
     /// Sets the buffer sizes that connections inherit, and this listener's share of the backlog.
     pub(crate) fn limited(self, limits: &NetworkLimits, listeners: usize) -> io::Result<Self> {
         if let Some(bytes) = limits.send_buffer_bytes {

@@ -55,6 +55,7 @@ impl Lifecycle {
         let (image, directory_id) = tokio::select! {
             joined = self.quorum.wait_for(|it| it.joined.clone()) => joined,
             () = signals.next() => return Ok(()),
+            never = self.listeners.refuse_clients() => match never {},
         };
         self.state.set_image(Arc::clone(&image));
         let data_dir = self.config.data_dir.clone();

@@ -1,6 +1,8 @@
 //! Binds the client listeners.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tracing::info;
 
@@ -57,6 +59,14 @@ impl Listeners {
             all.names.push(listener.name);
         }
         Ok(all)
+    }
+
+    /// For a node without shards, so that clients try another node instead of waiting for their timeout.
+    pub async fn refuse_clients(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            self.sockets.iter().for_each(BoundListener::close_pending);
+        }
     }
 
     /// The ready line has only the first address.

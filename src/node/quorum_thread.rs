@@ -12,7 +12,7 @@ use tokio::time::MissedTickBehavior;
 use super::transport::{self, Outbound, PeerEvent};
 use crate::admin::AdminState;
 use crate::admin::cluster::QuorumSummary;
-use crate::cluster::control::ControlReceiver;
+use crate::cluster::control::{ControlReceiver, Request};
 use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL};
 use crate::cluster::reports::{BrokerEpoch, IsrChange};
 use crate::cluster::store::RealFiles;
@@ -153,10 +153,22 @@ impl QuorumThread {
                     PeerEvent::Refused(address) => Event::ConnectionRefused(address),
                 },
                 Ok(changes) = inputs.isr_changes.recv_async() => Event::IsrChanges(changes),
-                Ok(request) = inputs.requests.requests().recv_async(), if self.plane.accepts_requests() => Event::Request(request),
+                Ok(request) = inputs.requests.requests().recv_async(), if self.plane.accepts_requests() => {
+                    self.batch_requests(request, &inputs.requests)
+                }
                 event = inputs.events.recv() => match event { Some(event) => event, None => return },
             };
         }
+    }
+
+    /// A quorum of one commits within each event, so requests that came during the last flush go in together.
+    fn batch_requests(&mut self, mut last: Request, waiting: &ControlReceiver) -> Event {
+        while self.plane.accepts_requests()
+            && let Ok(next) = waiting.requests().try_recv()
+        {
+            self.plane.queue_request(std::mem::replace(&mut last, next));
+        }
+        Event::Request(last)
     }
 
     fn perform(

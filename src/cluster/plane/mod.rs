@@ -165,6 +165,11 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.quorum.identity()
     }
 
+    /// Like [`Event::Request`], but decided with the next event, so that several requests can share one flush.
+    pub fn queue_request(&mut self, request: Request) {
+        self.commands.push(request);
+    }
+
     pub fn accepts_requests(&self) -> bool {
         self.commands.has_room()
     }

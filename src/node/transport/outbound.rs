@@ -89,10 +89,12 @@ async fn deliver<M>(
     let mut logs: HashMap<String, LogLimit> = HashMap::new();
     let mut has_warned = false;
     let mut first = None;
+    let mut has_failed = false;
     loop {
         let next_attempt = Instant::now() + CONNECT_INTERVAL_MIN;
         match connect(&address).await {
             Ok(stream) => {
+                has_failed = false;
                 if std::mem::take(&mut has_warned) {
                     info!(
                         address = address.to_string(),
@@ -113,7 +115,10 @@ async fn deliver<M>(
                     let _ = events.send(PeerEvent::Refused(address.clone())).await;
                 }
                 let cause = explain(&error);
-                if logs.entry(cause.clone()).or_default().allows() {
+                // A process that is just ending resets one attempt, which would be misread.
+                if std::mem::replace(&mut has_failed, true)
+                    && logs.entry(cause.clone()).or_default().allows()
+                {
                     has_warned = true;
                     warn!(
                         address = address.to_string(),
