@@ -202,3 +202,36 @@ proptest! {
         prop_assert_eq!(image.partition_count(), counted);
     }
 }
+
+/// As stored in the metadata log. Later releases must keep reading it.
+#[test]
+fn stored_entries_of_the_controller_keep_their_meaning() {
+    let stored = r#"[
+        {"record":{"topic-created":{"id":"AAECAwQFBgcICQoLDA0ODw","name":"t",
+            "partitions":[[1,[1,2,3],[1,2,3],0,0]],"overrides":{}}}},
+        {"election-defaults-set":{"min.insync.replicas":"2"}},
+        {"registration-replaced":{"node":1,"registration":{"epoch":7,"incarnation":9,
+            "directory_id":"d","is_shutting_down":false,"listeners":{"A":{"host":"h","port":1}},
+            "inter_broker":{"host":"h","port":2},"controller":{"host":"h","port":3}}}},
+        {"partitions-changed":{"id":"AAECAwQFBgcICQoLDA0ODw",
+            "changes":[[0,[2,[1,2,3],[2],4,5],{"eligible":[1],"crashed":[1],"offline":[3]}]]}}]"#;
+    let entries: Vec<MetadataEntry> = serde_json::from_str(stored).unwrap();
+    assert_eq!(
+        serde_json::to_string(&entries).unwrap(),
+        stored.replace([' ', '\n'], "")
+    );
+    let image = MetadataImage::empty("cluster")
+        .with_entries(&entries)
+        .unwrap();
+    let key = PartitionKey {
+        topic_id: image.topic("t").unwrap().id,
+        partition: 0,
+    };
+    let (topic, partition) = image.partition(key).unwrap();
+    assert_eq!(
+        (partition.leader, image.min_in_sync(topic, partition)),
+        (NodeId(2), 2)
+    );
+    assert_eq!(image.eligible_leaders(key), [NodeId(1)]);
+    assert_eq!(image.registration(NodeId(1)).unwrap().epoch.0, 7);
+}

@@ -486,3 +486,6 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.commands.refuse_waiting(error);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,9 +4,13 @@ use super::*;
 use crate::base::NodeId;
 use uuid::Uuid;
 
+mod brokers;
+mod cluster;
 mod configs;
+mod elections;
 mod features;
 mod partitions;
+mod placement;
 mod topics;
 
 fn context() -> ControllerContext {

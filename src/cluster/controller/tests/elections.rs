@@ -1,0 +1,147 @@
+//! Who is elected when the ISR is empty, and elections on request.
+
+use super::cluster::{Cluster, KEY};
+use super::*;
+use crate::cluster::controller::elect_leaders::{self, ElectionResult, ElectionType};
+use crate::cluster::controller::registration::RegistrationRequest;
+
+#[test]
+fn a_cleanly_stopped_replica_is_elected_at_once_and_before_a_crashed_one() {
+    let mut cluster = Cluster::leaderless();
+    cluster.start_with_log(1, 0, 100);
+    cluster.start(2, |it| it.identity.previous_epoch = it.replaces);
+    cluster.expect(2, &[2], &[1]);
+    cluster.send(cluster.isr_change(&[1, 2]));
+    assert_eq!(cluster.image.out_of_sync(KEY), None);
+}
+
+#[test]
+fn crashed_replicas_rank_by_last_epoch_and_then_by_offset() {
+    for (epoch, offset, leader) in [(1, 101, 2), (1, 99, 1), (2, 5, 2), (0, 500, 1)] {
+        let mut cluster = Cluster::leaderless();
+        cluster.start_with_log(3, 9, 999);
+        cluster.start_with_log(1, 1, 100);
+        cluster.start_with_log(2, epoch, offset);
+        cluster.expect(leader, &[leader], &[3 - leader]);
+    }
+}
+
+#[test]
+fn a_crashed_replica_waits_five_seconds_for_the_others_or_for_ever_with_relaxed_flushing() {
+    for (flush_messages, leader) in [("1", 2), ("1000", -1)] {
+        let mut cluster = Cluster::leaderless();
+        cluster.configure("flush.messages", flush_messages);
+        cluster.pass_seconds(10);
+        cluster.start_with_log(2, 0, 10);
+        cluster.pass_seconds(4);
+        cluster.expect(-1, &[], &[1, 2]);
+        cluster.pass_seconds(1);
+        assert_eq!(cluster.partition().leader.0, leader);
+    }
+}
+
+#[test]
+fn wiped_lost_and_offline_replicas_leave_the_elr() {
+    let failures: [fn(&mut RegistrationRequest); 3] = [
+        |it| it.identity.directory_id = "new".into(),
+        |it| it.report.lost.push(KEY),
+        |it| it.report.offline.push(KEY),
+    ];
+    for failure in failures {
+        let mut cluster = Cluster::leaderless();
+        cluster.start(1, failure);
+        cluster.expect(-1, &[], &[2]);
+        cluster.start(2, failure);
+        cluster.expect(-1, &[], &[]);
+    }
+}
+
+#[test]
+fn an_unclean_election_happens_once_it_is_enabled() {
+    let mut cluster = Cluster::leaderless();
+    cluster.start_with_log(3, 0, 10);
+    cluster.pass_seconds(10);
+    cluster.expect(-1, &[], &[1, 2]);
+    cluster.configure("unclean.leader.election.enable", "true");
+    cluster.expect(3, &[3], &[]);
+}
+
+#[test]
+fn the_elr_ends_when_a_lower_minimum_lets_the_high_watermark_move() {
+    let overrides = Overrides::from([("min.insync.replicas".into(), "1".into())]);
+    for record in [
+        MetadataRecord::TopicConfigsReplaced {
+            id: KEY.topic_id,
+            overrides: overrides.clone(),
+        },
+        MetadataRecord::BrokerConfigsReplaced {
+            broker: None,
+            overrides,
+        },
+    ] {
+        let mut cluster = Cluster::new(&[1, 2, 3]);
+        cluster.send(cluster.isr_change(&[1]));
+        cluster.expect(1, &[1], &[2, 3]);
+        cluster.image.apply(&record).unwrap();
+        cluster.expect(1, &[1], &[]);
+        let mut cluster = Cluster::leaderless();
+        cluster.image.apply(&record).unwrap();
+        cluster.expect(-1, &[], &[1, 2]);
+        cluster
+            .image
+            .apply(&MetadataRecord::TopicDeleted { id: KEY.topic_id })
+            .unwrap();
+        assert_eq!(cluster.image.out_of_sync(KEY), None);
+    }
+}
+
+#[test]
+fn the_leaderships_of_a_failed_broker_spread() {
+    let mut cluster = Cluster::new(&[2]);
+    cluster
+        .image
+        .apply(&topic(2, "wide", 5000, &[1, 2, 3]))
+        .unwrap();
+    let version = cluster.image.version();
+    cluster.kill(1);
+    assert_eq!(cluster.image.version(), version + 2);
+    let partitions = &cluster.image.topic("wide").unwrap().partitions;
+    assert_eq!(
+        [2, 3].map(|node| partitions.iter().filter(|it| it.leader.0 == node).count()),
+        [2500, 2500]
+    );
+}
+
+#[test]
+fn leadership_returns_to_the_preferred_replica_at_the_next_check() {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.start(1, |_| {});
+    cluster.send(cluster.isr_change(&[1, 2, 3]));
+    cluster.pass_seconds(299);
+    cluster.expect(2, &[1, 2, 3], &[]);
+    cluster.pass_seconds(2);
+    cluster.expect(1, &[1, 2, 3], &[]);
+}
+
+#[test]
+fn elections_on_request_say_why_they_fail() {
+    use ElectionResult::*;
+    use ElectionType::*;
+    let elect = |cluster: &mut Cluster, kind| {
+        let (drafts, results) = elect_leaders::decide(&cluster.image, kind, Some(&[KEY].into()));
+        cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();
+        results[&KEY]
+    };
+    let mut cluster = Cluster::leaderless();
+    assert_eq!(elect(&mut cluster, Unclean), NoneAvailable);
+    cluster.start(3, |_| {});
+    assert_eq!(elect(&mut cluster, Unclean), Elected);
+    cluster.expect(3, &[3], &[]);
+    assert_eq!(elect(&mut cluster, Unclean), NotNeeded);
+    cluster.start(1, |_| {});
+    assert_eq!(elect(&mut cluster, Preferred), PreferredNotAvailable);
+    cluster.send(cluster.isr_change(&[1, 3]));
+    assert_eq!(elect(&mut cluster, Preferred), Elected);
+    cluster.expect(1, &[1, 3], &[]);
+    assert_eq!(elect(&mut cluster, Preferred), NotNeeded);
+}

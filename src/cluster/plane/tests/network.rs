@@ -1,0 +1,245 @@
+//! Control planes on simulated files, in virtual time. Every message and publication takes one step.
+
+use std::collections::BTreeMap;
+
+use super::super::*;
+use crate::base::TopicId;
+use crate::cluster::quorum::QuorumSettings;
+use crate::cluster::store::SnapshotPolicy;
+use crate::cluster::store::sim::SimFiles;
+use crate::cluster::{Command, Defaults, Reply};
+use crate::config::cluster::ControllerListener;
+use crate::config::{BrokerConfig, BrokerSettings};
+
+const STEP: Duration = Duration::from_millis(10);
+
+pub type Pending = flume::Receiver<Result<Reply, ControllerError>>;
+
+pub struct Node {
+    pub plane: ControlPlane<SimFiles>,
+    pub is_ready: bool,
+    /// Its shards neither take images nor report.
+    pub is_stuck: bool,
+    pub published: Vec<Arc<MetadataImage>>,
+    pub is_publishing: bool,
+}
+
+#[derive(Default)]
+pub struct Network {
+    pub nodes: BTreeMap<i32, Node>,
+    pub files: BTreeMap<i32, SimFiles>,
+    pub clean_stops: BTreeMap<i32, BrokerEpoch>,
+    voters: i32,
+    now: Duration,
+    starts: u64,
+    messages: Vec<(i32, Endpoint, Vec<u8>)>,
+}
+
+fn address(node: i32) -> Endpoint {
+    Endpoint {
+        host: "node".into(),
+        port: node as u16,
+    }
+}
+
+impl Network {
+    pub fn new(voters: i32) -> Self {
+        Self {
+            voters,
+            ..Self::default()
+        }
+    }
+
+    pub fn of_three() -> Self {
+        let mut network = Self::new(3);
+        (1..=3).for_each(|id| network.start(id));
+        network.wait_ready();
+        network
+    }
+
+    pub fn start(&mut self, id: i32) {
+        self.starts += 1;
+        let (node, seed) = (NodeId(id), self.starts);
+        let mut cluster = BrokerConfig::from_settings(BrokerSettings::default())
+            .unwrap()
+            .cluster();
+        if self.voters > 1 {
+            cluster.voters = (1..=self.voters)
+                .map(|id| (NodeId(id), address(id)))
+                .collect();
+            cluster.controller_listener = Some(ControllerListener {
+                bind: address(id),
+                advertised: address(id),
+            });
+        }
+        let files = self
+            .files
+            .entry(id)
+            .or_insert_with(|| SimFiles::new(seed))
+            .clone();
+        files.create_dir_all("/data".as_ref()).unwrap();
+        let settings = QuorumSettings {
+            node,
+            data_dir: "/data".into(),
+            cluster: cluster.clone(),
+            policy: SnapshotPolicy::default(),
+            seed,
+        };
+        let quorum = Quorum::open(files, settings, self.now).unwrap();
+        let mut topics = 0;
+        let context = ControllerContext {
+            defaults: Defaults {
+                num_partitions: 3,
+                replication_factor: self.voters as i16,
+                ..Defaults::default()
+            },
+            features: &[],
+            new_topic_id: Box::new(move || {
+                topics += 1;
+                TopicId(uuid::Uuid::from_u64_pair(seed, topics))
+            }),
+            validate_topic_configs: Box::new(|_| Ok(())),
+            validate_broker_configs: Box::new(|_| Ok(())),
+        };
+        let static_entries = [("min.insync.replicas".into(), (id + 1).to_string())].into();
+        let settings = PlaneSettings {
+            node,
+            incarnation: Incarnation(seed),
+            cluster,
+            static_entries,
+        };
+        let plane = ControlPlane::new(quorum, settings, context, self.now);
+        self.nodes.insert(
+            id,
+            Node {
+                plane,
+                is_ready: false,
+                is_stuck: false,
+                published: Vec::new(),
+                is_publishing: false,
+            },
+        );
+        self.start_shards(id);
+    }
+
+    fn start_shards(&mut self, id: i32) {
+        let plane = &self.nodes[&id].plane;
+        let Some(identity) = plane.identity() else {
+            return;
+        };
+        let identity = BrokerIdentity {
+            directory_id: identity.directory_id.clone(),
+            previous_epoch: self.clean_stops.remove(&id),
+            rack: None,
+            advertised: address(id),
+            listeners: BTreeMap::new(),
+            inter_broker: address(id),
+        };
+        let image = Arc::clone(plane.image());
+        self.handle(
+            id,
+            Event::ShardsStarted {
+                image,
+                identity,
+                report: ReplicaReport::default(),
+            },
+        );
+    }
+
+    pub fn node(&mut self, id: i32) -> &mut Node {
+        self.nodes.get_mut(&id).unwrap()
+    }
+
+    pub fn image(&self, id: i32) -> &MetadataImage {
+        self.nodes[&id].plane.image()
+    }
+
+    pub fn handle(&mut self, id: i32, event: Event) {
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
+        for action in node.plane.handle(self.now, event) {
+            match action {
+                Action::Send { to, message } => {
+                    self.messages
+                        .push((id, to, postcard::to_extend(&message, Vec::new()).unwrap()))
+                }
+                Action::ClusterIdAdopted => self.start_shards(id),
+                Action::Publish(image) => {
+                    assert!(!std::mem::replace(&mut self.node(id).is_publishing, true));
+                    self.node(id).published.push(image);
+                }
+                Action::Ready => self.node(id).is_ready = true,
+                Action::MayStop { epoch } => {
+                    self.clean_stops.extend(epoch.map(|epoch| (id, epoch)));
+                    self.nodes.remove(&id);
+                    return;
+                }
+                Action::Fatal(message) => panic!("node {id}: {message}"),
+            }
+        }
+    }
+
+    pub fn confirm_publication(&mut self, id: i32) {
+        if std::mem::take(&mut self.node(id).is_publishing) {
+            self.handle(id, Event::Published);
+        }
+    }
+
+    fn step(&mut self) {
+        self.now += STEP;
+        for (from, to, bytes) in std::mem::take(&mut self.messages) {
+            if self.nodes.contains_key(&to.port.into()) {
+                self.handle(
+                    to.port.into(),
+                    Event::Message(postcard::from_bytes(&bytes).unwrap()),
+                );
+            } else {
+                self.handle(from, Event::ConnectionRefused(to));
+            }
+        }
+        for id in Vec::from_iter(self.nodes.keys().copied()) {
+            if !self.node(id).is_stuck {
+                self.confirm_publication(id);
+                self.handle(id, Event::ShardsAlive(ReplicaReport::default()));
+            }
+            self.handle(id, Event::Tick);
+        }
+    }
+
+    #[track_caller]
+    pub fn within_ms(&mut self, limit_ms: u64, is_done: impl Fn(&Self) -> bool) {
+        let deadline = self.now + Duration::from_millis(limit_ms);
+        while !is_done(self) {
+            assert!(
+                self.now < deadline,
+                "{:?}",
+                Vec::from_iter(self.nodes.values().map(|it| it.plane.status()))
+            );
+            self.step();
+        }
+    }
+
+    pub fn pass_ms(&mut self, time_ms: u64) {
+        let end = self.now + Duration::from_millis(time_ms);
+        self.within_ms(time_ms, |it| it.now >= end);
+    }
+
+    #[track_caller]
+    pub fn wait_ready(&mut self) {
+        self.within_ms(2500, |it| it.nodes.values().all(|node| node.is_ready));
+    }
+
+    pub fn submit(&mut self, id: i32, command: Command) -> Pending {
+        let (reply, answer) = flume::bounded(1);
+        self.handle(id, Event::Request(Request::Command(command, reply)));
+        answer
+    }
+
+    #[track_caller]
+    pub fn call(&mut self, id: i32, command: Command) -> Result<Reply, ControllerError> {
+        let answer = self.submit(id, command);
+        self.within_ms(5100, |_| !answer.is_empty());
+        answer.recv().unwrap()
+    }
+}
