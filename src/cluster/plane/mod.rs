@@ -3,6 +3,7 @@
 //! It has no clock, sockets or threads: [`ControlPlane::handle`] takes an event and returns actions. It blocks only
 //! on the quorum's files.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -110,6 +111,8 @@ pub(crate) struct ControlPlane<F: MetadataFiles> {
     commands: Commands,
     readiness: Readiness,
     shutdown: Option<Shutdown>,
+    /// The listeners that have refused a connection since the shutdown began.
+    stopped_peers: BTreeSet<Endpoint>,
     has_identity: bool,
     now: Duration,
     /// How long this node has known no leader of the quorum.
@@ -148,6 +151,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             commands: Commands::default(),
             readiness: Readiness::default(),
             shutdown: None,
+            stopped_peers: BTreeSet::new(),
             now,
             leaderless_for: Duration::ZERO,
             has_failed: false,
@@ -221,6 +225,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
                     controller
                         .state
                         .handle_connection_refused(self.quorum.image(), &address);
+                }
+                if self.shutdown.is_some() {
+                    self.stopped_peers.insert(address);
                 }
             }
             Event::Request(request) => self.commands.push(request),

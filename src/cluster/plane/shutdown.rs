@@ -40,7 +40,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             None => return false,
             Some(Shutdown::HandingOver { until }) => {
                 if self.hands_over() && self.may_lead_partitions() {
-                    if self.has_lost_quorum() {
+                    if self.has_lost_quorum() || self.have_most_voters_stopped() {
                         info!("stopping without a handover: there is no quorum");
                     } else if self.now >= until {
                         warn!("stopping anyway: the handover took over {HANDOVER_TIME_MAX:?}");
@@ -59,6 +59,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             Some(Shutdown::Transferring { until }) => {
                 // The successor may need this node's vote.
                 if self.now < until
+                    && !self.have_most_voters_stopped()
                     && self
                         .quorum
                         .leader_node()
@@ -79,6 +80,16 @@ impl<F: MetadataFiles> ControlPlane<F> {
             }
         }
         true
+    }
+
+    /// When all nodes are stopped together, the last ones need not wait for an election.
+    fn have_most_voters_stopped(&self) -> bool {
+        let voters = &self.settings.cluster.voters;
+        2 * voters
+            .iter()
+            .filter(|(_, address)| self.stopped_peers.contains(address))
+            .count()
+            >= voters.len()
     }
 
     /// The shards answer their waiters when they get the image without this broker.
