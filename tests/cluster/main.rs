@@ -7,6 +7,7 @@ mod clients;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod admin;
 mod bad_input;
 mod cleanup;
 mod commands;
