@@ -135,7 +135,7 @@ fn bench_follows_a_new_leader() {
     let bench = Background::start(
         &cluster,
         1,
-        "bench produce --topic t --records 400 --rate 100 --json",
+        "bench produce --topic t --batch-bytes 1 --records 400 --rate 100 --json",
     );
     wait_until("the first records", || cluster.offset("t", LATEST) > 0);
     cluster[1].kill();
@@ -169,7 +169,7 @@ fn status_and_metrics_show_a_failure() {
     let output = cluster.command(&line).arg("--json").output().unwrap();
     let status: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(status["quorum"]["controller"], controller, "{status}");
-    assert_eq!(status["fenced_brokers"], json!([3]), "{status}");
+    assert_eq!(status["fenced_brokers"][0]["id"], 3, "{status}");
     assert_eq!(status["single_copy_topics"], json!(["one"]), "{status}");
     let text = String::from_utf8(cluster.command(&line).output().unwrap().stdout).unwrap();
     for partition in ["one-0", "two-0", "three-0"] {

@@ -38,6 +38,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.num.partitions", "3"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("log.cleaner.backoff.ms", "200"),
+    ("log.segment.delete.delay.ms", "100"),
     ("log.retention.check.interval.ms", "200"),
 ];
 
