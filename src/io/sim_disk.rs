@@ -531,6 +531,32 @@ pub struct SimFile {
 }
 
 impl SimFile {
+    /// Reads extents as a follower gets them. It checks their CRCs, so unlike a consumer's they may be cut later.
+    #[cfg(test)]
+    pub(crate) async fn read_as_follower(
+        extents: Vec<super::disk::Extent<Self>>,
+    ) -> io::Result<Bytes> {
+        use super::disk::Extent;
+        let mut all = Vec::new();
+        for extent in extents {
+            match extent {
+                Extent::Memory(bytes) => all.extend_from_slice(&bytes),
+                Extent::File {
+                    file,
+                    position,
+                    len,
+                } => {
+                    let file = Self {
+                        is_shared: false,
+                        ..file
+                    };
+                    all.extend(file.read_at(position, len as usize).await?);
+                }
+            }
+        }
+        Ok(all.into())
+    }
+
     /// Applies a change, which must leave fetched bytes as they are (see [`super::splice`]).
     async fn change(&self, change: ChangeKind) -> io::Result<()> {
         let is_harmless = self.disk.lock().keeps_fetched_bytes(self.inode, &change)?;

@@ -10,6 +10,8 @@ mod moving;
 mod role;
 pub(crate) mod serving;
 #[cfg(test)]
+mod storage_tests;
+#[cfg(test)]
 mod tests;
 mod truncation;
 

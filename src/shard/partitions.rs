@@ -1,5 +1,6 @@
 //! The partitions that this shard owns, and who waits for them.
 
+mod high_watermarks;
 mod moving;
 mod producers;
 mod roles;
@@ -67,6 +68,7 @@ struct Inner {
     watchers: Watchers,
     /// Files that are to be removed.
     doomed: Doomed,
+    high_watermarks: high_watermarks::HighWatermarkFile,
 }
 
 /// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
@@ -125,6 +127,7 @@ impl Partitions {
             lost: RefCell::default(),
             watchers: Watchers::default(),
             doomed: Doomed::default(),
+            high_watermarks: Default::default(),
         }))
     }
 
@@ -379,8 +382,9 @@ impl Partitions {
 
     // --- the commit log ---------------------------------------------------------------------
 
-    /// [`quarantine`](Self::quarantine), then [`keep_carried`](Self::keep_carried).
+    /// Restores the high watermarks, then [`quarantine`](Self::quarantine) and [`keep_carried`](Self::keep_carried).
     pub(super) async fn finish_recovery(&self, found: Found) -> Result<(), String> {
+        self.restore_high_watermarks().await;
         self.0.logs.finish_recovery(found).await
     }
 
@@ -527,6 +531,7 @@ impl Partitions {
 
     /// Like [`Self::close`]; true if every log was flushed and closed.
     pub(super) async fn close_all(&self) -> io::Result<bool> {
+        self.save_high_watermarks().await;
         Ok(self.0.logs.close().await?.is_empty())
     }
 

@@ -19,6 +19,7 @@ pub mod derived;
 pub(crate) mod dropped;
 pub mod error;
 mod framing;
+pub(crate) mod high_watermarks;
 pub mod index;
 pub mod log;
 pub(crate) mod log_manager;

@@ -7,6 +7,7 @@ use super::{Partition, bytes_of};
 use crate::base::{LeaderEpoch, Offset};
 use crate::io::disk::Disk;
 use crate::partition::LeaderEpochs;
+use crate::storage::high_watermarks::SavedHighWatermark;
 use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, place_file};
 use crate::storage::{BatchView, DerivedState};
 
@@ -27,6 +28,23 @@ impl<D: Disk> Partition<D> {
             .borrow_mut()
             .epochs
             .assign(epoch, self.log.log_end_offset());
+    }
+
+    pub(crate) fn high_watermark_to_save(&self) -> SavedHighWatermark {
+        let offset = self.high_watermark();
+        SavedHighWatermark {
+            epoch_before: self.epoch_before(offset),
+            offset,
+        }
+    }
+
+    /// For a replica without a role. Does nothing if the log was cut below `saved` since.
+    pub(crate) fn restore_high_watermark(&self, saved: SavedHighWatermark) {
+        if saved.epoch_before != LeaderEpoch::UNKNOWN
+            && self.epoch_before(saved.offset) == saved.epoch_before
+        {
+            self.state.borrow_mut().leader_committed(saved.offset);
+        }
     }
 
     /// Makes the epochs and their file agree with a log that was just recovered.

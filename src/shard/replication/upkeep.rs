@@ -24,6 +24,9 @@ const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Runs until the task is dropped, which stops the fetchers.
 pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
     let lag_max = shard.partitions().config().cluster().replica_lag_max;
+    let partitions = shard.partitions().clone();
+    let _saving =
+        executor::spawn_local(async move { partitions.keep_saving_high_watermarks().await });
     let checkpointing = Semaphore::new(1);
     let mut fetchers = BTreeMap::new();
     loop {

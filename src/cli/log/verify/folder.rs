@@ -264,3 +264,52 @@ fn rest(tail: Tail) -> Option<(u64, String)> {
         Tail::Bad { position, fault } => Some((position, fault.to_string())),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{FilePosition, LeaderEpoch};
+    use crate::protocol::compaction::gap_filler;
+    use crate::storage::PartitionCheckpoint;
+    use crate::storage::names::file_name;
+
+    #[test]
+    fn a_checkpoint_from_before_a_truncation_promises_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let write =
+            |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
+        let is_sound = || {
+            let mut promise = Promise::none(true);
+            promise.checkpoint = Some(PartitionCheckpoint {
+                log_start: Offset(0),
+                durable_offset: Offset(9),
+                segment_base: Offset(0),
+                position: FilePosition(900),
+                flushed_offset: Offset(9),
+                snapshot: None,
+            });
+            let mut verification = Verification::new(dir.path());
+            verification.partition(dir.path(), Some(promise)).unwrap();
+            verification.report(true).is_ok()
+        };
+        write(
+            &file_name(Offset(0), FileKind::Log),
+            &gap_filler(Offset(0), 4, LeaderEpoch(0)),
+        );
+        write(&file_name(Offset(5), FileKind::Log), &[]);
+        assert!(!is_sound());
+        let truncation = Truncation {
+            count: 1,
+            log_start: Offset(0),
+            end: Offset(5),
+            kept_from: Offset(0),
+            snapshots_from: Offset(0),
+            last_base: Offset(0),
+            last_size_bytes: 61,
+        };
+        write(TRUNCATION, &truncation.encode());
+        assert!(is_sound());
+        write(TRUNCATION, b"RMTR");
+        assert!(!is_sound());
+    }
+}
