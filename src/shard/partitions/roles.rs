@@ -56,7 +56,7 @@ impl Partitions {
     pub(super) async fn open(
         &self,
         key: PartitionKey,
-        setup: PartitionSetup,
+        mut setup: PartitionSetup,
     ) -> Result<Partition<ShardDisk>, String> {
         if self.0.incarnation.get().is_none() {
             return Partition::open(&self.0.storage, setup).await;
@@ -81,6 +81,8 @@ impl Partitions {
                 .is_err_and(|error| error.kind() == ErrorKind::NotFound)
         {
             self.0.lost.borrow_mut().push(key);
+            // It begins empty and is copied from the leader. Recovery would report the old records as missing.
+            (setup.checkpoint, setup.logged) = (None, Vec::new());
         }
         Partition::open_replica(&self.0.storage, setup).await
     }
