@@ -94,6 +94,7 @@ impl SimDisk {
                 capacity_bytes: None,
                 flushes_lie: false,
                 writes_lie: false,
+                held_flushes: None,
                 fetched_bytes: BTreeMap::new(),
             })),
         }
@@ -154,6 +155,21 @@ impl SimDisk {
     /// the tests.
     pub fn complete_writes_early(&self) {
         self.lock().writes_lie = true;
+    }
+
+    /// From now on a flush completes only when its handle from [`Self::take_held_flushes`] is dropped.
+    #[cfg(test)]
+    pub(crate) fn hold_flushes(&self) {
+        self.lock().held_flushes = Some(Vec::new());
+    }
+
+    #[cfg(test)]
+    pub(crate) fn take_held_flushes(&self) -> Vec<flume::Sender<()>> {
+        self.lock()
+            .held_flushes
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
     }
 
     /// Flushes claim success and make nothing durable: for tests of the tests.
@@ -336,6 +352,15 @@ impl SimDisk {
                 Ok((covered, reached))
             })
             .await?;
+        let held = self.lock().held_flushes.as_mut().map(|held| {
+            let (handle, released) = flume::bounded(0);
+            held.push(handle);
+            released
+        });
+        if let Some(released) = held {
+            let _ = released.recv_async().await;
+            self.pass(0).await;
+        }
         let mut state = self.lock();
         if !state.flushes_lie {
             state.file(inode)?.make_durable(&covered);

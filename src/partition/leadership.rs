@@ -75,8 +75,10 @@ impl Follower {
     /// Its progress, if the controller would accept it into the ISR.
     fn eligible(&self, image: &MetadataImage) -> Option<Progress> {
         let registered = image.registration(self.node)?.epoch;
-        self.progress
-            .filter(|progress| progress.broker_epoch == registered && image.is_active(self.node))
+        self.progress.filter(|progress| {
+            (progress.broker_epoch == registered || flaw!(NoBrokerEpochCheck))
+                && image.is_active(self.node)
+        })
     }
 }
 
@@ -165,7 +167,11 @@ impl Leadership {
         }
         let is_member = |follower: &Follower| state.assignment().in_sync.contains(&follower.node);
         // Below the epoch's start lie records that an earlier leader may have committed.
-        let required = state.high_watermark().max(state.epoch_start());
+        let required = state.high_watermark().max(if flaw!(JoinBelowEpochStart) {
+            Offset::ZERO
+        } else {
+            state.epoch_start()
+        });
         let belongs = |follower: &Follower| {
             let may_join = || {
                 follower
@@ -219,7 +225,9 @@ impl Leadership {
         self.followers
             .iter()
             .filter(|follower| !state.assignment().in_sync.contains(&follower.node))
-            .filter(|follower| is_proposed(follower.node) || is_close(follower))
+            .filter(|follower| {
+                (is_proposed(follower.node) || is_close(follower)) && !flaw!(ProposedMembersIgnored)
+            })
             .map(|follower| follower.node)
             .collect()
     }
@@ -248,7 +256,7 @@ impl Leadership {
         let is_new = self
             .markers
             .get(&stamp.coordinator_partition)
-            .is_none_or(|highest| *highest < stamp.serial);
+            .is_none_or(|highest| *highest < stamp.serial || flaw!(NoMarkerSerial));
         if is_new {
             self.markers
                 .insert(stamp.coordinator_partition, stamp.serial);

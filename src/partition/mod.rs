@@ -4,14 +4,29 @@
 //! Deliberately absent: requests and responses, clocks, and other shards. The host on the owner
 //! shard passes the time and sends the answers.
 
+/// Whether a test has broken this rule on purpose; false in every other build.
+macro_rules! flaw {
+    ($name:ident) => {{
+        #[cfg(test)]
+        let is_active = $crate::partition::flaws::Flaw::$name.is_active();
+        #[cfg(not(test))]
+        let is_active = false;
+        is_active
+    }};
+}
+
 pub mod epochs;
 pub mod error;
+#[cfg(test)]
+mod flaws;
 mod leadership;
 pub mod list_offsets;
 pub mod producers;
 pub mod replayed;
 pub mod replica;
 pub(crate) mod replication;
+#[cfg(test)]
+mod simulation;
 pub mod state;
 pub mod transactions;
 

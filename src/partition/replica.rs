@@ -237,6 +237,17 @@ impl<D: Disk> Partition<D> {
         self.replayed.borrow().producers.active()
     }
 
+    #[cfg(test)]
+    pub(crate) fn aborted_transactions(&self) -> Vec<AbortedTransaction> {
+        self.replayed
+            .borrow()
+            .producers
+            .transactions()
+            .aborted()
+            .copied()
+            .collect()
+    }
+
     pub(crate) fn producer_count(&self) -> usize {
         self.replayed.borrow().producers.len()
     }

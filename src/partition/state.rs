@@ -339,7 +339,7 @@ impl PartitionState {
         if !self.is_leader() {
             return self.durable.min(self.leader_high_watermark);
         }
-        if in_sync.len() < self.min_in_sync {
+        if in_sync.len() < self.min_in_sync && !flaw!(CommitBelowMinIsr) {
             return self.high_watermark;
         }
         self.followers
@@ -467,7 +467,7 @@ impl PartitionState {
     /// # Errors
     /// `OffsetNotAvailable`.
     pub fn check_latest_known(&self, isolation: Isolation) -> Result<(), PartitionError> {
-        let lags = self.epoch_start > self.high_watermark;
+        let lags = self.epoch_start > self.high_watermark && !flaw!(LatestBeforeEpochStart);
         if isolation != Isolation::LogEnd && lags {
             return Err(PartitionError::OffsetNotAvailable {
                 current: self.leader_epoch(),

@@ -189,6 +189,12 @@ impl<D: Disk> CoreStorage<D> {
         *self.commit_log.borrow_mut() = Some(commit_log);
     }
 
+    /// Breaks the reference cycle through the commit log, which would keep a simulated process in memory.
+    #[cfg(test)]
+    pub(crate) fn drop_commit_log(&self) {
+        self.commit_log.take();
+    }
+
     pub fn commit_log(&self) -> Option<Rc<CommitLog<D>>> {
         self.commit_log.borrow().clone()
     }

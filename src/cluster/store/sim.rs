@@ -161,6 +161,10 @@ impl SimFiles {
         state.operations = 0;
     }
 
+    pub fn has_crashed(&self) -> bool {
+        self.0.borrow().is_dead
+    }
+
     pub fn operations(&self) -> u64 {
         self.0.borrow().operations
     }

@@ -31,6 +31,8 @@ pub(super) struct SimState {
     pub(super) capacity_bytes: Option<u64>,
     pub(super) flushes_lie: bool,
     pub(super) writes_lie: bool,
+    /// `None` unless flushes wait to be released.
+    pub held_flushes: Option<Vec<flume::Sender<()>>>,
     /// By inode: the length of the prefix that fetches have read from.
     pub(super) fetched_bytes: BTreeMap<usize, usize>,
 }

@@ -58,7 +58,11 @@ impl<D: Disk> Partition<D> {
         let Role::Follower(following) = &replication.role else {
             return None;
         };
-        let durable = self.state.borrow().durable();
+        let durable = if flaw!(ProgressBeforeFlush) {
+            self.log_end()
+        } else {
+            self.state.borrow().durable()
+        };
         (self.replication.edit_lock.free() > 0).then(|| Position {
             leader_epoch: self.leader_epoch(),
             end: self.end(),

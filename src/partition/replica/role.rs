@@ -102,7 +102,7 @@ impl<D: Disk> Partition<D> {
         let key = self.key();
         let registration = image
             .registration(node)
-            .filter(|it| it.incarnation == incarnation);
+            .filter(|it| it.incarnation == incarnation || flaw!(RoleFromSavedImage));
         let (Some(registration), Some(topic)) = (registration, image.topic_by_id(key.topic_id))
         else {
             return false;
@@ -259,7 +259,7 @@ impl<D: Disk> Partition<D> {
     /// See [`Watermarks::removable_below`].
     pub(super) fn removable_below(&self) -> Offset {
         match &self.replication.state.borrow().role {
-            _ if self.is_sole_replica() => Offset(i64::MAX),
+            _ if self.is_sole_replica() || flaw!(NoTombstoneBound) => Offset(i64::MAX),
             Role::Leader(leadership) => leadership
                 .flushed()
                 .map(|(_, flushed)| flushed)

@@ -140,7 +140,9 @@ impl<D: Disk> Partition<D> {
         if end.offset < self.log_start() {
             return Err(reset());
         }
-        if end.offset > self.log_end() || self.end_at(end.offset) != end {
+        if end.offset > self.log_end()
+            || (self.end_at(end.offset) != end && !flaw!(NoDivergenceCheck))
+        {
             if end.offset == self.log_start() {
                 return Err(reset());
             }
@@ -158,7 +160,7 @@ impl<D: Disk> Partition<D> {
         let misses_deletions = Offset::ZERO < end.offset
             && end.offset < dropped_below
             && position.copy_began_at != Some(dropped_below);
-        if misses_deletions {
+        if misses_deletions && !flaw!(NoResetBelowDropped) {
             Err(reset())
         } else {
             Ok(())

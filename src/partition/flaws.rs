@@ -1,0 +1,47 @@
+//! Rules of replication that tests break on purpose, to show that the simulation notices.
+
+use std::cell::Cell;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    /// A follower reports its log end as flushed.
+    ProgressBeforeFlush,
+    /// The high watermark moves while the ISR is below its minimum.
+    CommitBelowMinIsr,
+    /// The high watermark does not wait for followers that the controller may have admitted.
+    ProposedMembersIgnored,
+    /// A follower joins the ISR at the high watermark, even below the start of the epoch.
+    JoinBelowEpochStart,
+    /// What a follower reported before its restart counts for its new process.
+    NoBrokerEpochCheck,
+    /// The leader does not compare the epoch of a follower's last record with its own.
+    NoDivergenceCheck,
+    /// A restarted replica takes up its former role.
+    RoleFromSavedImage,
+    /// A new leader names its high watermark as the latest offset at once.
+    LatestBeforeEpochStart,
+    /// Markers are taken in any order.
+    NoMarkerSerial,
+    /// Compaction drops tombstones and markers that a replica lacks.
+    NoTombstoneBound,
+    /// A follower continues its log although it has missed dropped tombstones or markers.
+    NoResetBelowDropped,
+}
+
+thread_local! {
+    static ACTIVE: Cell<u32> = const { Cell::new(0) };
+}
+
+impl Flaw {
+    pub fn is_active(self) -> bool {
+        ACTIVE.get() & (1 << self as u32) != 0
+    }
+
+    /// Breaks the rule on this thread while `run` runs.
+    pub fn during<T>(self, run: impl FnOnce() -> T) -> T {
+        let former = ACTIVE.replace(ACTIVE.get() | (1 << self as u32));
+        let output = run();
+        ACTIVE.set(former);
+        output
+    }
+}

@@ -1,0 +1,171 @@
+//! Reads whole logs and compares them with the history: after each recovery, and when the faults have ended.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::broker::Replica;
+use super::plan::Cleanup;
+use super::records::{Batch, Content, Record, decode};
+use super::requests::{Acks, Request};
+use super::world::{CLIENTS, World};
+use crate::base::{NodeId, Offset};
+use crate::io::sim_disk::SimFile;
+use crate::protocol::marker::TransactionResult;
+use crate::storage::log_manager::PartitionKey;
+
+impl World {
+    /// Returns a replica's records. Each is what a leader wrote there, in the epoch that the replica takes it for.
+    pub async fn audit(&self, node: NodeId, replica: &Replica) -> Vec<Record> {
+        let (mut records, mut next) = (Vec::new(), replica.log_start());
+        while next < replica.log_end() {
+            let (extents, _) = replica
+                .read_for_copy(next, 1 << 20)
+                .await
+                .expect("a log is readable");
+            let (read, end) = decode(
+                SimFile::read_as_follower(extents)
+                    .await
+                    .expect("a log is readable"),
+            );
+            assert!(
+                end > next,
+                "node {node} has nothing at {next}, below its log end"
+            );
+            records.extend(read.into_iter().filter(|record| record.offset >= next));
+            next = end;
+        }
+        let history = self.history(replica.key());
+        for record in &records {
+            assert_eq!(
+                history.appended.get(&(record.epoch, record.offset)),
+                Some(record),
+                "node {node} has a record that no leader wrote"
+            );
+            assert_eq!(
+                replica.epoch_before(record.offset.next()),
+                record.epoch,
+                "node {node} has the wrong epoch for {record:?}"
+            );
+        }
+        assert!(
+            records.is_sorted_by(|a, b| a.offset < b.offset && a.epoch <= b.epoch),
+            "node {node} has records out of order"
+        );
+        if history.cleanup != Cleanup::Compact {
+            assert_eq!(
+                records.len() as i64,
+                replica.log_end().0 - replica.log_start().0,
+                "node {node} has a gap in its log"
+            );
+        }
+        records
+    }
+
+    /// Without faults and load, the ISRs fill, each partition takes a write, and its replicas agree.
+    pub fn check_convergence(self: &Rc<Self>) {
+        self.run_until("late requests have arrived", || {
+            self.clock.now_ms() > self.network.borrow().last_request_ms
+        });
+        let has_converged =
+            || self.are_all_active() && self.keys().into_iter().all(|key| self.has_converged(key));
+        self.run_until("the replicas converge", has_converged);
+        for key in self.keys() {
+            let world = Rc::clone(self);
+            self.block_on(CLIENTS, async move {
+                let request = Request::Produce(Batch::plain(vec![(u64::MAX, Some(0))]), Acks::All);
+                while world.call_leader(key, request.clone()).await.is_err() {
+                    world.clients.sleep(100).await;
+                }
+            });
+        }
+        self.run_until("the replicas converge", has_converged);
+        self.keys()
+            .into_iter()
+            .for_each(|key| self.compare_replicas(key));
+    }
+
+    pub fn has_converged(&self, key: PartitionKey) -> bool {
+        let partition = self.partition(key);
+        let replica = |node| self.broker(node)?.replica(key);
+        let Some(leader) = replica(partition.leader) else {
+            return false;
+        };
+        let is_level = |it: Replica| {
+            it.leader_epoch() == partition.leader_epoch
+                && it.end() == leader.end()
+                && it.high_watermark() == leader.log_end()
+                && it.log_start() >= leader.log_start()
+        };
+        partition
+            .replicas
+            .iter()
+            .all(|node| partition.isr.contains(node) && replica(*node).is_some_and(is_level))
+    }
+
+    fn compare_replicas(self: &Rc<Self>, key: PartitionKey) {
+        let mut by_offset = BTreeMap::new();
+        for node in self.partition(key).replicas {
+            let broker = self.broker(node).expect("all nodes run");
+            let (replica, records) = self.block_on(node, async move {
+                let _placement = broker.placement_lock.acquire(1).await;
+                let replica = broker.replica(key).expect("it has converged");
+                let _segments = replica.keep_segments().await;
+                let records = broker.world.audit(node, &replica).await;
+                broker
+                    .world
+                    .check_consumed(node, key, &records, &replica.aborted_transactions());
+                (replica, records)
+            });
+            for record in &records {
+                assert_eq!(
+                    by_offset.entry(record.offset).or_insert(*record),
+                    record,
+                    "replicas disagree in the end: node {node}"
+                );
+            }
+            if self.plan.allows_unclean_election {
+                continue;
+            }
+            let history = self.history(key);
+            let is_open = replica
+                .active_producers()
+                .iter()
+                .any(|it| it.transaction_first_offset.is_some());
+            assert!(
+                history.open.is_empty() && !is_open,
+                "a transaction stays open on node {node}"
+            );
+            if history.cleanup == Cleanup::Compact {
+                let committed = history.committed.iter().map(|(record, _)| record);
+                assert_eq!(
+                    self.last_values(records.iter()),
+                    self.last_values(committed),
+                    "replicas disagree on a key: node {node}"
+                );
+            }
+        }
+    }
+
+    /// The offset of each key's value, for a read_committed consumer that reads all of `records`.
+    fn last_values<'a>(&self, records: impl Iterator<Item = &'a Record>) -> BTreeMap<u64, Offset> {
+        let mut values = BTreeMap::new();
+        for record in records {
+            if let Content::Data {
+                key,
+                value,
+                transaction,
+                ..
+            } = record.content
+                && transaction.is_none_or(|it| {
+                    self.coordinator.result_of(it) == Some(TransactionResult::Commit)
+                })
+            {
+                match value {
+                    Some(_) => values.insert(key, record.offset),
+                    None => values.remove(&key),
+                };
+            }
+        }
+        values
+    }
+}

@@ -1,0 +1,388 @@
+//! One run of a broker's process: its cores' logs, their startup, and the images that give them their roles.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use futures_lite::future::yield_now;
+
+use super::control::Control;
+use super::fetching::Connections;
+use super::invariants::Observed;
+use super::scheduler::Process;
+use super::world::{World, partition_in};
+use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TopicId};
+use crate::cluster::MetadataImage;
+use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
+use crate::io::disk::Disk;
+use crate::io::local::{Gate, Notify, Semaphore};
+use crate::io::sim_disk::SimDisk;
+use crate::partition::replayed::Replayed;
+use crate::partition::replication::ReplicaId;
+use crate::partition::{Partition, PartitionSetup};
+use crate::storage::log_manager::{Found, LogManager, ManagedLog, ManagerSetup, PartitionKey};
+use crate::storage::{CoreStorage, Log};
+
+pub const DATA_DIR: &str = "/data";
+/// Small, so that its files are reused within a run.
+const COMMIT_LOG_BYTES: u64 = 96 << 10;
+
+pub type Replica = Rc<Partition<SimDisk>>;
+
+impl ManagedLog<SimDisk> for Replica {
+    type Derived = Replayed;
+
+    fn log(&self) -> &Log<SimDisk, Replayed> {
+        Partition::log(self)
+    }
+}
+
+pub struct Broker {
+    pub world: Rc<World>,
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    pub process: Rc<Process>,
+    pub disk: SimDisk,
+    pub control: Control,
+    pub connections: Connections,
+    pub cores: RefCell<Vec<Core>>,
+    pub hosted: RefCell<BTreeMap<PartitionKey, Hosted>>,
+    lost: RefCell<Vec<PartitionKey>>,
+    /// The last one that all replicas have followed.
+    image: RefCell<MetadataImage>,
+    pub image_changed: Notify,
+    /// Held while an image is applied and while a replica moves.
+    pub placement_lock: Semaphore,
+    /// Closed while a replica moves.
+    pub calls: Gate,
+    pub is_disk_stalled: Cell<bool>,
+    pub is_stopping: Cell<bool>,
+    pub has_exited: Cell<bool>,
+}
+
+#[derive(Clone)]
+pub struct Core {
+    pub storage: Rc<CoreStorage<SimDisk>>,
+    pub logs: Rc<LogManager<SimDisk, Replica>>,
+}
+
+/// An open replica.
+pub struct Hosted {
+    pub replica: Replica,
+    pub core: Core,
+    pub observed: Cell<Option<Observed>>,
+}
+
+pub fn placement(topic: TopicId, _: PartitionIndex, core_count: u16) -> ShardId {
+    ShardId(topic.0.as_u128() as u16 % core_count)
+}
+
+impl World {
+    pub fn topic_name(&self, key: PartitionKey) -> String {
+        self.image()
+            .topic_by_id(key.topic_id)
+            .expect("no topic is deleted")
+            .name
+            .to_string()
+    }
+
+    pub fn folder(&self, key: PartitionKey) -> String {
+        format!("{}-{}", self.topic_name(key), key.partition)
+    }
+}
+
+impl Broker {
+    pub fn start(world: &Rc<World>, node: NodeId) -> Rc<Self> {
+        let disk = world.machine(node).disk.borrow().clone();
+        disk.hold_flushes();
+        let incarnation = Incarnation(world.next_seed());
+        let broker = Rc::new(Self {
+            world: Rc::clone(world),
+            node,
+            incarnation,
+            process: Process::new(&world.clock, node, world.next_seed()),
+            disk,
+            control: Control::open(world, node, incarnation),
+            connections: Connections::default(),
+            cores: RefCell::default(),
+            hosted: RefCell::default(),
+            lost: RefCell::default(),
+            image: RefCell::new(MetadataImage::empty("")),
+            image_changed: Notify::new(),
+            placement_lock: Semaphore::new(1),
+            calls: Gate::opened(),
+            is_disk_stalled: Cell::new(false),
+            is_stopping: Cell::new(false),
+            has_exited: Cell::new(false),
+        });
+        broker.start_control();
+        broker
+    }
+
+    pub fn kill(&self) {
+        self.process.kill();
+        for core in self.cores.take() {
+            core.storage.drop_commit_log();
+        }
+    }
+
+    pub fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
+        let this = Rc::clone(self);
+        self.process.spawn(async move { task(this).await });
+    }
+
+    /// Gives each flush that has begun its duration.
+    pub fn schedule_flushes(&self) {
+        if self.is_disk_stalled.get() {
+            return;
+        }
+        for flush in self.disk.take_held_flushes() {
+            self.process
+                .after(self.world.below(self.world.plan.flush_ms_max + 1), || {
+                    drop(flush)
+                });
+        }
+    }
+
+    /// Opens the replicas of the saved image, on any number of cores.
+    pub async fn recover(self: &Rc<Self>, image: &MetadataImage) {
+        let (world, data_dir) = (&self.world, Path::new(DATA_DIR));
+        self.disk.create_dir_all(data_dir).await.unwrap();
+        self.disk.sync_dir(Path::new("/")).await.unwrap();
+        let shard_count = world.pick(&[1, 1, 2]);
+        for shard in (0..shard_count).map(ShardId) {
+            let mut found = Found::read_placed(&self.disk, data_dir, shard, shard_count, placement)
+                .await
+                .unwrap();
+            let tail_bytes = world.pick(&[1_000, 100_000]);
+            let storage = CoreStorage::new(
+                self.disk.clone(),
+                Rc::clone(&self.process.spawner),
+                tail_bytes,
+                100_000,
+                8,
+            );
+            storage.set_direct_bytes_min(world.pick(&[400, 9_000]));
+            let setup = ManagerSetup {
+                data_dir: PathBuf::from(DATA_DIR),
+                shard,
+                shard_count,
+                placement,
+                generation: found.generation() + 1,
+                commit_log_bytes: COMMIT_LOG_BYTES,
+                reserve_bytes: 0,
+                yield_point: || Box::pin(yield_now()),
+            };
+            let core = Core {
+                logs: LogManager::new(Rc::clone(&storage), setup),
+                storage,
+            };
+            self.cores.borrow_mut().push(core.clone());
+            for key in self.unopened(image) {
+                if placement(key.topic_id, key.partition, shard_count) == shard {
+                    self.open(&core, key, &mut found).await;
+                }
+            }
+            core.logs.finish_recovery(found).await.unwrap();
+        }
+        for core in self.cores() {
+            core.logs.save_first_checkpoint().await.unwrap();
+        }
+        for core in self.cores() {
+            core.logs.start_commit_log().await.unwrap();
+        }
+        for replica in self.replicas() {
+            world.audit(self.node, &replica).await;
+        }
+        self.apply(image).await;
+        self.start_upkeep();
+    }
+
+    pub async fn apply(self: &Rc<Self>, image: &MetadataImage) {
+        let _lock = self.placement_lock.acquire(1).await;
+        for key in self.unopened(image) {
+            self.open(
+                &self.cores()[usize::from(self.home_of(key).0)],
+                key,
+                &mut Found::default(),
+            )
+            .await;
+        }
+        for replica in self.replicas() {
+            replica
+                .follow_image(image, self.node, self.incarnation, self.world.clock.now())
+                .await;
+        }
+        self.image.replace(image.clone());
+        self.image_changed.notify_all();
+    }
+
+    pub async fn close(&self, epoch: Option<BrokerEpoch>) {
+        let _lock = self.placement_lock.acquire(1).await;
+        // As on a shard, a truncation in progress is not cut short.
+        let mut edits = Vec::new();
+        for hosted in self.hosted.take().into_values() {
+            edits.push(hosted.replica.lock_edits().await);
+        }
+        for core in self.cores() {
+            let unclosed = core.logs.close().await.unwrap();
+            assert!(unclosed.is_empty(), "logs did not close: {unclosed:?}");
+        }
+        // Keeps the lock from an image that would open the logs again.
+        self.has_exited.set(true);
+        self.record_clean_stop(epoch);
+        std::future::pending().await
+    }
+
+    fn unopened(&self, image: &MetadataImage) -> Vec<PartitionKey> {
+        let mut keys = self.world.keys();
+        keys.retain(|key| {
+            partition_in(image, *key).is_some_and(|it| it.replicas.contains(&self.node))
+        });
+        keys.retain(|key| {
+            self.cores
+                .borrow()
+                .iter()
+                .all(|core| core.logs.get(*key).is_none())
+        });
+        keys
+    }
+
+    async fn open(self: &Rc<Self>, core: &Core, key: PartitionKey, found: &mut Found) {
+        let (this, owner) = (Rc::clone(self), core.clone());
+        let open = async move |checkpoint, logged| {
+            let setup = PartitionSetup {
+                checkpoint,
+                logged,
+                ..this.setup(&owner, key, 0)
+            };
+            let had_records = setup
+                .checkpoint
+                .as_ref()
+                .is_some_and(|it| it.flushed_offset > Offset::ZERO);
+            if had_records && this.disk.list_dir(&setup.dir).await.is_err() {
+                this.lost.borrow_mut().push(key);
+            }
+            let opened = Partition::open_replica(&owner.storage, setup)
+                .await
+                .map(Rc::new);
+            match &opened {
+                Ok(replica) => {
+                    if let Some(saved) = this
+                        .world
+                        .machine(this.node)
+                        .high_watermarks
+                        .borrow()
+                        .get(&key)
+                    {
+                        replica.restore_high_watermark(*saved);
+                    }
+                    this.host(&owner, replica);
+                }
+                Err(reason) => this.world.check_offline(this.node, key, reason),
+            }
+            opened
+        };
+        core.logs
+            .open_all([(key, self.world.folder(key), open)].into_iter(), found)
+            .await;
+    }
+
+    pub fn host(&self, core: &Core, replica: &Replica) {
+        let hosted = Hosted {
+            replica: Rc::clone(replica),
+            core: core.clone(),
+            observed: Cell::new(None),
+        };
+        self.hosted.borrow_mut().insert(replica.key(), hosted);
+    }
+
+    pub fn setup(&self, core: &Core, key: PartitionKey, moves: u16) -> PartitionSetup {
+        let world = &self.world;
+        PartitionSetup {
+            dir: Path::new(DATA_DIR).join(world.folder(key)),
+            identity: core.logs.identity(key, moves),
+            node: self.node,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            config: world.plan.config_of(&world.topic_name(key)),
+            checkpoint: None,
+            logged: Vec::new(),
+            on_commit: Box::new(|| ()),
+            on_failed: Box::new(|reason| panic!("a log failed: {reason}")),
+            now: world.clock.timestamp(),
+        }
+    }
+
+    pub fn report(&self) -> ReplicaReport {
+        let leaderless = self
+            .replicas()
+            .into_iter()
+            .filter(|it| it.leader().is_none() && it.leader_epoch().0 >= 0);
+        ReplicaReport {
+            offline: self
+                .cores
+                .borrow()
+                .iter()
+                .flat_map(|core| core.logs.offline())
+                .collect(),
+            lost: self.lost.borrow().clone(),
+            log_ends: leaderless
+                .map(|it| (it.key(), it.leader_epoch(), it.end()))
+                .collect(),
+        }
+    }
+
+    /// `None` until the replicas have seen this process's registration.
+    pub fn own_id(&self) -> Option<ReplicaId> {
+        let image = self.image.borrow();
+        let registration = image
+            .registration(self.node)
+            .filter(|it| it.incarnation == self.incarnation)?;
+        Some(ReplicaId {
+            node: self.node,
+            broker_epoch: registration.epoch,
+        })
+    }
+
+    pub fn image(&self) -> MetadataImage {
+        self.image.borrow().clone()
+    }
+
+    pub fn cores(&self) -> Vec<Core> {
+        self.cores.borrow().clone()
+    }
+
+    pub fn home_of(&self, key: PartitionKey) -> ShardId {
+        placement(
+            key.topic_id,
+            key.partition,
+            self.cores.borrow().len() as u16,
+        )
+    }
+
+    pub fn core_of(&self, key: PartitionKey) -> Option<Core> {
+        self.hosted.borrow().get(&key).map(|it| it.core.clone())
+    }
+
+    pub fn replica(&self, key: PartitionKey) -> Option<Replica> {
+        self.hosted
+            .borrow()
+            .get(&key)
+            .map(|it| Rc::clone(&it.replica))
+    }
+
+    /// For a call from outside, which waits for a move to end.
+    pub async fn route(&self, key: PartitionKey) -> Option<Replica> {
+        self.calls.pass().await;
+        self.replica(key)
+    }
+
+    pub fn replicas(&self) -> Vec<Replica> {
+        self.hosted
+            .borrow()
+            .values()
+            .map(|it| Rc::clone(&it.replica))
+            .collect()
+    }
+}

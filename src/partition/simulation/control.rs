@@ -1,0 +1,242 @@
+//! A broker's control plane, driven as `node` drives it.
+
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use super::broker::{Broker, DATA_DIR};
+use super::network::Message;
+use super::world::World;
+use crate::base::{NodeId, TopicId};
+use crate::cluster::control::Request;
+use crate::cluster::controller::{NewTopic, ReplicaAssignment};
+use crate::cluster::plane::{
+    Action, BrokerIdentity, ControlPlane, Event, PlaneSettings, TICK_INTERVAL,
+};
+use crate::cluster::quorum::{Quorum, QuorumSettings};
+use crate::cluster::reports::{BrokerEpoch, Incarnation};
+use crate::cluster::store::sim::SimFiles;
+use crate::cluster::store::{MetadataFiles, SnapshotPolicy};
+use crate::cluster::{Command, ControllerContext, Defaults};
+use crate::config::cluster::{ClusterConfig, ControllerListener};
+use crate::config::{BrokerConfig, Endpoint, Overrides};
+use crate::io::local::Gate;
+
+const HEARTBEAT_MS: u64 = 300;
+
+pub struct Control {
+    plane: RefCell<ControlPlane<SimFiles>>,
+    /// Closed while the replicas get no new image.
+    pub publishing: Gate,
+    pub is_ready: Cell<bool>,
+    observed_version: Cell<i64>,
+}
+
+/// A node's port is its id.
+pub fn address(node: NodeId) -> Endpoint {
+    Endpoint {
+        host: String::new(),
+        port: node.0 as u16,
+    }
+}
+
+impl Control {
+    pub fn open(world: &World, node: NodeId, incarnation: Incarnation) -> Self {
+        static DEFAULTS: LazyLock<ClusterConfig> = LazyLock::new(|| {
+            BrokerConfig::load(Overrides::default())
+                .unwrap()
+                .0
+                .cluster()
+        });
+        let (plan, now) = (&world.plan, world.clock.now());
+        let cluster = ClusterConfig {
+            voters: plan.nodes().map(|node| (node, address(node))).collect(),
+            controller_listener: Some(ControllerListener {
+                bind: address(node),
+                advertised: address(node),
+            }),
+            heartbeat_interval: Duration::from_millis(HEARTBEAT_MS),
+            session_timeout: Duration::from_millis(4 * HEARTBEAT_MS),
+            leader_rebalance_interval: plan.returns_leaders.then_some(Duration::from_secs(1)),
+            ..DEFAULTS.clone()
+        };
+        let files = world.machine(node).metadata.borrow().clone();
+        files.create_dir_all(Path::new(DATA_DIR)).unwrap();
+        let policy = SnapshotPolicy {
+            records_max: world.pick(&[5, 50]),
+            log_bytes_max: 4096,
+        };
+        let settings = QuorumSettings {
+            node,
+            data_dir: DATA_DIR.into(),
+            cluster: cluster.clone(),
+            policy,
+            seed: world.next_seed(),
+        };
+        let quorum = Quorum::open(files, settings, now).unwrap();
+        let static_entries = [
+            ("min.insync.replicas", plan.min_in_sync.to_string()),
+            (
+                "unclean.leader.election.enable",
+                plan.allows_unclean_election.to_string(),
+            ),
+            (
+                "log.flush.interval.messages",
+                plan.flush_messages.to_string(),
+            ),
+        ]
+        .map(|(name, value)| (name.to_owned(), value))
+        .into();
+        let mut topic_ids = (100..).map(|number| TopicId(uuid::Uuid::from_u128(number)));
+        let context = ControllerContext {
+            defaults: Defaults::default(),
+            features: &[],
+            new_topic_id: Box::new(move || topic_ids.next().unwrap()),
+            validate_topic_configs: Box::new(|_| Ok(())),
+            validate_broker_configs: Box::new(|_| Ok(())),
+        };
+        let plane = ControlPlane::new(
+            quorum,
+            PlaneSettings {
+                node,
+                incarnation,
+                cluster,
+                static_entries,
+            },
+            context,
+            now,
+        );
+        Self {
+            plane: RefCell::new(plane),
+            publishing: Gate::opened(),
+            is_ready: Cell::new(false),
+            observed_version: Cell::new(0),
+        }
+    }
+
+    pub fn not_ready(&self) -> Option<String> {
+        self.plane.borrow().status().not_ready
+    }
+}
+
+impl Broker {
+    pub fn start_control(self: &Rc<Self>) {
+        self.process.after(0, {
+            let this = Rc::clone(self);
+            move || this.tick_control()
+        });
+        if self.control.plane.borrow().identity().is_some() {
+            self.start_shards();
+        }
+    }
+
+    fn tick_control(self: Rc<Self>) {
+        self.handle(Event::Tick);
+        Rc::clone(&self.process).after(TICK_INTERVAL.as_millis() as u64, move || {
+            self.tick_control()
+        });
+    }
+
+    fn start_shards(self: &Rc<Self>) {
+        let (plane, own) = (self.control.plane.borrow(), address(self.node));
+        let image = Arc::clone(plane.image());
+        self.world.observe_image(self.node, &image);
+        let identity = BrokerIdentity {
+            directory_id: plane.identity().unwrap().directory_id.clone(),
+            previous_epoch: self.world.machine(self.node).clean_stop.take(),
+            rack: None,
+            advertised: own.clone(),
+            listeners: Default::default(),
+            inter_broker: own,
+        };
+        self.spawn(async move |this| {
+            this.recover(&image).await;
+            this.handle(Event::ShardsStarted {
+                image,
+                identity,
+                report: this.report(),
+            });
+            loop {
+                this.process.sleep(HEARTBEAT_MS).await;
+                this.handle(Event::ShardsAlive(this.report()));
+            }
+        });
+    }
+
+    pub fn handle(self: &Rc<Self>, event: Event) {
+        let world = &self.world;
+        let actions = self
+            .control
+            .plane
+            .borrow_mut()
+            .handle(world.clock.now(), event);
+        let image = Arc::clone(self.control.plane.borrow().image());
+        if self.control.observed_version.replace(image.version()) != image.version() {
+            world.observe_image(self.node, &image);
+        }
+        for action in actions {
+            match action {
+                Action::Send { to, message } => {
+                    world.send(self.node, NodeId(to.port.into()), Message::Control(message))
+                }
+                Action::ClusterIdAdopted => self.start_shards(),
+                Action::Publish(image) => self.spawn(async move |this| {
+                    this.control.publishing.pass().await;
+                    if this
+                        .world
+                        .images
+                        .borrow()
+                        .range(this.image().version()..image.version())
+                        .count()
+                        > 1
+                    {
+                        this.world.trace.count(this.node, "skipped image");
+                    }
+                    this.apply(&image).await;
+                    this.handle(Event::Published);
+                }),
+                Action::Ready => self.control.is_ready.set(true),
+                Action::MayStop { epoch } => self.spawn(async move |this| this.close(epoch).await),
+                Action::Fatal(message) => {
+                    assert!(
+                        world.machine(self.node).metadata.borrow().has_crashed(),
+                        "node {} ends: {message}",
+                        self.node
+                    );
+                    self.has_exited.set(true);
+                }
+            }
+        }
+    }
+
+    pub fn shut_down(self: &Rc<Self>) {
+        if self.own_id().is_some() && !self.is_stopping.replace(true) {
+            self.handle(Event::ShutDown);
+        }
+    }
+
+    pub fn record_clean_stop(&self, epoch: Option<BrokerEpoch>) {
+        self.world.trace.count(self.node, "controlled shutdown");
+        self.world.machine(self.node).clean_stop.set(epoch);
+    }
+
+    pub fn create_topics(self: &Rc<Self>) {
+        let topics = self.world.plan.topics.iter().map(|topic| NewTopic {
+            assignments: vec![ReplicaAssignment {
+                partition: 0,
+                replicas: topic.replicas.clone(),
+            }],
+            ..NewTopic::with_defaults(&topic.name)
+        });
+        let command = Command::CreateTopics {
+            topics: topics.collect(),
+            validate_only: false,
+        };
+        self.handle(Event::Request(Request::Command(
+            command,
+            flume::bounded(1).0,
+        )));
+    }
+}

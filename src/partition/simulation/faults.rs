@@ -1,0 +1,359 @@
+//! What goes wrong in a random run. To add a fault, write a method and list it in [`FAULTS`].
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use futures_lite::future::block_on;
+
+use super::broker::{Broker, DATA_DIR};
+use super::network::{Kind, Message};
+use super::requests::{Acks, Request};
+use super::world::{CLIENTS, Stop, World};
+use crate::base::NodeId;
+use crate::cluster::store::sim::{Faults, SimFiles};
+use crate::io::disk::Disk;
+use crate::io::sim_disk::SimDisk;
+use crate::storage::log_manager::PartitionKey;
+use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
+
+/// Takes a partition and a node, which most often is its leader.
+type Fault = fn(&mut Injector, PartitionKey, NodeId);
+type Repair = Box<dyn FnOnce(&Rc<World>)>;
+
+const FAULTS: &[Fault] = &[
+    Injector::crash,
+    Injector::crash_with_unflushed_records,
+    Injector::crash_in_disk_operation,
+    Injector::crash_all,
+    Injector::shut_down,
+    Injector::pause,
+    Injector::stall_disk,
+    Injector::delay_images,
+    Injector::degrade_network,
+    Injector::cut_links,
+    Injector::hold_link,
+    Injector::move_replicas,
+    Injector::destroy_data,
+    Injector::damage_derived_file,
+];
+
+pub struct Injector {
+    world: Rc<World>,
+    /// Each ends a fault at its time.
+    repairs: Vec<(u64, Repair)>,
+    has_destroyed_data: bool,
+}
+
+impl Injector {
+    /// Injects faults for so long, and then ends them all. Each run has its own mix of them.
+    pub fn run(world: &Rc<World>, duration_ms: u64) {
+        let mut injector = Self {
+            world: Rc::clone(world),
+            repairs: Vec::new(),
+            has_destroyed_data: false,
+        };
+        let mix: Vec<Fault> = (0..3 + world.below(10))
+            .map(|_| world.pick(FAULTS))
+            .collect();
+        let (fault_percent, restart_percent) = (world.pick(&[5, 10, 20]), world.pick(&[4, 10, 40]));
+        let end_ms = world.clock.now_ms() + duration_ms;
+        while world.clock.now_ms() < end_ms {
+            world.run_for(world.below(200));
+            injector.repair_until(world.clock.now_ms());
+            world
+                .plan
+                .nodes()
+                .filter(|_| world.percent(restart_percent))
+                .for_each(|node| world.start_node(node));
+            if world.percent(fault_percent) {
+                let key = world.pick(&world.keys());
+                let leader = Some(world.partition(key).leader)
+                    .filter(|leader| leader.0 > 0 && world.percent(40));
+                let node = leader.unwrap_or_else(|| injector.any_node());
+                world.pick(&mix)(&mut injector, key, node);
+            }
+        }
+        injector.repair_until(u64::MAX);
+        world.heal();
+    }
+
+    fn repair_until(&mut self, now_ms: u64) {
+        for (_, repair) in self.repairs.extract_if(.., |(due_ms, _)| *due_ms <= now_ms) {
+            repair(&self.world);
+        }
+    }
+
+    fn later(&mut self, repair: impl FnOnce(&Rc<World>) + 'static) {
+        let world = &self.world;
+        self.repairs.push((
+            world.clock.now_ms() + world.below(world.pick(&[500, 2_500, 5_000])),
+            Box::new(repair),
+        ));
+    }
+
+    fn any_node(&self) -> NodeId {
+        NodeId(1 + self.world.below(self.world.plan.node_count as u64) as i32)
+    }
+
+    /// Has writes under way when the fault comes.
+    fn write_burst(&self, key: PartitionKey) {
+        let world = &self.world;
+        for _ in 0..=world.below(2) {
+            let request =
+                Request::Produce(world.random_batch(), world.pick(&[Acks::Leader, Acks::All]));
+            world.send(
+                CLIENTS,
+                world.partition(key).leader,
+                Message::Request {
+                    id: 0,
+                    key,
+                    request,
+                },
+            );
+            world.run_for(world.below(10 + world.plan.flush_ms_max));
+        }
+    }
+
+    fn crash(&mut self, key: PartitionKey, node: NodeId) {
+        self.write_burst(key);
+        self.world.stop_node(node, self.world.any_stop());
+    }
+
+    fn crash_with_unflushed_records(&mut self, key: PartitionKey, node: NodeId) {
+        self.world.stall_disk(node, true);
+        self.crash(key, node);
+    }
+
+    /// Recoveries and truncations are hit this way.
+    fn crash_in_disk_operation(&mut self, _: PartitionKey, node: NodeId) {
+        let (world, machine) = (&self.world, self.world.machine(node));
+        world.start_node(node);
+        if world.percent(70) {
+            let disk = machine.disk.borrow();
+            disk.crash_at(disk.operations() + 1 + world.below(120));
+        } else {
+            machine.metadata.borrow().set_faults(Faults {
+                crash_at: Some(1 + world.below(12)),
+                ..Faults::default()
+            });
+        }
+    }
+
+    fn crash_all(&mut self, key: PartitionKey, _: NodeId) {
+        self.write_burst(key);
+        let (world, stop) = (&self.world, self.world.any_stop());
+        if stop == Stop::PowerLoss {
+            world.trace.count(CLIENTS, "power loss of all nodes");
+        }
+        world
+            .plan
+            .nodes()
+            .for_each(|node| world.stop_node(node, stop));
+        world
+            .plan
+            .nodes()
+            .filter(|_| world.percent(70))
+            .for_each(|node| world.start_node(node));
+    }
+
+    fn shut_down(&mut self, key: PartitionKey, node: NodeId) {
+        self.world.on_broker(node, 0, Broker::shut_down);
+        self.write_burst(key);
+    }
+
+    fn pause(&mut self, key: PartitionKey, node: NodeId) {
+        self.write_burst(key);
+        if let Some(process) = self.world.process(node) {
+            self.world.trace.count(node, "pause");
+            process.pause();
+            self.later(move |_| process.resume());
+        }
+    }
+
+    fn stall_disk(&mut self, _: PartitionKey, node: NodeId) {
+        self.world.stall_disk(node, true);
+        self.later(move |world| world.stall_disk(node, false));
+    }
+
+    fn delay_images(&mut self, _: PartitionKey, node: NodeId) {
+        self.world.delay_images(node, true);
+        self.later(move |world| world.delay_images(node, false));
+    }
+
+    fn degrade_network(&mut self, _: PartitionKey, _: NodeId) {
+        self.world.network.borrow_mut().fault_percent = self.world.pick(&[2, 5, 15]);
+        self.later(|world| world.network.borrow_mut().fault_percent = 0);
+    }
+
+    /// To one peer or all, in one direction or both, on one listener or both.
+    fn cut_links(&mut self, _: PartitionKey, node: NodeId) {
+        let world = &self.world;
+        let peers = if world.percent(60) {
+            world.plan.nodes().collect()
+        } else {
+            vec![self.any_node()]
+        };
+        let kinds = world.pick::<&[Kind]>(&[
+            &[Kind::Control],
+            &[Kind::Position, Kind::Fetched],
+            &[Kind::Control, Kind::Position, Kind::Fetched],
+        ]);
+        let (outbound, inbound) = world.pick(&[(true, false), (false, true), (true, true)]);
+        let mut links = Vec::new();
+        for peer in peers.into_iter().filter(|peer| *peer != node) {
+            for &kind in kinds {
+                links.extend(outbound.then_some((node, peer, kind)));
+                links.extend(inbound.then_some((peer, node, kind)));
+            }
+        }
+        world.trace.count(
+            node,
+            if outbound == inbound {
+                "cut"
+            } else {
+                "one-way cut"
+            },
+        );
+        world.network.borrow_mut().cut.extend(&links);
+        self.later(move |world| {
+            world
+                .network
+                .borrow_mut()
+                .cut
+                .retain(|link| !links.contains(link))
+        });
+    }
+
+    fn hold_link(&mut self, _: PartitionKey, node: NodeId) {
+        let peer = self.any_node();
+        let link = self.world.pick(&[
+            (node, node, Kind::IsrChanges),
+            (peer, node, Kind::Position),
+            (node, peer, Kind::Fetched),
+            (node, peer, Kind::Control),
+            (node, CLIENTS, Kind::Response),
+        ]);
+        self.world.hold(link);
+        self.later(move |world| world.release(link));
+    }
+
+    fn move_replicas(&mut self, key: PartitionKey, _: NodeId) {
+        for node in self.world.plan.nodes() {
+            self.world
+                .on_broker(node, self.world.below(50), move |broker| {
+                    broker.spawn(async move |broker| {
+                        broker.move_replica(key).await.unwrap_or_default()
+                    });
+                });
+        }
+        self.write_burst(key);
+    }
+
+    /// Once a run, and only where every committed record has a second copy: more is not promised.
+    fn destroy_data(&mut self, key: PartitionKey, node: NodeId) {
+        let world = Rc::clone(&self.world);
+        if world.plan.min_in_sync < 2 || std::mem::replace(&mut self.has_destroyed_data, true) {
+            return;
+        }
+        self.crash(key, node);
+        match world.below(4) {
+            0 => world.remove_folder(node, key),
+            1 => {
+                if world
+                    .machine(node)
+                    .disk
+                    .borrow()
+                    .damage(&world.dir(key).join(PARTITION_METADATA), 0, b"damaged")
+                    .is_ok()
+                {
+                    world.trace.count(node, "damaged folder");
+                    // What an operator does about an offline replica.
+                    self.later(move |world| world.remove_folder(node, key));
+                }
+            }
+            _ => world.wipe(node),
+        }
+    }
+
+    /// These can be rebuilt from the segments, so nothing may be lost.
+    fn damage_derived_file(&mut self, key: PartitionKey, node: NodeId) {
+        self.crash(key, node);
+        let world = &self.world;
+        let (disk, dir) = (world.machine(node).disk.borrow(), world.dir(key));
+        let suffix = world.pick(&[LEADER_EPOCH_CHECKPOINT, ".snapshot", "index"]);
+        let names = block_on(disk.list_dir(&dir)).unwrap_or_default();
+        if let Some(name) = names.iter().rfind(|name| name.ends_with(suffix)) {
+            world.trace.count(node, "damaged derived file");
+            world
+                .trace
+                .log(node, format_args!("damaged {name} in {}", dir.display()));
+            disk.damage(&dir.join(name), 0, &[0xff; 7]).unwrap();
+        }
+    }
+}
+
+impl World {
+    /// Ends all faults, and waits until every node is back.
+    pub fn heal(self: &Rc<Self>) {
+        self.trace.log(CLIENTS, format_args!("the faults end"));
+        self.heal_network();
+        for node in self.plan.nodes() {
+            self.machine(node).disk.borrow().crash_at(u64::MAX);
+            self.machine(node)
+                .metadata
+                .borrow()
+                .set_faults(Faults::default());
+            self.stall_disk(node, false);
+            self.delay_images(node, false);
+        }
+        self.run_until("all nodes are active", || {
+            self.plan.nodes().for_each(|node| self.start_node(node));
+            self.are_all_active()
+        });
+    }
+
+    pub fn stall_disk(&self, node: NodeId, is_stalled: bool) {
+        self.trace
+            .log(node, format_args!("disk stalled: {is_stalled}"));
+        self.on_broker(node, 0, move |broker| {
+            broker.is_disk_stalled.set(is_stalled)
+        });
+    }
+
+    /// Keeps new images from a node's replicas. Afterwards they get only the newest.
+    pub fn delay_images(&self, node: NodeId, is_delayed: bool) {
+        self.trace
+            .log(node, format_args!("images delayed: {is_delayed}"));
+        self.on_broker(node, 0, move |broker| match is_delayed {
+            true => broker.control.publishing.close(),
+            false => broker.control.publishing.open(),
+        });
+    }
+
+    /// Stops a node and gives it an empty disk.
+    pub fn wipe(&self, node: NodeId) {
+        self.stop_node(node, Stop::Kill);
+        self.trace.count(node, "wipe");
+        let machine = self.machine(node);
+        machine.disk.replace(SimDisk::new(self.next_seed()));
+        machine.metadata.replace(SimFiles::new(self.next_seed()));
+        machine.clean_stop.take();
+        machine.high_watermarks.take();
+        machine.destroyed.borrow_mut().extend(self.keys());
+    }
+
+    /// Stops a node and removes the folder of a replica.
+    pub fn remove_folder(&self, node: NodeId, key: PartitionKey) {
+        self.stop_node(node, Stop::Kill);
+        let disk = self.machine(node).disk.borrow();
+        if block_on(disk.remove_dir_all(&self.dir(key))).is_ok() {
+            block_on(disk.sync_dir(Path::new(DATA_DIR))).unwrap();
+            self.trace.count(node, "removed folder");
+            self.machine(node).destroyed.borrow_mut().insert(key);
+        }
+    }
+
+    fn dir(&self, key: PartitionKey) -> PathBuf {
+        Path::new(DATA_DIR).join(self.folder(key))
+    }
+}

@@ -1,0 +1,180 @@
+//! All that the leaders of one partition have appended and committed. It refuses what no correct log can hold.
+
+use std::cell::RefMut;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::broker::Replica;
+use super::clients::Coordinator;
+use super::plan::Cleanup;
+use super::records::{Content, NO_PRODUCER, Record};
+use super::world::World;
+use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
+use crate::cluster::reports::{Incarnation, LogEnd};
+use crate::storage::log_manager::PartitionKey;
+
+pub struct History {
+    pub cleanup: Cleanup,
+    pub leaders: BTreeMap<LeaderEpoch, Incarnation>,
+    pub appended: BTreeMap<(LeaderEpoch, Offset), Record>,
+    /// By offset, each with the epoch of the leader that committed it.
+    pub committed: Vec<(Record, LeaderEpoch)>,
+    /// The highest that a leader has had.
+    pub log_start: Offset,
+    /// The newest leader's last answers to ListOffsets, for read_uncommitted and read_committed.
+    pub latest: [Option<LogEnd>; 2],
+    producers: BTreeMap<ProducerId, LastWrite>,
+    expired: BTreeSet<ProducerId>,
+    /// The transaction of each producer that has records and no marker yet.
+    pub open: BTreeMap<ProducerId, u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LastWrite {
+    epoch: ProducerEpoch,
+    sequence: i32,
+    offset: Offset,
+}
+
+impl World {
+    pub fn history(&self, key: PartitionKey) -> RefMut<'_, History> {
+        RefMut::map(self.histories.borrow_mut(), |all| {
+            all.get_mut(&key).expect("a known partition")
+        })
+    }
+}
+
+impl History {
+    pub fn new(cleanup: Cleanup) -> Self {
+        Self {
+            cleanup,
+            leaders: BTreeMap::new(),
+            appended: BTreeMap::new(),
+            committed: Vec::new(),
+            log_start: Offset::ZERO,
+            latest: [None; 2],
+            producers: BTreeMap::new(),
+            expired: BTreeSet::new(),
+            open: BTreeMap::new(),
+        }
+    }
+
+    pub fn appended(
+        &mut self,
+        epoch: LeaderEpoch,
+        base: Offset,
+        producer: ProducerSession,
+        contents: impl Iterator<Item = Content>,
+    ) {
+        for (offset, content) in (base.0..).map(Offset).zip(contents) {
+            let former = self.appended.insert(
+                (epoch, offset),
+                Record {
+                    offset,
+                    epoch,
+                    producer,
+                    content,
+                },
+            );
+            assert_eq!(former, None, "an epoch and offset name two records");
+        }
+    }
+
+    pub fn committed_end(&self) -> Offset {
+        Offset(self.committed.len() as i64)
+    }
+
+    pub fn committed_at(&self, offset: Offset) -> Option<Record> {
+        self.committed
+            .get(usize::try_from(offset.0).ok()?)
+            .map(|(record, _)| *record)
+    }
+
+    /// Whether the replica's log is the committed one up to `end`, judged by its epochs. The audit compares those with
+    /// its records.
+    pub fn matches(&self, replica: &Replica, end: Offset) -> bool {
+        end <= replica.log_start()
+            || self
+                .committed_at(end.plus(-1))
+                .is_some_and(|it| it.epoch == replica.epoch_before(end))
+    }
+
+    /// Follows a leader's high watermark.
+    pub fn commit(&mut self, leader: &Replica, coordinator: &Coordinator) {
+        for offset in (self.committed_end().0..leader.high_watermark().0).map(Offset) {
+            let epoch = leader.epoch_before(offset.next());
+            let Some(&record) = self.appended.get(&(epoch, offset)) else {
+                panic!("offset {offset} is committed in epoch {epoch}, in which nobody wrote it");
+            };
+            self.committed.push((record, leader.leader_epoch()));
+            if record.producer != NO_PRODUCER && !self.has_expired(record.producer.id) {
+                self.check_producer(record, coordinator);
+            }
+        }
+    }
+
+    fn check_producer(&mut self, record: Record, coordinator: &Coordinator) {
+        let ProducerSession { id, epoch } = record.producer;
+        match record.content {
+            Content::Data {
+                sequence,
+                transaction,
+                ..
+            } => {
+                let last = self.producers.insert(
+                    id,
+                    LastWrite {
+                        epoch,
+                        sequence,
+                        offset: record.offset,
+                    },
+                );
+                let expected = last
+                    .filter(|last| last.epoch >= epoch)
+                    .map_or((epoch, 0), |last| (last.epoch, last.sequence + 1));
+                assert_eq!(
+                    (epoch, sequence),
+                    expected,
+                    "an idempotent write is repeated, lost or out of order: {record:?}"
+                );
+                if let Some(transaction) = transaction {
+                    assert_eq!(
+                        *self.open.entry(id).or_insert(transaction),
+                        transaction,
+                        "a transaction lacks its marker before {record:?}"
+                    );
+                }
+            }
+            Content::Marker(result) => {
+                if let Some(transaction) = self.open.remove(&id) {
+                    assert_eq!(
+                        Some(result),
+                        coordinator.result_of(transaction),
+                        "a marker ends the wrong transaction: {record:?}"
+                    );
+                }
+            }
+        }
+    }
+
+    /// As in Kafka, a replica that was copied after all records of a producer were deleted does not know that producer's
+    /// sequence. Once such a leader is sent a batch of it, nothing is promised to the producer any more.
+    pub fn expire_producer(&mut self, leader: &Replica, id: ProducerId) {
+        let is_deleted = self
+            .producers
+            .get(&id)
+            .is_some_and(|last| last.offset < self.log_start);
+        if is_deleted
+            && !leader
+                .active_producers()
+                .iter()
+                .any(|it| it.id == id && it.last_sequence >= 0)
+        {
+            self.expired.insert(id);
+            self.open.remove(&id);
+        }
+    }
+
+    pub fn has_expired(&self, id: ProducerId) -> bool {
+        self.expired.contains(&id)
+    }
+}

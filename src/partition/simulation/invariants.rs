@@ -1,0 +1,348 @@
+//! What must hold after every event. A violation panics.
+
+use std::fmt::Write;
+
+use futures_lite::future::{block_on, poll_once};
+
+use super::broker::{Broker, Replica};
+use super::history::History;
+use super::plan::Cleanup;
+use super::records::{Content, Record};
+use super::world::{World, partition_in};
+use crate::base::{LeaderEpoch, NodeId, Offset};
+use crate::cluster::MetadataImage;
+use crate::cluster::reports::LogEnd;
+use crate::partition::state::Isolation;
+use crate::protocol::marker::TransactionResult;
+use crate::storage::AbortedTransaction;
+use crate::storage::log_manager::PartitionKey;
+use crate::storage::partition_files::PARTITION_METADATA;
+
+/// A replica is checked again when this changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Observed {
+    epoch: LeaderEpoch,
+    start: Offset,
+    high_watermark: Offset,
+    end: Offset,
+}
+
+impl Observed {
+    fn of(replica: &Replica) -> Self {
+        Self {
+            epoch: replica.leader_epoch(),
+            start: replica.log_start(),
+            high_watermark: replica.high_watermark(),
+            end: replica.log_end(),
+        }
+    }
+}
+
+impl World {
+    pub fn observe(&self, broker: &Broker) {
+        for (&key, hosted) in &*broker.hosted.borrow() {
+            let (node, replica, observed) =
+                (broker.node, &hosted.replica, Observed::of(&hosted.replica));
+            if hosted.observed.replace(Some(observed)) == Some(observed) {
+                continue;
+            }
+            self.trace.log(
+                node,
+                format_args!("{} {observed:?}", replica.log().dir().display()),
+            );
+            let mut history = self.history(key);
+            if replica.is_leader() {
+                let first = *history
+                    .leaders
+                    .entry(observed.epoch)
+                    .or_insert(broker.incarnation);
+                assert_eq!(
+                    first, broker.incarnation,
+                    "an epoch has two leaders: node {node}, {observed:?}"
+                );
+            }
+            if self.plan.allows_unclean_election {
+                continue;
+            }
+            if replica.is_leader() {
+                let known = history.committed_end().min(observed.high_watermark);
+                assert!(
+                    history.matches(replica, known),
+                    "replicas disagree below the high watermark: leader {node}, {observed:?}"
+                );
+                history.commit(replica, &self.coordinator);
+                history.log_start = history.log_start.max(observed.start);
+                check_latest_offsets(&mut history, replica);
+            }
+            assert!(
+                history.matches(replica, observed.high_watermark),
+                "replicas disagree below the high watermark: node {node}, {observed:?}"
+            );
+            let start_max = if history.cleanup == Cleanup::Delete {
+                history.log_start
+            } else {
+                Offset::ZERO
+            };
+            assert!(
+                observed.start <= start_max,
+                "records are deleted that nobody gave up: node {node}, {observed:?}"
+            );
+            drop(history);
+            self.check_electable(key);
+        }
+    }
+
+    /// Takes each image that a control plane hands out.
+    pub fn observe_image(&self, node: NodeId, image: &MetadataImage) {
+        let former = self.image();
+        if let Some(known) = self
+            .images
+            .borrow_mut()
+            .insert(image.version(), image.clone())
+        {
+            return assert_eq!(known, *image, "images of one version differ");
+        }
+        if image.version() < former.version() {
+            return;
+        }
+        for broker in self.plan.nodes().filter_map(|node| self.broker(node)) {
+            if image
+                .registration(broker.node)
+                .is_some_and(|it| it.incarnation == broker.incarnation)
+            {
+                self.machine(broker.node).destroyed.take();
+            }
+        }
+        for topic in image.topics() {
+            let key = PartitionKey {
+                topic_id: topic.id,
+                partition: 0,
+            };
+            self.histories
+                .borrow_mut()
+                .entry(key)
+                .or_insert_with(|| History::new(self.plan.cleanup_of(&topic.name)));
+            self.trace.log(
+                node,
+                format_args!(
+                    "image {}: {} {:?}, ELR {:?}",
+                    image.version(),
+                    topic.name,
+                    topic.partitions[0],
+                    image.eligible_leaders(key)
+                ),
+            );
+            if let Some(change) = change_between(&former, image, key) {
+                self.trace.count(node, change);
+            }
+            self.check_electable(key);
+        }
+    }
+
+    /// Members of the ISR and ELR have all committed records, flushed. One that is down is checked when it has recovered.
+    fn check_electable(&self, key: PartitionKey) {
+        let (image, history) = (self.image(), self.history(key));
+        let end = history.committed_end();
+        let in_sync = partition_in(&image, key)
+            .into_iter()
+            .flat_map(|it| it.isr.iter().copied());
+        for node in in_sync.chain(image.eligible_leaders(key)) {
+            if let Some(replica) = self.broker(node).and_then(|it| it.replica(key))
+                && !self.machine(node).destroyed.borrow().contains(&key)
+            {
+                let flushed = replica.log().durable_offset();
+                assert!(
+                    flushed >= end && history.matches(&replica, end),
+                    "an electable replica lacks committed records: node {node} has flushed {flushed} of {end} in {}, {:?}",
+                    self.folder(key),
+                    replica.end()
+                );
+            }
+        }
+    }
+
+    /// The end of the committed records that a follower has and must keep. What a later leader than its own has
+    /// committed does not count: its own may never have had that.
+    pub fn committed_prefix(&self, replica: &Replica) -> Option<Offset> {
+        let history = self.history(replica.key());
+        let known = history
+            .committed
+            .iter()
+            .rev()
+            .filter(|(_, epoch)| *epoch <= replica.leader_epoch());
+        known
+            .map(|(record, _)| record.offset.next())
+            .find(|end| *end > history.log_start && history.matches(replica, *end))
+    }
+
+    pub fn check_truncation(
+        &self,
+        node: NodeId,
+        replica: &Replica,
+        committed_prefix: Option<Offset>,
+    ) {
+        let end = replica.log_end();
+        assert!(
+            Some(end) >= committed_prefix,
+            "committed records are truncated: node {node} cut {committed_prefix:?} to {end}"
+        );
+    }
+
+    pub fn check_acknowledged(
+        &self,
+        broker: &Broker,
+        key: PartitionKey,
+        base: Offset,
+        contents: impl Iterator<Item = Content>,
+    ) {
+        if self.plan.allows_unclean_election {
+            return;
+        }
+        self.observe(broker);
+        for (offset, content) in (base.0..).map(Offset).zip(contents) {
+            let committed = self.history(key).committed_at(offset).map(|it| it.content);
+            assert_eq!(
+                committed,
+                Some(content),
+                "an acknowledged record is not committed: offset {offset}"
+            );
+        }
+    }
+
+    /// A read_committed consumer gets committed records only, and skips exactly those of aborted transactions.
+    pub fn check_consumed(
+        &self,
+        node: NodeId,
+        key: PartitionKey,
+        records: &[Record],
+        aborted: &[AbortedTransaction],
+    ) {
+        if self.plan.allows_unclean_election {
+            return;
+        }
+        let history = self.history(key);
+        for record in records {
+            assert_eq!(
+                Some(*record),
+                history.committed_at(record.offset),
+                "node {node} shows a record that is not committed"
+            );
+            if let Content::Data {
+                transaction: Some(transaction),
+                ..
+            } = record.content
+                && !history.has_expired(record.producer.id)
+            {
+                let covers = |it: &AbortedTransaction| {
+                    it.producer_id == record.producer.id
+                        && (it.first_offset..it.last_offset).contains(&record.offset)
+                };
+                let shown = if aborted.iter().any(covers) {
+                    TransactionResult::Abort
+                } else {
+                    TransactionResult::Commit
+                };
+                assert_eq!(
+                    Some(shown),
+                    self.coordinator.result_of(transaction),
+                    "node {node} shows the wrong outcome of a transaction: {record:?}"
+                );
+            }
+        }
+    }
+
+    /// Only the damage that was meant to takes a replica offline.
+    pub fn check_offline(&self, node: NodeId, key: PartitionKey, reason: &str) {
+        let is_expected =
+            reason.contains(PARTITION_METADATA) && self.trace.count_of("damaged folder") > 0;
+        assert!(
+            is_expected,
+            "node {node} cannot open {}: {reason}",
+            self.folder(key)
+        );
+        self.trace.count(node, "offline replica");
+    }
+
+    pub fn describe(&self) -> String {
+        let (image, mut text) = (self.image(), String::new());
+        for key in self.keys() {
+            writeln!(
+                text,
+                "{}: {:?}, ELR {:?}",
+                self.folder(key),
+                self.partition(key),
+                image.eligible_leaders(key)
+            )
+            .unwrap();
+        }
+        for broker in self.plan.nodes().filter_map(|node| self.broker(node)) {
+            let replicas: Vec<_> = broker.replicas().iter().map(Observed::of).collect();
+            writeln!(
+                text,
+                "node {}: {:?}, image {}, {replicas:?}",
+                broker.node,
+                broker.control.not_ready(),
+                broker.image().version()
+            )
+            .unwrap();
+        }
+        text
+    }
+}
+
+/// What ListOffsets answers for "latest", if it does.
+pub fn latest_offset(replica: &Replica, isolation: Isolation) -> Option<Offset> {
+    let listed = block_on(poll_once(replica.list_offset(
+        -1,
+        9,
+        LeaderEpoch::UNKNOWN,
+        isolation,
+    )));
+    listed.expect("it needs no I/O").ok().map(|it| it.offset)
+}
+
+/// A client that has seen a newer leader does not ask an older one.
+fn check_latest_offsets(history: &mut History, leader: &Replica) {
+    let epoch = leader.leader_epoch();
+    for (last, isolation) in history
+        .latest
+        .iter_mut()
+        .zip([Isolation::HighWatermark, Isolation::Committed])
+    {
+        if let Some(offset) = latest_offset(leader, isolation)
+            && last.is_none_or(|last| last.epoch <= epoch)
+        {
+            // An open transaction whose first records are deleted holds the LSO wherever a replica's log starts.
+            let is_comparable = isolation == Isolation::HighWatermark
+                || history.log_start == Offset::ZERO
+                || offset > history.log_start;
+            let former = last
+                .replace(LogEnd { epoch, offset })
+                .filter(|_| is_comparable);
+            assert!(
+                former.is_none_or(|it| it.offset <= offset),
+                "the latest offset goes back: from {former:?} to {offset}, {isolation:?}"
+            );
+        }
+    }
+}
+
+fn change_between(
+    former: &MetadataImage,
+    image: &MetadataImage,
+    key: PartitionKey,
+) -> Option<&'static str> {
+    let (old, new) = partition_in(former, key).zip(partition_in(image, key))?;
+    Some(match new.leader {
+        _ if old == new => return None,
+        leader if leader == old.leader => match new.isr.len().cmp(&old.isr.len()) {
+            std::cmp::Ordering::Less => "ISR shrink",
+            std::cmp::Ordering::Equal => "ISR change refused",
+            std::cmp::Ordering::Greater => "ISR expansion",
+        },
+        NodeId(-1) => "no leader",
+        leader if old.isr.contains(&leader) => "ISR election",
+        leader if former.eligible_leaders(key).contains(&leader) => "ELR election",
+        _ => "unclean election",
+    })
+}

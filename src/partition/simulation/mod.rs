@@ -1,0 +1,33 @@
+//! A deterministic simulation of a whole cluster: the real control plane, replicas, logs and commit logs, on simulated
+//! disks, a simulated network and a virtual clock. The same seed gives the same run.
+//!
+//! | files | what |
+//! |---|---|
+//! | [`scheduler`], [`network`], [`plan`], [`world`], [`trace`] | time, messages and machines |
+//! | [`broker`], [`control`], [`fetching`], [`requests`], [`upkeep`] | one process; they stand in for `shard` and `node` |
+//! | [`clients`], [`faults`] | the load, and what goes wrong |
+//! | [`records`], [`history`], [`invariants`], [`audit`] | what was written and committed, and the checks against it |
+//! | [`seeds`], [`script`], [`scenarios`] | the tests |
+//!
+//! Deliberately absent: `shard`, which is tied to real I/O, and the coordinators. The transaction coordinator here is
+//! a model that never loses its state. Tests with real processes cover both.
+
+mod audit;
+mod broker;
+mod clients;
+mod control;
+mod faults;
+mod fetching;
+mod history;
+mod invariants;
+mod network;
+mod plan;
+mod records;
+mod requests;
+mod scenarios;
+mod scheduler;
+mod script;
+mod seeds;
+mod trace;
+mod upkeep;
+mod world;

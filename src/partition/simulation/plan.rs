@@ -1,0 +1,108 @@
+//! The cluster, topics and settings of one run.
+
+use crate::base::NodeId;
+use crate::config::TopicConfig;
+use crate::io::sim_disk::SimRandom;
+
+#[derive(Debug, Clone)]
+pub struct Plan {
+    pub seed: u64,
+    pub node_count: i32,
+    /// Each has one partition.
+    pub topics: Vec<Topic>,
+    pub min_in_sync: usize,
+    /// Committed records may be lost then, so the checks that need them are off.
+    pub allows_unclean_election: bool,
+    /// Above 1, records survive a kill but no power loss.
+    pub flush_messages: u64,
+    pub flush_ms_max: u64,
+    pub replica_lag_ms_max: u64,
+    pub fetch_bytes_max: usize,
+    /// To their preferred replicas.
+    pub returns_leaders: bool,
+    pub keeps_trace: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Topic {
+    pub name: String,
+    pub cleanup: Cleanup,
+    pub replicas: Vec<NodeId>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cleanup {
+    Never,
+    /// By retention and DeleteRecords.
+    Delete,
+    Compact,
+}
+
+pub fn pick<T: Copy>(random: &mut SimRandom, choices: &[T]) -> T {
+    choices[random.below(choices.len() as u64) as usize]
+}
+
+impl Plan {
+    pub fn random(seed: u64) -> Self {
+        let random = &mut SimRandom::new(!seed);
+        let node_count = pick(random, &[3, 3, 5]);
+        let topics = (1..=pick(random, &[1, 2, 2])).map(|number| {
+            let first = random.below(node_count as u64) as i32;
+            let factor = pick(random, &[2, 3, 3, 3, 3, node_count]);
+            Topic {
+                name: format!("t{number}"),
+                cleanup: pick(random, &[Cleanup::Never, Cleanup::Delete, Cleanup::Compact]),
+                replicas: (first..first + factor)
+                    .map(|index| NodeId(1 + index % node_count))
+                    .collect(),
+            }
+        });
+        Self {
+            seed,
+            node_count,
+            topics: topics.collect(),
+            min_in_sync: pick(random, &[1, 2, 2]),
+            allows_unclean_election: random.percent(10),
+            flush_messages: if random.percent(10) { 20 } else { 1 },
+            flush_ms_max: pick(random, &[2, 10, 30]),
+            replica_lag_ms_max: pick(random, &[600, 1_200, 3_000]),
+            fetch_bytes_max: pick(random, &[1, 1_000, 100_000]),
+            returns_leaders: random.percent(40),
+            keeps_trace: false,
+        }
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (1..=self.node_count).map(NodeId)
+    }
+
+    pub fn cleanup_of(&self, topic: &str) -> Cleanup {
+        self.topics
+            .iter()
+            .find(|it| it.name == topic)
+            .expect("a planned topic")
+            .cleanup
+    }
+
+    /// Not from the metadata, which allows no segments this small.
+    pub fn config_of(&self, topic: &str) -> TopicConfig {
+        let cleanup = self.cleanup_of(topic);
+        let mut config = TopicConfig {
+            segment_bytes: if cleanup == Cleanup::Never {
+                6_000
+            } else {
+                2_000
+            },
+            index_interval_bytes: 300,
+            min_cleanable_dirty_ratio: 0.0,
+            delete_retention_ms: 0,
+            retention_ms: Some(4_000),
+            retention_bytes: Some(4_000),
+            flush_messages: self.flush_messages,
+            ..TopicConfig::default()
+        };
+        config.cleanup_policy.compact = cleanup == Cleanup::Compact;
+        config.cleanup_policy.delete = cleanup == Cleanup::Delete;
+        config
+    }
+}

@@ -1,0 +1,181 @@
+//! A broker's answers to clients and coordinators, by the same calls that the shards make.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::broker::{Broker, Replica};
+use super::records::{Batch, Content, bytes_of, decode};
+use super::world::CLIENTS;
+use crate::base::{LeaderEpoch, Offset, ProducerSession};
+use crate::partition::PartitionError;
+use crate::partition::producers::verification::Opening;
+use crate::partition::replica::commit::{CommitError, CommitTarget};
+use crate::partition::replication::MarkerStamp;
+use crate::partition::state::Isolation;
+use crate::protocol::marker::EndMarker;
+use crate::storage::log_manager::PartitionKey;
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The last one in which a producer keeps its epoch over transactions, so that only its stamp stops a late marker.
+const PRODUCE_VERSION: i16 = 11;
+
+#[derive(Debug, Clone)]
+pub enum Request {
+    Produce(Batch, Acks),
+    Marker(EndMarker, MarkerStamp),
+    /// With read_committed, from the offset or the log start.
+    Consume(Offset),
+    DeleteRecords(Offset),
+    /// From a leader to the coordinator: is the partition in this producer's transaction?
+    Verify(ProducerSession),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acks {
+    Leader,
+    All,
+}
+
+/// The offset behind what was written, read or deleted.
+pub type Response = Result<Offset, CommitError>;
+
+impl Broker {
+    pub async fn serve(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
+        let replica = self.leading(key, LeaderEpoch::UNKNOWN).await?;
+        match request {
+            Request::Produce(batch, acks) => self.produce(replica, &batch, acks).await,
+            Request::Marker(marker, stamp) => self.write_marker(replica, marker, stamp).await,
+            Request::Consume(from) => self.consume(&replica, from.max(replica.log_start())).await,
+            Request::DeleteRecords(before) => {
+                replica.check_deletable()?;
+                self.world.observe(self);
+                let start = replica.delete_records(Some(before))?;
+                self.save_log_start(&replica).await;
+                self.commit(replica, CommitTarget::LogStart(start)).await?;
+                self.world.trace.count(self.node, "DeleteRecords");
+                Ok(start)
+            }
+            Request::Verify(_) => unreachable!("only the coordinator is asked"),
+        }
+    }
+
+    async fn leading(
+        &self,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+    ) -> Result<Replica, PartitionError> {
+        let replica = self.route(key).await.ok_or(PartitionError::NotHere)?;
+        replica.check_leadership(epoch)?;
+        Ok(replica)
+    }
+
+    async fn produce(&self, mut replica: Replica, batch: &Batch, acks: Acks) -> Response {
+        let (world, key, epoch) = (&self.world, replica.key(), replica.leader_epoch());
+        let opening = Opening {
+            producer: batch.producer,
+            first_sequence: batch.sequence,
+            has_own_epoch: false,
+        };
+        if batch.transaction.is_some()
+            && let Some(guard) = replica.begin_verification(opening, world.clock.timestamp())
+        {
+            world
+                .call(self.node, CLIENTS, key, Request::Verify(batch.producer))
+                .await?;
+            replica = self.leading(key, epoch).await?;
+            replica.confirm(guard)?;
+        }
+        if acks == Acks::All {
+            replica.check_in_sync()?;
+        }
+        world
+            .history(key)
+            .expire_producer(&replica, batch.producer.id);
+        let now = world.clock.timestamp();
+        let produced = replica.produce(batch.encode(now).into(), PRODUCE_VERSION, now)?;
+        if produced.record_count == 0 {
+            world.trace.count(self.node, "retry recognized");
+        } else {
+            world.history(key).appended(
+                epoch,
+                produced.base_offset,
+                batch.producer,
+                batch.contents(),
+            );
+        }
+        let end = produced.last_offset.next();
+        match acks {
+            Acks::Leader => {
+                replica.wait_durable(end, epoch).await?;
+                world.trace.count(self.node, "acks=1");
+            }
+            Acks::All => {
+                self.commit(replica, CommitTarget::Records(end)).await?;
+                world.check_acknowledged(self, key, produced.base_offset, batch.contents());
+                world.trace.count(self.node, "acks=all");
+            }
+        }
+        Ok(end)
+    }
+
+    async fn write_marker(
+        &self,
+        replica: Replica,
+        marker: EndMarker,
+        stamp: MarkerStamp,
+    ) -> Response {
+        let (world, key, offset) = (&self.world, replica.key(), replica.log_end());
+        replica
+            .admit_marker(stamp)
+            .inspect_err(|_| world.trace.count(self.node, "stale marker refused"))?;
+        let end = replica.end_transaction(&marker, world.clock.timestamp())?;
+        let content = || std::iter::once(Content::Marker(marker.result));
+        world
+            .history(key)
+            .appended(replica.leader_epoch(), offset, marker.producer, content());
+        self.commit(replica, CommitTarget::SyncedRecords(end))
+            .await?;
+        world.check_acknowledged(self, key, offset, content());
+        Ok(end)
+    }
+
+    async fn consume(&self, replica: &Replica, from: Offset) -> Response {
+        let read = replica
+            .read(
+                from,
+                replica.leader_epoch(),
+                Isolation::Committed,
+                2_000,
+                true,
+            )
+            .await?;
+        let batches = bytes_of(read.extents)
+            .await
+            .map_err(|error| PartitionError::Storage(error.to_string()))?;
+        let (mut records, end) = decode(batches);
+        records.retain(|record| record.offset >= from);
+        self.world.observe(self);
+        self.world.check_consumed(
+            self.node,
+            replica.key(),
+            &records,
+            &read.aborted.unwrap_or_default(),
+        );
+        Ok(end.max(from))
+    }
+
+    async fn commit(&self, mut replica: Replica, target: CommitTarget) -> Result<(), CommitError> {
+        let wait = replica.commit_wait(target, Some(self.world.clock.now() + COMMIT_TIMEOUT));
+        loop {
+            match replica.wait_for(wait).await {
+                Err(CommitError::Moved) => {
+                    replica = self
+                        .route(replica.key())
+                        .await
+                        .ok_or(PartitionError::Stopping)?
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! Orders of events that are known to break replicated logs. The invariants are checked throughout.
+
+use super::invariants::latest_offset;
+use super::network::Kind;
+use super::plan::Cleanup::{Compact, Delete, Never};
+use super::plan::Plan;
+use super::records::Batch;
+use super::requests::{Acks, Request};
+use super::script::{Script, assert_caught, plan};
+use super::world::CLIENTS;
+use crate::base::{NodeId, Offset};
+use crate::partition::flaws::Flaw;
+use crate::partition::state::Isolation;
+use crate::protocol::marker::TransactionResult::{Abort, Commit};
+
+#[test]
+fn a_restarted_follower_keeps_what_is_above_its_high_watermark() {
+    let script = Script::start(plan(2, 2, Never));
+    script.commit(script.record());
+    assert_eq!(script.replica(2).high_watermark(), Offset(1));
+    script.power_off(1);
+    script.power_off(2);
+    script.start_node(NodeId(2));
+    script.wait_for(2, &[2]);
+    assert_eq!(script.replica(2).log_end(), Offset(2));
+    script.finish();
+}
+
+/// Node 2 leads briefly and writes a record that nobody gets. Then node 3 leads.
+fn two_quick_elections(before: fn(&Script)) {
+    let script = Script::start(plan(3, 1, Never));
+    script.hold_responses(1, 2);
+    before(&script);
+    script.hold_responses(2, 3);
+    script.power_off(1);
+    script.wait_for(2, &[2, 3]);
+    script.append();
+    script.power_off(2);
+    script.wait_for(3, &[3]);
+    script.commit(script.record());
+    script.finish();
+    assert_eq!(script.trace.count_of("truncation"), 1);
+}
+
+#[test]
+fn logs_of_equal_length_that_diverged_in_two_quick_elections_are_repaired() {
+    two_quick_elections(Script::append);
+}
+
+#[test]
+fn a_follower_drops_an_epoch_that_its_leader_never_saw() {
+    two_quick_elections(|_| ());
+}
+
+/// Node 2 leads, and cannot learn that the second record is committed. Node 4 is down and lacks it.
+fn new_leader_with_old_high_watermark() -> Script {
+    let script = Script::start(plan(4, 2, Never));
+    script.power_off(4);
+    script.wait_for(1, &[1, 2, 3]);
+    script.commit(script.record());
+    script.power_off(1);
+    script.hold_progress(3, 2);
+    script.wait_for(2, &[2, 3]);
+    assert_eq!(script.replica(2).high_watermark(), Offset(1));
+    script
+}
+
+#[test]
+fn a_follower_does_not_join_the_isr_below_the_start_of_the_epoch() {
+    let script = new_leader_with_old_high_watermark();
+    script.hold_responses(2, 4);
+    script.start_node(NodeId(4));
+    script.run_for(4_000);
+    assert_eq!(script.isr(), [2, 3]);
+    script.finish();
+}
+
+#[test]
+fn the_latest_offset_does_not_go_back_after_a_failover() {
+    let script = new_leader_with_old_high_watermark();
+    assert_eq!(
+        latest_offset(&script.replica(2), Isolation::HighWatermark),
+        None
+    );
+    script.finish();
+}
+
+#[test]
+fn a_late_isr_change_or_fetch_does_not_admit_a_wiped_broker() {
+    let script = Script::start(plan(3, 2, Never));
+    let (isr_changes, positions) = (
+        (NodeId(1), NodeId(1), Kind::IsrChanges),
+        (NodeId(3), NodeId(1), Kind::Position),
+    );
+    script.power_off(3);
+    script.wait_for(1, &[1, 2]);
+    script.hold(isr_changes);
+    script.start_node(NodeId(3));
+    script.run_for(3_000);
+    script.hold(positions);
+    script.disconnect(positions, 0);
+    script.run_for(500);
+    let late_fetches = script.take_held(positions);
+    assert!(!late_fetches.is_empty());
+    script.wipe(NodeId(3));
+    script.hold(positions);
+    script.start_node(NodeId(3));
+    script.run_until("it is back", || script.are_all_active());
+    late_fetches
+        .into_iter()
+        .for_each(|fetch| script.deliver(positions, 0, fetch));
+    script.release(isr_changes);
+    script.run_for(2_000);
+    assert_eq!(
+        (script.isr(), script.trace.count_of("ISR change refused")),
+        (vec![1, 2], 1)
+    );
+    script.finish();
+}
+
+#[test]
+fn the_high_watermark_stands_still_below_the_minimum_isr() {
+    let script = Script::start(plan(2, 2, Never));
+    script.power_off(2);
+    script.wait_for(1, &[1]);
+    script.append();
+    assert_eq!(script.replica(1).high_watermark(), Offset(1));
+    script.finish();
+}
+
+#[test]
+fn a_diverging_fetch_moves_neither_high_watermark() {
+    let script = Script::start(plan(3, 2, Never));
+    script.hold_responses(1, 2);
+    script.append();
+    script.hold_progress(3, 2);
+    script.hold_responses(2, 3);
+    script.power_off(1);
+    script.wait_for(2, &[2, 3]);
+    script.append();
+    script.release((NodeId(3), NodeId(2), Kind::Position));
+    script.run_for(500);
+    script.hold_progress(3, 2);
+    script.release((NodeId(2), NodeId(3), Kind::Fetched));
+    script.run_for(500);
+    assert_eq!(script.replica(3).log_end(), Offset(1));
+    assert_eq!(
+        [2, 3].map(|node| script.replica(node).high_watermark()),
+        [Offset(1); 2]
+    );
+    script.finish();
+}
+
+#[test]
+fn the_high_watermark_moves_when_a_follower_with_a_hung_disk_leaves_the_isr() {
+    let script = Script::start(Plan {
+        replica_lag_ms_max: 2_000,
+        ..plan(3, 2, Never)
+    });
+    script.stall_disk(NodeId(3), true);
+    script.append();
+    assert_eq!(
+        (
+            script.replica(3).log_end(),
+            script.replica(1).high_watermark()
+        ),
+        (Offset(2), Offset(1))
+    );
+    script.hold_progress(2, 1);
+    script.wait_for(1, &[1, 2]);
+    assert_eq!(script.replica(1).high_watermark(), Offset(2));
+    script.finish();
+}
+
+#[test]
+fn the_third_replica_leads_when_two_brokers_expire_at_once() {
+    let script = Script::start(plan(3, 1, Never));
+    script.power_off(1);
+    script.power_off(2);
+    script.wait_for(3, &[3]);
+    assert_eq!(script.commit(script.record()), Offset(2));
+    script.finish();
+}
+
+#[test]
+fn a_response_that_arrives_after_its_leader_has_truncated_leaves_no_trace() {
+    let script = Script::start(plan(3, 2, Never));
+    script.hold_responses(1, 2);
+    script.hold_responses(1, 3);
+    script.append();
+    script.delay_images(NodeId(3), true);
+    let former_leader = script.process(NodeId(1)).unwrap();
+    former_leader.pause();
+    script.wait_for(2, &[2, 3]);
+    script.append();
+    former_leader.resume();
+    script.run_until("it truncates", || script.trace.count_of("truncation") == 1);
+    script.heal_network();
+    script.run_until("the late response is appended", || {
+        script.replica(3).log_end() == Offset(2)
+    });
+    script.finish();
+    assert_eq!(script.trace.count_of("truncation"), 2);
+}
+
+#[test]
+fn a_follower_starts_over_at_a_log_start_inside_a_batch() {
+    let script = Script::start(plan(3, 2, Delete));
+    script.power_off(3);
+    script.wait_for(1, &[1, 2]);
+    script.commit(Batch::plain(vec![(1, Some(1)); 3]));
+    script.ask(Request::DeleteRecords(Offset(3))).unwrap();
+    script.start_node(NodeId(3));
+    script.wait_for(1, &[1, 2, 3]);
+    assert_eq!(
+        (script.replica(3).log_start(), script.replica(3).log_end()),
+        (Offset(3), Offset(4))
+    );
+    script.finish();
+}
+
+#[test]
+fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() {
+    let script = Script::start(plan(3, 2, Never));
+    let (coordinator, producer) = (&script.coordinator, script.coordinator.new_producer());
+    let marker = |result| script.stamp_marker(script.key, producer, result);
+    let first = coordinator.begin(producer, vec![script.key]);
+    script.commit(Batch {
+        producer,
+        sequence: 0,
+        transaction: Some(first),
+        ..script.record()
+    });
+    coordinator.decide(first, Commit);
+    let late = marker(Commit);
+    script.ask(marker(Commit)).unwrap();
+    script.ask(marker(Commit)).unwrap();
+    let second = coordinator.begin(producer, vec![script.key]);
+    script.commit(Batch {
+        producer,
+        sequence: 1,
+        transaction: Some(second),
+        ..script.record()
+    });
+    script.ask(late).unwrap_err();
+    coordinator.decide(second, Abort);
+    script.ask(marker(Abort)).unwrap();
+    script.finish();
+}
+
+/// Deletes key 0 while node 3 is down. Returns how often a replica had to start over.
+fn delete_a_key_behind_an_absent_replica() -> u64 {
+    let script = Script::start(plan(3, 2, Compact));
+    script.power_off(3);
+    script.wait_for(1, &[1, 2]);
+    script.commit(Batch::plain(vec![(0, None)]));
+    (0..80).for_each(|_| script.append());
+    script.finish();
+    (0..80).for_each(|_| script.append());
+    assert!(
+        script.replica(1).dropped_below() > Offset::ZERO,
+        "the tombstone goes in the end"
+    );
+    script.trace.count_of("reset")
+}
+
+#[test]
+fn compaction_keeps_a_tombstone_for_an_absent_replica() {
+    assert_eq!(delete_a_key_behind_an_absent_replica(), 0);
+    assert!(
+        Flaw::NoTombstoneBound.during(delete_a_key_behind_an_absent_replica) > 0,
+        "one that misses it starts over"
+    );
+}
+
+#[test]
+fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
+    let script = Script::start(plan(3, 2, Never));
+    let producer = script.coordinator.new_producer();
+    let transaction = script.coordinator.begin(producer, vec![script.key]);
+    let batch = Batch {
+        producer,
+        sequence: 0,
+        transaction: Some(transaction),
+        ..script.record()
+    };
+    script.hold((NodeId(1), CLIENTS, Kind::Response));
+    script
+        .ask(Request::Produce(batch.clone(), Acks::All))
+        .unwrap_err();
+    script.power_off(1);
+    script.wait_for(2, &[2, 3]);
+    assert_eq!(
+        (
+            script.commit(batch),
+            script.trace.count_of("retry recognized")
+        ),
+        (Offset(2), 1)
+    );
+    assert_eq!(script.ask(Request::Consume(Offset::ZERO)), Ok(Offset(1)));
+    script.coordinator.decide(transaction, Abort);
+    script
+        .ask(script.stamp_marker(script.key, producer, Abort))
+        .unwrap();
+    assert_eq!(script.ask(Request::Consume(Offset(1))), Ok(Offset(3)));
+    script.finish();
+}
+
+#[test]
+fn the_invariants_catch_broken_rules_in_these_scenarios() {
+    let lacks_records = "an electable replica lacks committed records";
+    assert_caught(
+        Flaw::NoDivergenceCheck,
+        lacks_records,
+        a_diverging_fetch_moves_neither_high_watermark,
+    );
+    assert_caught(
+        Flaw::JoinBelowEpochStart,
+        lacks_records,
+        a_follower_does_not_join_the_isr_below_the_start_of_the_epoch,
+    );
+    assert_caught(
+        Flaw::NoBrokerEpochCheck,
+        lacks_records,
+        a_late_isr_change_or_fetch_does_not_admit_a_wiped_broker,
+    );
+    assert_caught(
+        Flaw::NoMarkerSerial,
+        "a marker ends the wrong transaction",
+        a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds,
+    );
+    assert_caught(
+        Flaw::NoResetBelowDropped,
+        "replicas disagree on a key",
+        compaction_keeps_a_tombstone_for_an_absent_replica,
+    );
+}

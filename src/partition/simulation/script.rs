@@ -1,0 +1,139 @@
+//! The steps of a scripted run: one partition, on a cluster of five so that two of its nodes can fail.
+
+use std::ops::Deref;
+use std::rc::Rc;
+
+use super::broker::Replica;
+use super::network::Kind;
+use super::plan::{Cleanup, Plan, Topic};
+use super::records::Batch;
+use super::requests::{Acks, Request, Response};
+use super::seeds::outcome_of;
+use super::world::{CLIENTS, Cluster, Stop, World};
+use crate::base::{NodeId, Offset};
+use crate::partition::flaws::Flaw;
+use crate::storage::log_manager::PartitionKey;
+
+pub struct Script {
+    cluster: Cluster,
+    pub key: PartitionKey,
+}
+
+impl Deref for Script {
+    type Target = Rc<World>;
+
+    fn deref(&self) -> &Rc<World> {
+        &self.cluster
+    }
+}
+
+/// The replicas are nodes 1 to `replicas`, and are elected in that order. None leaves the ISR for lagging.
+pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
+    Plan {
+        seed: 1,
+        node_count: 5,
+        topics: vec![Topic {
+            name: "t".to_owned(),
+            cleanup,
+            replicas: (1..=replicas).map(NodeId).collect(),
+        }],
+        min_in_sync,
+        allows_unclean_election: false,
+        flush_messages: 1,
+        flush_ms_max: 2,
+        replica_lag_ms_max: 600_000,
+        fetch_bytes_max: 100_000,
+        returns_leaders: false,
+        keeps_trace: false,
+    }
+}
+
+#[track_caller]
+pub fn assert_caught(flaw: Flaw, violation: &str, scenario: fn()) {
+    let message = flaw
+        .during(|| outcome_of(scenario))
+        .expect_err("the broken rule goes unnoticed");
+    assert!(message.contains(violation), "{flaw:?}: {message}");
+}
+
+impl Script {
+    /// All replicas have one committed record, of key 0, and know that it is committed.
+    pub fn start(plan: Plan) -> Self {
+        let cluster = Cluster::start(plan);
+        let script = Self {
+            key: cluster.keys()[0],
+            cluster,
+        };
+        script.run_for(500);
+        script.commit(Batch::plain(vec![(0, Some(0))]));
+        script.run_until("the replicas converge", || script.has_converged(script.key));
+        script
+    }
+
+    pub fn ask(&self, request: Request) -> Response {
+        let (world, key, leader) = (Rc::clone(self), self.key, self.partition(self.key).leader);
+        self.block_on(CLIENTS, async move {
+            world.call(CLIENTS, leader, key, request).await
+        })
+    }
+
+    #[track_caller]
+    pub fn commit(&self, batch: Batch) -> Offset {
+        self.ask(Request::Produce(batch, Acks::All)).unwrap()
+    }
+
+    /// With `acks=1`, and with time for the followers to fetch it.
+    #[track_caller]
+    pub fn append(&self) {
+        self.ask(Request::Produce(self.record(), Acks::Leader))
+            .unwrap();
+        self.run_for(500);
+    }
+
+    pub fn record(&self) -> Batch {
+        Batch::plain(vec![(1, Some(self.below(1_000_000)))])
+    }
+
+    pub fn replica(&self, node: i32) -> Replica {
+        self.broker(NodeId(node))
+            .unwrap()
+            .replica(self.key)
+            .unwrap()
+    }
+
+    pub fn power_off(&self, node: i32) {
+        self.stop_node(NodeId(node), Stop::PowerLoss);
+    }
+
+    /// Keeps back the leader's responses to the follower.
+    pub fn hold_responses(&self, leader: i32, follower: i32) {
+        self.hold((NodeId(leader), NodeId(follower), Kind::Fetched));
+    }
+
+    /// Keeps back the follower's fetches and progress.
+    pub fn hold_progress(&self, follower: i32, leader: i32) {
+        self.hold((NodeId(follower), NodeId(leader), Kind::Position));
+    }
+
+    pub fn isr(&self) -> Vec<i32> {
+        self.partition(self.key)
+            .isr
+            .iter()
+            .map(|node| node.0)
+            .collect()
+    }
+
+    #[track_caller]
+    pub fn wait_for(&self, leader: i32, isr: &[i32]) {
+        self.run_until("leader and ISR are as expected", || {
+            self.partition(self.key).leader.0 == leader && self.isr() == isr
+        });
+        self.run_for(50);
+    }
+
+    /// Ends all faults, and checks that the replicas agree.
+    pub fn finish(&self) {
+        self.heal();
+        self.check_convergence();
+    }
+}

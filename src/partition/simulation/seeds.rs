@@ -1,0 +1,177 @@
+//! Random runs: load and faults, then convergence.
+//!
+//! `RINGMAIN_CLUSTER_SEEDS=10000` runs so many seeds, from `RINGMAIN_CLUSTER_FIRST_SEED` on. `RINGMAIN_CLUSTER_SEED=17`
+//! runs that one, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
+
+use std::panic::{UnwindSafe, catch_unwind};
+
+use super::clients::Load;
+use super::faults::Injector;
+use super::plan::Plan;
+use super::trace::Counters;
+use super::world::Cluster;
+use crate::partition::flaws::Flaw;
+
+const SEEDS: u64 = 300;
+const FAULTS_MS: u64 = 10_000;
+
+/// Each occurs within [`SEEDS`] runs, or these prove less than they seem to.
+const EXPECTED_EVENTS: &[&str] = &[
+    "acks=1",
+    "acks=all",
+    "retry recognized",
+    "transaction committed",
+    "transaction aborted",
+    "stale marker refused",
+    "DeleteRecords",
+    "retention",
+    "compaction",
+    "tombstone or marker dropped",
+    "ISR election",
+    "ELR election",
+    "unclean election",
+    "no leader",
+    "ISR shrink",
+    "ISR expansion",
+    "truncation",
+    "reset",
+    "lost message",
+    "late message",
+    "repeated message",
+    "cut",
+    "one-way cut",
+    "pause",
+    "skipped image",
+    "kill",
+    "power loss",
+    "power loss of all nodes",
+    "controlled shutdown",
+    "core move",
+    "wipe",
+    "removed folder",
+    "offline replica",
+    "damaged derived file",
+];
+
+fn run(plan: Plan) -> Cluster {
+    let cluster = Cluster::start(plan);
+    let load = Load::start(&cluster);
+    Injector::run(&cluster, FAULTS_MS);
+    load.finish();
+    cluster.check_convergence();
+    cluster
+}
+
+/// The error is the message of a panic.
+pub fn outcome_of<T>(run: impl FnOnce() -> T + UnwindSafe) -> Result<T, String> {
+    catch_unwind(run).map_err(|panic| match panic.downcast::<String>() {
+        Ok(message) => *message,
+        Err(panic) => panic
+            .downcast_ref::<&str>()
+            .copied()
+            .unwrap_or_default()
+            .to_owned(),
+    })
+}
+
+fn number_from(variable: &str) -> Option<u64> {
+    Some(std::env::var(variable).ok()?.parse().expect("a number"))
+}
+
+#[test]
+fn cluster_seeds_keep_the_invariants() {
+    let (first, count) = match number_from("RINGMAIN_CLUSTER_SEED") {
+        Some(seed) => (seed, 1),
+        None => (
+            number_from("RINGMAIN_CLUSTER_FIRST_SEED").unwrap_or(0),
+            number_from("RINGMAIN_CLUSTER_SEEDS").unwrap_or(SEEDS),
+        ),
+    };
+    let (mut totals, mut failed) = (Counters::new(), Vec::new());
+    for seed in first..first + count {
+        match outcome_of(|| run(Plan::random(seed)).trace.counters.take()) {
+            Ok(counters) => counters
+                .into_iter()
+                .for_each(|(event, count)| *totals.entry(event).or_default() += count),
+            Err(message) => {
+                println!(
+                    "seed {seed}: {message}\nrepeat: RINGMAIN_CLUSTER_SEED={seed} RINGMAIN_CLUSTER_TRACE=1 cargo test --lib cluster_seeds"
+                );
+                failed.push(seed);
+            }
+        }
+    }
+    println!("{count} seeds from {first}: {totals:?}");
+    assert!(
+        failed.is_empty(),
+        "{} of {count} seeds failed: {failed:?}",
+        failed.len()
+    );
+    if count >= SEEDS {
+        let missing: Vec<_> = EXPECTED_EVENTS
+            .iter()
+            .filter(|event| !totals.contains_key(*event))
+            .collect();
+        assert!(missing.is_empty(), "no run had {missing:?}");
+    }
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace() {
+    let trace_of = |seed| {
+        run(Plan {
+            keeps_trace: true,
+            ..Plan::random(seed)
+        })
+        .trace
+        .lines
+        .as_ref()
+        .expect("it is kept")
+        .take()
+    };
+    for seed in 0..10 {
+        let (first, second) = (trace_of(seed), trace_of(seed));
+        assert_eq!(
+            first.iter().zip(&second).find(|(a, b)| a != b),
+            None,
+            "seed {seed}"
+        );
+        assert_eq!(first.len(), second.len(), "seed {seed}");
+        assert!(
+            first.len() > 500,
+            "seed {seed} has only {} events",
+            first.len()
+        );
+    }
+}
+
+/// The flaws that need a rare order of events have their scenarios.
+#[test]
+fn random_runs_catch_broken_rules() {
+    let rows = [
+        (
+            Flaw::ProgressBeforeFlush,
+            "an electable replica lacks committed records",
+        ),
+        (
+            Flaw::CommitBelowMinIsr,
+            "an electable replica lacks committed records",
+        ),
+        (
+            Flaw::ProposedMembersIgnored,
+            "an electable replica lacks committed records",
+        ),
+        (Flaw::NoDivergenceCheck, "replicas disagree"),
+        (Flaw::RoleFromSavedImage, "an epoch has two leaders"),
+        (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
+    ];
+    for (flaw, violation) in rows {
+        let catches = |seed: &u64| {
+            flaw.during(|| outcome_of(|| drop(run(Plan::random(*seed)))))
+                .is_err_and(|message| message.contains(violation))
+        };
+        let seed = (0..3 * SEEDS).find(catches);
+        println!("{flaw:?} is caught by seed {seed:?}");
+        assert!(seed.is_some(), "no seed catches {flaw:?}");
+    }
+}

@@ -1,0 +1,292 @@
+//! The machines of a cluster, and the loop that runs them and checks the invariants after every event.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::rc::Rc;
+
+use super::broker::Broker;
+use super::clients::Coordinator;
+use super::history::History;
+use super::network::{Kind, Network};
+use super::plan::{Plan, pick};
+use super::scheduler::{Clock, Process};
+use super::trace::Trace;
+use crate::base::NodeId;
+use crate::cluster::reports::BrokerEpoch;
+use crate::cluster::store::sim::{Faults, SimFiles};
+use crate::cluster::{MetadataImage, PartitionImage};
+use crate::io::sim_disk::{SimDisk, SimRandom};
+use crate::storage::high_watermarks::SavedHighWatermark;
+use crate::storage::log_manager::PartitionKey;
+
+/// The address of the clients and of their transaction coordinator.
+pub const CLIENTS: NodeId = NodeId(0);
+/// A cluster without faults does whatever is expected of it within this time.
+const WAIT_MS_MAX: u64 = 60_000;
+
+pub struct World {
+    pub plan: Plan,
+    pub clock: Rc<Clock>,
+    pub trace: Trace,
+    pub network: RefCell<Network>,
+    pub clients: Rc<Process>,
+    pub coordinator: Coordinator,
+    /// Every image that a node has applied, by version.
+    pub images: RefCell<BTreeMap<i64, MetadataImage>>,
+    pub histories: RefCell<BTreeMap<PartitionKey, History>>,
+    machines: Vec<Machine>,
+    random: RefCell<SimRandom>,
+}
+
+/// What outlives a broker's process.
+pub struct Machine {
+    pub disk: RefCell<SimDisk>,
+    pub metadata: RefCell<SimFiles>,
+    pub clean_stop: Cell<Option<BrokerEpoch>>,
+    pub high_watermarks: RefCell<BTreeMap<PartitionKey, SavedHighWatermark>>,
+    /// With power and without a process, it refuses connections.
+    pub has_power: Cell<bool>,
+    /// Replicas whose records were destroyed since the node last registered, so that the controller cannot know.
+    pub destroyed: RefCell<BTreeSet<PartitionKey>>,
+    broker: RefCell<Option<Rc<Broker>>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stop {
+    Kill,
+    PowerLoss,
+}
+
+/// Owns a world, whose tasks and timers refer back to it.
+pub struct Cluster(Rc<World>);
+
+impl Cluster {
+    /// Forms a cluster of empty nodes and creates the plan's topics.
+    pub fn start(plan: Plan) -> Self {
+        let (clock, mut random) = (Rc::default(), SimRandom::new(plan.seed));
+        let machines = plan.nodes().map(|_| Machine {
+            disk: RefCell::new(SimDisk::new(random.next_u64())),
+            metadata: RefCell::new(SimFiles::new(random.next_u64())),
+            clean_stop: Cell::new(None),
+            high_watermarks: RefCell::default(),
+            has_power: Cell::new(true),
+            destroyed: RefCell::default(),
+            broker: RefCell::default(),
+        });
+        let cluster = Self(Rc::new(World {
+            machines: machines.collect(),
+            trace: Trace::new(&clock, plan.keeps_trace),
+            network: RefCell::default(),
+            clients: Process::new(&clock, CLIENTS, random.next_u64()),
+            coordinator: Coordinator::default(),
+            images: RefCell::new(BTreeMap::from([(-1, MetadataImage::empty(""))])),
+            histories: RefCell::default(),
+            random: RefCell::new(random),
+            clock,
+            plan,
+        }));
+        cluster
+            .trace
+            .log(CLIENTS, format_args!("{:?}", cluster.plan));
+        cluster
+            .plan
+            .nodes()
+            .for_each(|node| cluster.start_node(node));
+        cluster.run_until("the cluster forms", || cluster.are_all_active());
+        cluster.on_broker(NodeId(1), 0, Broker::create_topics);
+        cluster.run_until("the topics exist", || {
+            cluster.keys().len() == cluster.plan.topics.len()
+        });
+        cluster
+    }
+}
+
+impl Deref for Cluster {
+    type Target = Rc<World>;
+
+    fn deref(&self) -> &Rc<World> {
+        &self.0
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.machines
+            .iter()
+            .filter_map(|machine| machine.broker.take())
+            .for_each(|broker| broker.kill());
+        self.clients.kill();
+        self.clock.clear();
+    }
+}
+
+impl World {
+    pub fn run_for(&self, duration_ms: u64) {
+        let until_ms = self.clock.now_ms() + duration_ms;
+        while let Some(process) = self.clock.step(until_ms) {
+            let Some(broker) = self.broker(process.node) else {
+                continue;
+            };
+            broker.schedule_flushes();
+            self.observe(&broker);
+            if broker.has_exited.get() || broker.disk.has_crashed() {
+                self.stop_node(broker.node, self.any_stop());
+            }
+        }
+    }
+
+    #[track_caller]
+    pub fn run_until(&self, what: &str, mut is_reached: impl FnMut() -> bool) {
+        let started_ms = self.clock.now_ms();
+        while !is_reached() {
+            let waited_ms = self.clock.now_ms() - started_ms;
+            assert!(
+                waited_ms < WAIT_MS_MAX,
+                "timed out waiting until {what}\n{}",
+                self.describe()
+            );
+            self.run_for(5 + waited_ms / 20);
+        }
+    }
+
+    /// Runs the cluster until a task of `node` has ended.
+    #[track_caller]
+    pub fn block_on<T: 'static>(&self, node: NodeId, task: impl Future<Output = T> + 'static) -> T {
+        let output = Rc::new(RefCell::new(None));
+        let slot = Rc::clone(&output);
+        self.process(node)
+            .expect("the node runs")
+            .spawn(async move { drop(slot.replace(Some(task.await))) });
+        self.run_until("a task ends", || output.borrow().is_some());
+        output.take().expect("it has ended")
+    }
+
+    /// Does nothing if the node runs.
+    pub fn start_node(self: &Rc<Self>, node: NodeId) {
+        if self.broker(node).is_none() {
+            self.trace.count(node, "start");
+            self.machine(node).has_power.set(true);
+            self.machine(node)
+                .broker
+                .replace(Some(Broker::start(self, node)));
+        }
+    }
+
+    pub fn stop_node(&self, node: NodeId, stop: Stop) {
+        let machine = self.machine(node);
+        let (disk, metadata) = (machine.disk.borrow().clone(), machine.metadata.borrow());
+        if let Some(broker) = machine.broker.take() {
+            broker.kill();
+        }
+        metadata.set_faults(Faults::default());
+        machine.has_power.set(stop == Stop::Kill);
+        machine.disk.replace(match stop {
+            Stop::Kill => {
+                self.trace.count(node, "kill");
+                metadata.kill();
+                disk.kill(self.next_seed())
+            }
+            Stop::PowerLoss => {
+                self.trace.count(node, "power loss");
+                metadata.power_cut();
+                disk.crash(self.next_seed())
+            }
+        });
+        for peer in self.plan.nodes() {
+            self.disconnect((peer, node, Kind::Position), 100);
+        }
+    }
+
+    /// One that the plan's flush setting promises to survive.
+    pub fn any_stop(&self) -> Stop {
+        if self.plan.flush_messages == 1 && self.percent(60) {
+            Stop::PowerLoss
+        } else {
+            Stop::Kill
+        }
+    }
+
+    pub fn machine(&self, node: NodeId) -> &Machine {
+        &self.machines[node.0 as usize - 1]
+    }
+
+    /// `None` while it is down, and for an id that is no node's.
+    pub fn broker(&self, node: NodeId) -> Option<Rc<Broker>> {
+        self.machines
+            .get(usize::try_from(node.0 - 1).ok()?)?
+            .broker
+            .borrow()
+            .clone()
+    }
+
+    pub fn process(&self, node: NodeId) -> Option<Rc<Process>> {
+        match node {
+            CLIENTS => Some(Rc::clone(&self.clients)),
+            _ => self.broker(node).map(|broker| Rc::clone(&broker.process)),
+        }
+    }
+
+    /// Calls `action` in the process that the node has now, if that lives long enough.
+    pub fn on_broker(
+        &self,
+        node: NodeId,
+        delay_ms: u64,
+        action: impl FnOnce(&Rc<Broker>) + 'static,
+    ) {
+        if let Some(broker) = self.broker(node) {
+            Rc::clone(&broker.process).after(delay_ms, move || action(&broker));
+        }
+    }
+
+    /// The newest on any node.
+    pub fn image(&self) -> MetadataImage {
+        self.images
+            .borrow()
+            .values()
+            .next_back()
+            .expect("the empty image at least")
+            .clone()
+    }
+
+    pub fn keys(&self) -> Vec<PartitionKey> {
+        self.histories.borrow().keys().copied().collect()
+    }
+
+    /// In the newest image.
+    pub fn partition(&self, key: PartitionKey) -> PartitionImage {
+        partition_in(&self.image(), key)
+            .expect("no topic is deleted")
+            .clone()
+    }
+
+    pub fn are_all_active(&self) -> bool {
+        let image = self.image();
+        self.plan.nodes().all(|node| {
+            image.is_active(node)
+                && self
+                    .broker(node)
+                    .is_some_and(|it| it.control.is_ready.get() && !it.is_stopping.get())
+        })
+    }
+
+    pub fn next_seed(&self) -> u64 {
+        self.random.borrow_mut().next_u64()
+    }
+
+    pub fn below(&self, bound: u64) -> u64 {
+        self.random.borrow_mut().below(bound)
+    }
+
+    pub fn percent(&self, chance: u64) -> bool {
+        self.random.borrow_mut().percent(chance)
+    }
+
+    pub fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        pick(&mut self.random.borrow_mut(), choices)
+    }
+}
+
+pub fn partition_in(image: &MetadataImage, key: PartitionKey) -> Option<&PartitionImage> {
+    image.topic_by_id(key.topic_id)?.partition(key.partition)
+}
