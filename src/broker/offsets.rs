@@ -112,6 +112,10 @@ pub async fn list_offsets(
                             _ => response,
                         }
                     }
+                    // KIP-207: earlier versions do not know this error.
+                    Err(PartitionError::OffsetNotAvailable { .. }) if version < 5 => {
+                        response.with_error_code(ResponseError::LeaderNotAvailable.code())
+                    }
                     Err(error) => response.with_error_code(partition_code(&error).code()),
                 }
             });

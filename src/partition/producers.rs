@@ -257,6 +257,22 @@ impl ProducerStates {
         self.producers.values().map(Producer::last_offset)
     }
 
+    /// The same, and of each one's last committed batch, which is its last again if the later ones are truncated.
+    pub(crate) fn retained_offsets(&self, high_watermark: Offset) -> HashSet<Offset> {
+        let last_committed = |producer: &Producer| {
+            producer
+                .batches
+                .iter()
+                .map(|batch| batch.last_offset)
+                .rfind(|last| *last < high_watermark)
+        };
+        self.producers
+            .values()
+            .filter_map(last_committed)
+            .chain(self.last_offsets())
+            .collect()
+    }
+
     /// A producer's last batches, oldest first.
     pub fn batches(&self, producer_id: ProducerId) -> impl Iterator<Item = &RememberedBatch> {
         self.producers

@@ -526,7 +526,11 @@ impl<D: Disk> Partition<D> {
                 keys_max,
             }
         };
-        let kept_ends = self.replayed.borrow().producers.last_offsets().collect();
+        let kept_ends = self
+            .replayed
+            .borrow()
+            .producers
+            .retained_offsets(self.high_watermark());
         let stable_end = self.state.borrow().last_stable_offset();
         self.log
             .compact_below(&rules, stable_end, removable_below, &kept_ends, now)

@@ -84,6 +84,15 @@ impl Admission {
         Ok(())
     }
 
+    /// For a partition that has had another leader, where earlier batches may still be waiting. A batch that is not the
+    /// producer's first is refused once, which makes the producer settle those before it sends this one again.
+    pub fn check_after_failover(&self, batch: FirstBatch) -> Result<(), PartitionError> {
+        if batch.sequence > 0 && self.refusal_of(batch).is_none() {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok(())
+    }
+
     /// Whether to keep the state that the marker of an unknown producer made. Markers are never refused. Their state,
     /// which only repeats the coordinator's fencing, may exceed the budget by a quarter.
     pub fn admit_marker(&mut self) -> bool {

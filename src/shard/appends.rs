@@ -300,7 +300,10 @@ impl Shard {
             None => partition.append_ingested(ingested, now)?,
             Some(first) => {
                 let admission = || self.partitions().admission();
-                let checked = admission().check(first);
+                let mut checked = admission().check(first);
+                if !partition.is_sole_replica() && partition.leader_epoch().0 > 0 {
+                    checked = checked.and(admission().check_after_failover(first));
+                }
                 checked
                     .and_then(|()| partition.append_ingested(ingested, now))
                     .inspect(|_| admission().admitted(first))

@@ -43,7 +43,13 @@ const ATTEMPTS_PER_LOG_LINE: u32 = 10;
 pub async fn send_markers(shard: Rc<Shard>) {
     loop {
         let endings = shard.transactions().next_endings().await;
-        executor::spawn_local(send_all(Rc::clone(&shard), endings)).detach();
+        let send = |endings| executor::spawn_local(send_all(Rc::clone(&shard), endings)).detach();
+        if shard.image().brokers().len() > 1 {
+            // A partition that waits for a follower must not hold up other transactions.
+            endings.into_iter().for_each(|ending| send(vec![ending]));
+        } else {
+            send(endings);
+        }
     }
 }
 

@@ -67,7 +67,7 @@ impl Shard {
     ) -> Result<Duration, String> {
         let partitions = self.partitions();
         let partition = partitions.get(key).map_err(|error| error.to_string())?;
-        if partition.log().refuses_appends() {
+        if partition.log().refuses_appends() || partitions.lost().contains(&key) {
             return Err("it takes no records at present".to_owned());
         }
         let image = self.image();

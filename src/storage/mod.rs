@@ -23,6 +23,7 @@ pub(crate) mod high_watermarks;
 pub mod index;
 pub mod log;
 pub(crate) mod log_manager;
+pub(crate) mod lost;
 pub mod names;
 pub mod partition_files;
 pub mod tail;

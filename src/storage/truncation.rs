@@ -99,7 +99,7 @@ impl Truncation {
 
     /// Whether an entry with this ownership was logged after this truncation.
     pub fn precedes(&self, ownership: u64) -> bool {
-        ownership >> COUNT_SHIFT >= u64::from(self.count)
+        count_of(ownership) >= self.count
     }
 
     /// Where recovery begins: at the core's checkpoint if that was made after this truncation, else at the cut.
@@ -163,6 +163,10 @@ pub(crate) async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<
 /// The ownership in the commit log entries of a log that was truncated `count` times.
 pub(super) fn tag_ownership(count: u32, ownership: u64) -> u64 {
     (u64::from(count) << COUNT_SHIFT) | ownership
+}
+
+pub(super) fn count_of(ownership: u64) -> u32 {
+    (ownership >> COUNT_SHIFT) as u32
 }
 
 /// Puts the magic and the count before the embedded snapshot, whose offset is -1 if there is none. The

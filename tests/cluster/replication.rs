@@ -192,8 +192,14 @@ fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
     cluster.create("unknown", &[2, 3], &[]);
     cluster.create("followed", &[1, 2], &[("min.insync.replicas", "1")]);
     assert_eq!(send("followed", 0), code::NOT_LEADER_OR_FOLLOWER);
+    cluster.create("elsewhere", &[1, 2], &[("min.insync.replicas", "1")]);
     cluster[1].stop();
     cluster.wait_state("followed", 2, &[2]);
+    // The first batch may still be on its way to the former leader.
+    assert_eq!(
+        [1, 0, 1].map(|sequence| send("elsewhere", sequence)),
+        [code::NOT_LEADER_OR_FOLLOWER, 0, 0]
+    );
     for topic in ["unknown", "followed"] {
         assert_eq!(
             [1, 0, 1].map(|sequence| send(topic, sequence)),

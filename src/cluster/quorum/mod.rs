@@ -48,7 +48,7 @@ const APPEND_BYTES_MAX: u64 = 1 << 20;
 /// A snapshot that is not acknowledged within so many election timeouts is sent again.
 const SNAPSHOT_TIMEOUTS: u32 = 4;
 /// Nodes that a quorum may have. Further ones are not let in.
-const MEMBERS_MAX: usize = 1024;
+const MEMBERS_MAX: usize = 256;
 
 #[derive(Debug, Clone)]
 pub(crate) struct QuorumSettings {

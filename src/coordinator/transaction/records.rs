@@ -30,7 +30,8 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     pub producer: ProducerSession,
-    /// The producer id before this one, whose epochs ran out; or none.
+    /// The producer id before this one, whose epochs ran out; the same id if this producer asked for its new epoch
+    /// itself (KIP-360); or none.
     pub previous_id: ProducerId,
     /// The producer id that follows when the transaction has ended; or none.
     pub next_id: ProducerId,

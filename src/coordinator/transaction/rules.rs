@@ -103,13 +103,20 @@ impl Turn<'_> {
             self.live.last_epoch = request.expected.map(|_| current.epoch);
             next_session(current, request.new_id)?
         };
+        let next = succeeded(&stored, session);
+        let previous_id = match request.expected {
+            Some(expected) if expected.id == session.id => session.id,
+            None if next.previous_id == session.id => ProducerId::NONE,
+            _ => next.previous_id,
+        };
         self.write(Stored {
             timeout_ms: request.timeout_ms,
+            previous_id,
             state: State::Empty,
             partitions: BTreeSet::new(),
             started_at: TimestampMs::NONE,
             client_version: 0,
-            ..succeeded(&stored, session)
+            ..next
         });
         Ok(session)
     }
@@ -151,7 +158,7 @@ impl Turn<'_> {
         if expected == stored.producer {
             Ok(false)
         } else if (expected.id == stored.producer.id || was_replaced)
-            && self.live.last_epoch == Some(expected.epoch)
+            && self.live.last_epoch.or(logged_last_epoch(stored)) == Some(expected.epoch)
         {
             Ok(true)
         } else {
@@ -413,6 +420,14 @@ impl Turn<'_> {
             value: Some(stored),
         });
     }
+}
+
+/// [`Live::last_epoch`] as far as the log tells it, so that a new coordinator does not fence a producer whose response was lost.
+fn logged_last_epoch(stored: &Stored) -> Option<ProducerEpoch> {
+    let is_same_producer =
+        stored.previous_id == stored.producer.id || stored.client_version == EPOCH_EACH_TRANSACTION;
+    (is_same_producer && stored.producer.epoch.0 > 0)
+        .then(|| ProducerEpoch(stored.producer.epoch.0 - 1))
 }
 
 fn check_producer(stored: &Stored, producer: ProducerSession) -> Result<(), Error> {

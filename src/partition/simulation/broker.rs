@@ -12,7 +12,7 @@ use super::fetching::Connections;
 use super::invariants::Observed;
 use super::scheduler::Process;
 use super::world::{World, partition_in};
-use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TopicId};
+use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use crate::io::disk::Disk;
@@ -22,7 +22,7 @@ use crate::partition::replayed::Replayed;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
 use crate::storage::log_manager::{Found, LogManager, ManagedLog, ManagerSetup, PartitionKey};
-use crate::storage::{CoreStorage, Log};
+use crate::storage::{CoreStorage, Log, lost};
 
 pub const DATA_DIR: &str = "/data";
 /// Small, so that its files are reused within a run.
@@ -209,6 +209,19 @@ impl Broker {
             )
             .await;
         }
+        if image
+            .registration(self.node)
+            .is_some_and(|it| it.incarnation == self.incarnation)
+        {
+            for key in self.lost.take() {
+                lost::clear(
+                    &self.disk,
+                    &Path::new(DATA_DIR).join(self.world.folder(key)),
+                )
+                .await
+                .unwrap();
+            }
+        }
         for replica in self.replicas() {
             replica
                 .follow_image(image, self.node, self.incarnation, self.world.clock.now())
@@ -257,11 +270,16 @@ impl Broker {
                 logged,
                 ..this.setup(&owner, key, 0)
             };
-            let had_records = setup
-                .checkpoint
-                .as_ref()
-                .is_some_and(|it| it.flushed_offset > Offset::ZERO);
-            if had_records && this.disk.list_dir(&setup.dir).await.is_err() {
+            if lost::detect(
+                &this.disk,
+                &setup.dir,
+                key.topic_id,
+                setup.checkpoint.as_ref(),
+                &setup.logged,
+            )
+            .await
+            .unwrap()
+            {
                 this.lost.borrow_mut().push(key);
             }
             let opened = Partition::open_replica(&owner.storage, setup)

@@ -335,3 +335,30 @@ fn the_invariants_catch_broken_rules_in_these_scenarios() {
         compaction_keeps_a_tombstone_for_an_absent_replica,
     );
 }
+
+#[test]
+fn a_lost_folder_is_still_reported_after_a_start_that_never_registered() {
+    let script = Script::start(plan(2, 2, Never));
+    script.power_off(2);
+    script.wait_for(1, &[1]);
+    script.on_broker(NodeId(1), 0, super::broker::Broker::shut_down);
+    script.run_until("it has stopped", || script.broker(NodeId(1)).is_none());
+    script.remove_folder(NodeId(1), script.key);
+    script.network.borrow_mut().cut.extend(
+        script
+            .plan
+            .nodes()
+            .map(|node| (NodeId(1), node, Kind::Control)),
+    );
+    script.start_node(NodeId(1));
+    script.run_for(1_000);
+    script.power_off(1);
+    script.heal_network();
+    script.start_node(NodeId(1));
+    script.run_for(10_000);
+    assert_eq!(
+        (script.isr(), script.image().eligible_leaders(script.key)),
+        (vec![], vec![NodeId(2)])
+    );
+    script.finish();
+}

@@ -196,6 +196,13 @@ impl Coordinators<Groups> {
         let Some(former) = self.replace_image(image) else {
             return;
         };
+        // Under another leader, groups may commit offsets for a new topic of the same name.
+        let epoch_in =
+            |image: &MetadataImage, key| image.partition(key).map(|(_, it)| it.leader_epoch);
+        self.kind()
+            .deleted_topics
+            .borrow_mut()
+            .retain(|key, _| epoch_in(&former, *key) == epoch_in(image, *key));
         if self.0.hosted.borrow().is_empty() {
             return;
         }

@@ -209,7 +209,7 @@ impl Coordinators<Transactions> {
                 is_refused.then_some(TransactionError::NotAvailable)
             }
         };
-        match (hosted, error) {
+        match (hosted.clone(), error) {
             (Some(hosted), None) => {
                 let from = self.kind().waiting.borrow_mut().insert(sender);
                 self.handle(&hosted, Event::Request { from, request });
@@ -219,7 +219,33 @@ impl Coordinators<Transactions> {
                 let _ = sender.send(request.refuse(error));
             }
         }
-        async move { reply.await.unwrap_or(refusal) }
+        let this = self.clone();
+        async move {
+            let Ok(reply) = reply.await else {
+                return refusal;
+            };
+            match hosted.filter(|_| is_final_refusal(&reply)) {
+                Some(hosted) if !this.confirm_leadership(&hosted).await => refusal,
+                _ => reply,
+            }
+        }
+    }
+
+    /// A deposed coordinator has stale state, and does not know it until a write fails. So this commits a record
+    /// that changes nothing: the tombstone of the empty id, which no producer can have.
+    async fn confirm_leadership(&self, hosted: &Rc<Hosted<Transactions>>) -> bool {
+        match self.log_of(hosted) {
+            Ok(log) if log.is_sole_replica() => true,
+            Ok(_) if hosted.is_active() => {
+                let record = Record {
+                    transactional_id: "".into(),
+                    value: None,
+                };
+                hosted.outbox.borrow_mut().push(&record, TimestampMs::now());
+                self.expect_commit(hosted).await.is_ok()
+            }
+            _ => false,
+        }
     }
 
     /// The transactional ids of this shard.
@@ -256,6 +282,18 @@ impl Coordinators<Transactions> {
             };
             self.handle(&ending.hosted, marked);
         }
+    }
+}
+
+/// Whether the producer would abort or close instead of asking again.
+fn is_final_refusal(reply: &Reply) -> bool {
+    use TransactionError::{Fenced, InvalidMapping, InvalidState};
+    match reply {
+        Reply::AddPartitions(Ok(verdicts)) => verdicts.iter().any(Result::is_err),
+        Reply::AddPartitions(Err(error))
+        | Reply::InitProducer(Err(error))
+        | Reply::End(Err(error)) => matches!(error, Fenced | InvalidMapping | InvalidState),
+        Reply::InitProducer(Ok(_)) | Reply::End(Ok(_)) | Reply::Describe(_) => false,
     }
 }
 

@@ -1,13 +1,14 @@
 //! Gives the replicas of this shard their roles.
 
-use std::io::ErrorKind;
+use tracing::warn;
 
 use super::Partitions;
-use crate::base::Offset;
+use crate::storage::lost;
+
 use crate::base::time::monotonic_now;
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::Incarnation;
-use crate::io::disk::Disk;
+
 use crate::io::executor;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
@@ -56,7 +57,7 @@ impl Partitions {
     pub(super) async fn open(
         &self,
         key: PartitionKey,
-        mut setup: PartitionSetup,
+        setup: PartitionSetup,
     ) -> Result<Partition<ShardDisk>, String> {
         if self.0.incarnation.get().is_none() {
             return Partition::open(&self.0.storage, setup).await;
@@ -68,29 +69,41 @@ impl Partitions {
             .topic_by_id(key.topic_id)
             .and_then(|topic| topic.partition(key.partition))
             .is_some_and(|it| it.replicas.len() > 1);
-        let had_records = setup
-            .checkpoint
-            .as_ref()
-            .is_some_and(|it| it.flushed_offset > Offset::ZERO);
-        if is_replicated
-            && had_records
-            && self
-                .disk()
-                .list_dir(&setup.dir)
-                .await
-                .is_err_and(|error| error.kind() == ErrorKind::NotFound)
-        {
-            self.0.lost.borrow_mut().push(key);
-            // It begins empty and is copied from the leader. Recovery would report the old records as missing.
-            (setup.checkpoint, setup.logged) = (None, Vec::new());
+        if is_replicated {
+            let is_lost = lost::detect(
+                self.disk(),
+                &setup.dir,
+                key.topic_id,
+                setup.checkpoint.as_ref(),
+                &setup.logged,
+            )
+            .await;
+            if is_lost.map_err(|error| format!("cannot use {}: {error}", setup.dir.display()))? {
+                warn!(dir = %setup.dir.display(), "a replica's folder was missing; it will be copied from the leader");
+                self.0.lost.borrow_mut().push(key);
+            }
         }
         Partition::open_replica(&self.0.storage, setup).await
+    }
+
+    /// The registration has told the controller.
+    async fn forget_lost(&self) {
+        for key in self.0.lost.take() {
+            if let Ok(partition) = self.get(key)
+                && let Err(error) = lost::clear(self.disk(), partition.log().dir()).await
+            {
+                warn!(%error, dir = %partition.log().dir().display(), "cannot remove the file `lost`; remove it, or this replica will not be elected after the next start");
+            }
+        }
     }
 
     pub(super) async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
         let Some(incarnation) = self.0.incarnation.get() else {
             return;
         };
+        if self.own_id().is_some() {
+            self.forget_lost().await;
+        }
         let (node, image) = (self.config().node_id, self.image());
         for key in keys {
             if let Ok(partition) = self.get(key)
