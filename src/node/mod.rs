@@ -26,11 +26,11 @@ use std::time::{Duration, Instant};
 use tracing::info;
 
 use crate::admin::{self, AdminState};
-use crate::cluster::identity::lock_for_node;
+use crate::cluster::identity::{lock_for_node, read_identity};
 use crate::cluster::plane::{ControlPlane, PlaneSettings};
 use crate::cluster::quorum::{Quorum, QuorumSettings};
 use crate::cluster::reports::Incarnation;
-use crate::cluster::store::{RealFiles, SnapshotPolicy};
+use crate::cluster::store::{RealFiles, SnapshotPolicy, read_image};
 use crate::config::BrokerConfig;
 use crate::io::open_files::OpenFiles;
 use crate::observability::MetricsRegistry;
@@ -163,8 +163,11 @@ fn open_quorum(config: &BrokerConfig) -> Result<Quorum<RealFiles>, NodeError> {
         policy,
         seed: rand::random(),
     };
-    let quorum = Quorum::open(RealFiles, settings, Duration::ZERO).map_err(NodeError::run)?;
-    if let Err(problems) = broker_config(quorum.image(), config) {
+    // Read first, so that a refused start migrates nothing. Opening reports whatever cannot be read.
+    if let Ok(Some(identity)) = read_identity(&config.data_dir)
+        && let Ok(image) = read_image(&config.data_dir, &identity.cluster_id)
+        && let Err(problems) = broker_config(&image, config)
+    {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
         return Err(NodeError::Config(format!(
             "the configuration does not fit what was set while the broker ran: {}; change the file, start, \
@@ -172,7 +175,7 @@ fn open_quorum(config: &BrokerConfig) -> Result<Quorum<RealFiles>, NodeError> {
             problems.join("; ")
         )));
     }
-    Ok(quorum)
+    Quorum::open(RealFiles, settings, Duration::ZERO).map_err(NodeError::run)
 }
 
 fn runtime() -> io::Result<tokio::runtime::Runtime> {

@@ -64,13 +64,17 @@ impl PartitionDraft {
         if self.partition.leader != NO_LEADER && !isr.contains(&self.partition.leader) {
             self.set_leader(NO_LEADER);
         }
+        self.out_of_sync.emptied.retain(|node| !isr.contains(node));
         self.partition.isr = isr;
     }
 
-    /// For a replica outside the ISR that may have lost records.
+    /// For a replica outside the ISR that has lost its log.
     pub fn disqualify(&mut self, node: NodeId) {
         self.out_of_sync.eligible.retain(|it| *it != node);
         self.out_of_sync.crashed.retain(|it| *it != node);
+        if self.partition.replicas.contains(&node) && !self.out_of_sync.emptied.contains(&node) {
+            self.out_of_sync.emptied.push(node);
+        }
     }
 
     pub fn mark_crashed(&mut self, node: NodeId) {

@@ -73,7 +73,13 @@ fn candidate(
                 .iter()
                 .copied()
                 .filter(|node| image.is_active(*node) && !state.offline.contains(node))
-                .min_by_key(|node| (!state.eligible.contains(node), state.crashed.contains(node)))
+                .min_by_key(|node| {
+                    (
+                        !state.eligible.contains(node),
+                        state.crashed.contains(node),
+                        state.emptied.contains(node),
+                    )
+                })
                 .ok_or(ElectionResult::NoneAvailable)
         }
     }

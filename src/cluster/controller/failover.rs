@@ -133,8 +133,9 @@ impl Failover<'_> {
                 && self.stays_in_sync(node, partition)
                 && !offline.contains(&node)
         });
+        // The cause may pass. Recovery opens a log only with all that it has acknowledged, or reports it as lost.
         for node in &offline {
-            draft.disqualify(*node);
+            draft.mark_crashed(*node);
         }
         draft.out_of_sync.offline = offline;
         for (node, restart) in self.restarts {
@@ -189,7 +190,16 @@ impl Failover<'_> {
             clean
         } else if !eligible.is_empty() {
             let may_time_out = allows_unclean || !self.image.has_relaxed_flushing(topic);
-            self.longest_logs(election, eligible, state.eligible.len(), may_time_out)
+            self.longest_logs(
+                election,
+                eligible,
+                state
+                    .eligible
+                    .iter()
+                    .filter(|node| !state.offline.contains(node))
+                    .count(),
+                may_time_out,
+            )
         } else if allows_unclean {
             let expected = partition
                 .replicas
@@ -197,6 +207,7 @@ impl Failover<'_> {
                 .filter(|node| self.is_running(**node) && !state.offline.contains(node));
             self.longest_logs(election, available, expected.count(), true)
         } else {
+            self.deadlines.remove(&election);
             Vec::new()
         }
     }

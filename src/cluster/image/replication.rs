@@ -46,11 +46,14 @@ pub(crate) struct OutOfSync {
     pub crashed: Vec<NodeId>,
     /// Their nodes could not open them.
     pub offline: Vec<NodeId>,
+    /// Have lost their log, and have not been in sync since. An unclean election takes them last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub emptied: Vec<NodeId>,
 }
 
 impl OutOfSync {
     pub fn is_empty(&self) -> bool {
-        self.eligible.is_empty() && self.offline.is_empty()
+        self.eligible.is_empty() && self.offline.is_empty() && self.emptied.is_empty()
     }
 
     pub fn clear_eligible(&mut self) {
@@ -190,18 +193,13 @@ impl MetadataImage {
         };
         let mut pruned = Vec::new();
         for (key, state) in states {
-            let offline = match self.partition(*key) {
+            let mut kept = match self.partition(*key) {
                 Some((topic, it)) if it.isr.len() < self.min_in_sync(topic, it) => continue,
-                Some(_) => state.offline.clone(),
-                None => Vec::new(),
+                Some(_) => OutOfSync::clone(state),
+                None => OutOfSync::default(),
             };
-            pruned.push((
-                *key,
-                OutOfSync {
-                    offline,
-                    ..OutOfSync::default()
-                },
-            ));
+            kept.clear_eligible();
+            pruned.push((*key, kept));
         }
         for (key, state) in pruned {
             self.set_out_of_sync(key, state);

@@ -428,6 +428,10 @@ impl<F: MetadataFiles> ControlPlane<F> {
         };
         lifecycle.follow(self.quorum.image())?;
         self.commands.answer(publisher.published());
+        // It would be given partitions that it never hears of.
+        if self.quorum.is_disk_full() {
+            return Ok(false);
+        }
         let message = self.quorum.leader_node().and_then(|leader| {
             lifecycle.poll(leader, publisher.published(), wants_shutdown, self.now)
         });

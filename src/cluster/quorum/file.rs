@@ -199,6 +199,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         let open = || {
             let mut file = files.open(&path)?;
             if let Some(last) = bytes[contents.end..].iter().rposition(|byte| *byte != 0) {
+                tracing::warn!(path = %path.display(), position = end, bytes = last + 1, "dropping an incomplete last write of the metadata");
                 file.write_all_at(&vec![0; last + 1], end)?;
             }
             // A killed process may have left a frame, or the rename, unflushed.

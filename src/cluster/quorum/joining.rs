@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use super::log::RaftLog;
 use super::messages::{Body, Refusal, Sender};
 use super::state::{RaftId, State};
-use super::{Quorum, QuorumError, raw_node};
+use super::{Peer, Quorum, QuorumError, raw_node};
 use crate::base::{NodeId, TopicId};
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
@@ -27,6 +27,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Joining {
     next_request: Duration,
     next_warning: Duration,
+    pub hears_itself: bool,
     /// From the listed voters.
     replies: BTreeMap<NodeId, Reply>,
     /// On the leader: who asks for the id of a member, and since when.
@@ -42,11 +43,25 @@ struct Reply {
 impl<F: MetadataFiles> Quorum<F> {
     /// Why this node is not a full member of a working quorum.
     pub fn waiting_for(&self) -> Option<String> {
+        if self.is_disk_full() {
+            return Some("the disk is too full for the metadata; free some space".to_owned());
+        }
         if self.is_settled() {
             let membership = &self.state().membership;
-            let is_listed = self.listed_address(self.settings.node).is_some();
+            let is_listed = self.listed_address(self.settings.node).is_some()
+                && membership.voter_of(self.settings.node).is_some();
             return (is_listed && !membership.voters.contains(&self.id()))
                 .then(|| "catching up to become a voter".to_owned());
+        }
+        if let Some(own) = &self.settings.cluster.controller_listener
+            && !self.joining.hears_itself
+            && self.joining.replies.is_empty()
+            && self.peers.is_empty()
+        {
+            return Some(format!(
+                "waiting for a quorum: messages for node {} at {} do not reach this process; that is a duplicate node id, or a wrong address in controller.quorum.voters",
+                self.settings.node, own.advertised
+            ));
         }
         let problem = |(node, address): &(NodeId, Endpoint)| match self.reply_of(*node) {
             None => Some(format!("node {node} at {address} does not answer")),
@@ -57,6 +72,15 @@ impl<F: MetadataFiles> Quorum<F> {
                 "node {node} at {address} refuses: {}",
                 refusal.reason
             )),
+            Some(reply)
+                if reply.is_empty
+                    && !self.is_formed()
+                    && self.state().membership.voter_of(*node).is_some() =>
+            {
+                Some(format!(
+                    "node {node} lost its data before the cluster had formed; empty the other nodes' directories too"
+                ))
+            }
             Some(reply) => (reply.is_empty && self.is_formed())
                 .then(|| format!("node {node} at {address} has lost its data and cannot vote")),
         };
@@ -97,6 +121,11 @@ impl<F: MetadataFiles> Quorum<F> {
             return;
         }
         self.joining.next_request = self.now + JOIN_INTERVAL;
+        if let Some(own) = &self.settings.cluster.controller_listener
+            && !self.joining.hears_itself
+        {
+            self.send_to(own.advertised.clone(), Body::Echo);
+        }
         for (to, address) in self.other_voters().cloned().collect::<Vec<_>>() {
             self.send_to(
                 address,
@@ -118,6 +147,26 @@ impl<F: MetadataFiles> Quorum<F> {
                 "the data directory of node {node} has cluster id {theirs}, but node {} has cluster id {}; check log.dirs and controller.quorum.voters",
                 self.settings.node, ours.cluster_id
             ));
+        }
+        if self.state().membership.nodes.contains_key(&from.id) {
+            let is_live = |peer: &&Peer| {
+                peer.address != *address
+                    && self.now <= peer.heard_at + 2 * self.settings.cluster.election_timeout
+            };
+            if let Some(peer) = self.peers.get(&from.id).filter(is_live) {
+                return Some(format!(
+                    "duplicate node id: the processes at {address} and {} run on copies of the data directory of node {node}; give each node its own node.id and an empty directory",
+                    peer.address
+                ));
+            }
+            // A mistake in this node's list must not cut off a member.
+            if self
+                .image()
+                .registration(node)
+                .is_some_and(|it| it.controller.as_ref() == Some(address))
+            {
+                return None;
+            }
         }
         let listed = self
             .listed_address(node)
@@ -157,7 +206,10 @@ impl<F: MetadataFiles> Quorum<F> {
             ));
         }
         if reason.is_none() || is_member {
-            self.heard(from);
+            // A learner that never gets its snapshot must not hold its node id by asking.
+            if !is_member || from.cluster_id.is_some() || !self.peers.contains_key(&from.id) {
+                self.heard(from);
+            }
             if self.is_sole_voter() && !self.is_leader() {
                 self.raft.campaign()?;
             }
@@ -214,7 +266,14 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter(|it| it.is_final)
             .collect();
         // One stranger at a voter's address must not stop a node that has data.
-        let needed = if self.stored.is_some() {
+        let is_ours = self
+            .identity()
+            .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
+        let is_refused_by_ours = is_ours
+            && self
+                .reply_of(asked)
+                .is_some_and(|it| it.refusal.as_ref().is_some_and(|it| it.is_final));
+        let needed = if !is_refused_by_ours {
             self.other_voters().count() / 2 + 1
         } else {
             1

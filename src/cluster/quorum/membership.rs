@@ -90,7 +90,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 && has_caught_up
                 && membership
                     .voter_of(*node)
-                    .is_none_or(|former| self.is_silent(former))
+                    .map_or(!self.is_formed(), |former| self.is_silent(former))
         };
         let (promote, nodes): (Vec<RaftId>, Vec<NodeId>) =
             membership.learners().filter(is_due).unzip();

@@ -38,6 +38,8 @@ pub(super) enum Body {
         asked: NodeId,
         refusal: Option<Refusal>,
     },
+    /// To the sender's own address. If it does not arrive, no reply will.
+    Echo,
     Propose(Proposal),
     /// The leader's disk is full.
     Refuse {

@@ -110,6 +110,8 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     now: Duration,
     next_tick: Duration,
     election_ticks: usize,
+    /// The last entries from the leader could not be stored.
+    is_disk_full: bool,
     /// The leader and term that were logged last, and when.
     announced: (RaftId, u64, Duration),
     peers: BTreeMap<RaftId, Peer>,
@@ -137,6 +139,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             now,
             next_tick: now,
             election_ticks: TICKS_PER_ELECTION,
+            is_disk_full: false,
             announced: (0, 0, now),
             peers: BTreeMap::new(),
             snapshots_sent: BTreeMap::new(),
@@ -201,6 +204,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 self.handle_join_reply(&from, asked, refusal)?
             }
             Body::JoinReply { .. } => {}
+            Body::Echo => self.joining.hears_itself |= from.id == self.id(),
             _ if self.objection_to(&from).is_some() => {}
             Body::Raft(message) => self.step(&from, *message)?,
             Body::Propose(proposal) => self.enqueue(from.id, proposal),
@@ -234,9 +238,27 @@ impl<F: MetadataFiles> Quorum<F> {
                     .sum();
                 match stored.file.reserve(bytes, true) {
                     // The leader sends it again.
-                    Err(error) if error.is_refusal() => return Ok(()),
+                    Err(error) if error.is_refusal() => {
+                        self.is_disk_full = true;
+                        return Ok(());
+                    }
                     reserved => reserved?,
                 }
+                self.is_disk_full &= bytes == 0;
+            }
+            (MessageType::MsgSnapshot, Some(stored)) => {
+                // The reserve is the way to learn whether the disk has room for a file of that size.
+                match stored
+                    .file
+                    .reserve(message.get_snapshot().data.len(), false)
+                {
+                    Err(error) if error.is_refusal() => {
+                        self.is_disk_full = true;
+                        return Ok(());
+                    }
+                    reserved => reserved?,
+                }
+                self.is_disk_full = false;
             }
             // An empty node has no file to keep a vote in.
             (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote, None) => return Ok(()),
@@ -303,6 +325,11 @@ impl<F: MetadataFiles> Quorum<F> {
         self.node_of(self.leader()?)
     }
 
+    /// Whether the image stands still for want of disk space.
+    pub fn is_disk_full(&self) -> bool {
+        self.is_disk_full && !self.is_leader()
+    }
+
     pub fn is_leader(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
     }
@@ -355,8 +382,10 @@ impl<F: MetadataFiles> Quorum<F> {
 
     fn address_of(&self, id: RaftId) -> Option<&Endpoint> {
         let node = self.node_of(id)?;
-        self.listed_address(node)
-            .or_else(|| Some(&self.peers.get(&id)?.address))
+        self.peers
+            .get(&id)
+            .map(|peer| &peer.address)
+            .or_else(|| self.listed_address(node))
             .or_else(|| self.image().registration(node)?.controller.as_ref())
     }
 

@@ -188,7 +188,11 @@ impl<F: MetadataFiles> Quorum<F> {
             .as_mut()
             .map(|stored| stored.file.reserve(data.len(), is_essential))
         {
-            Some(Err(error)) if error.is_refusal() => Some(error.to_string()),
+            Some(Err(error)) if error.is_refusal() => {
+                // A controller that cannot write cannot fence or elect either.
+                self.transfer_leadership(|_| true);
+                Some(error.to_string())
+            }
             Some(Err(error)) => return Err(error.into()),
             _ if is_own => None,
             // Once committed, an entry that does not fit would stop every node.

@@ -448,3 +448,45 @@ fn no_altered_message_causes_a_panic() {
     }
     assert!(delivered > 1000);
 }
+
+#[test]
+fn a_twin_that_does_not_get_its_own_messages_says_so() {
+    let mut network = Network::formed(1, 3);
+    let mut twin = settings(3, 3, 3);
+    twin.cluster.controller_listener.as_mut().unwrap().bind = address(9);
+    network.add(twin, empty_files(9));
+    network.run(300);
+    assert!(
+        network
+            .quorum(3)
+            .waiting_for()
+            .unwrap()
+            .contains("duplicate node id")
+    );
+    network.nodes.pop();
+    network.settle();
+}
+
+#[test]
+fn a_leader_with_a_full_disk_hands_over_and_says_that_it_is_behind() {
+    let mut network = Network::formed(1, 3);
+    let full = (0..3)
+        .find(|index| network.quorum(*index).is_leader())
+        .unwrap();
+    network.nodes[full].files.set_faults(Faults {
+        is_full: true,
+        ..Faults::default()
+    });
+    network.is_busy = true;
+    network.run(800);
+    assert!(
+        network
+            .quorum(full)
+            .waiting_for()
+            .unwrap()
+            .contains("free some space")
+    );
+    assert!(count(network.quorum((full + 1) % 3)) > count(network.quorum(full)) + 20);
+    network.nodes[full].files.set_faults(Faults::default());
+    network.settle();
+}

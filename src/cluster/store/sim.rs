@@ -48,6 +48,8 @@ pub struct Faults {
     pub loses_dir_syncs: bool,
     /// The operations whose write takes half of its bytes and then finds the disk full.
     pub full_at: Option<u64>,
+    /// No file can grow.
+    pub is_full: bool,
     /// The operation whose flush fails.
     pub sync_fails_at: Option<u64>,
 }
@@ -355,6 +357,11 @@ impl MetadataFile for SimFile {
     fn write_all_at(&mut self, bytes: &[u8], position: u64) -> io::Result<()> {
         let position = usize::try_from(position).unwrap();
         self.state.borrow_mut().change(|state| {
+            if state.faults.is_full
+                && position + bytes.len() > state.inodes[self.inode].current.len()
+            {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
             let is_full = state.faults.full_at == Some(state.operations);
             let written = if is_full {
                 bytes.len() / 2

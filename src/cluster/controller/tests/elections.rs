@@ -41,11 +41,10 @@ fn a_crashed_replica_waits_five_seconds_for_the_others_or_for_ever_with_relaxed_
 }
 
 #[test]
-fn wiped_lost_and_offline_replicas_leave_the_elr() {
-    let failures: [fn(&mut RegistrationRequest); 3] = [
+fn wiped_and_lost_replicas_leave_the_elr_and_are_the_last_choice() {
+    let failures: [fn(&mut RegistrationRequest); 2] = [
         |it| it.identity.directory_id = "new".into(),
         |it| it.report.lost.push(KEY),
-        |it| it.report.offline.push(KEY),
     ];
     for failure in failures {
         let mut cluster = Cluster::leaderless();
@@ -53,6 +52,11 @@ fn wiped_lost_and_offline_replicas_leave_the_elr() {
         cluster.expect(-1, &[], &[2]);
         cluster.start(2, failure);
         cluster.expect(-1, &[], &[]);
+        cluster.start(3, |_| {});
+        let (drafts, _) =
+            elect_leaders::decide(&cluster.image, elect_leaders::ElectionType::Unclean, None);
+        let image = cluster.image.with_entries(&drafts.entries()).unwrap();
+        assert_eq!(image.partition(KEY).unwrap().1.leader.0, 3);
     }
 }
 
@@ -144,4 +148,14 @@ fn elections_on_request_say_why_they_fail() {
     assert_eq!(elect(&mut cluster, Preferred), Elected);
     cluster.expect(1, &[1, 3], &[]);
     assert_eq!(elect(&mut cluster, Preferred), NotNeeded);
+}
+
+#[test]
+fn an_offline_replica_is_elected_only_once_it_opens_again() {
+    let mut cluster = Cluster::leaderless();
+    cluster.start(1, |it| it.report.offline.push(KEY));
+    cluster.expect(-1, &[], &[1, 2]);
+    cluster.start_with_log(1, 0, 10);
+    cluster.pass_seconds(6);
+    cluster.expect(1, &[1], &[2]);
 }

@@ -583,3 +583,22 @@ fn impossible_requests_are_refused() {
     let refusal = nameless.refuse(Error::EmptyId);
     assert_eq!(scene.ask(nameless), Some(refusal));
 }
+
+#[test]
+fn a_new_coordinator_tells_a_repeated_epoch_bump_from_a_replaced_producer() {
+    let mut host = Scene::new();
+    assert_eq!(host.ask(init(None, 1)), initialized(session(1, 0)));
+    for _ in 0..2 {
+        assert_eq!(
+            host.ask(init(Some(session(1, 0)), 2)),
+            initialized(session(1, 1))
+        );
+        host.restart();
+    }
+    assert_eq!(host.ask(init(None, 2)), initialized(session(1, 2)));
+    host.restart();
+    assert_eq!(
+        host.ask(init(Some(session(1, 1)), 2)),
+        Some(Reply::InitProducer(Err(Error::Fenced)))
+    );
+}
