@@ -72,10 +72,13 @@ pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -
     } else {
         OPERATIONS_OMITTED
     };
+    // After a restart of the whole cluster, all brokers are fenced for a moment. An empty list makes
+    // librdkafka 2.12 forget every address, its bootstrap servers too, and never reconnect.
+    let all_are_fenced = view.brokers().all(|node| node.fenced);
     MetadataResponse::default()
         .with_brokers(
             view.brokers()
-                .filter(|node| !node.fenced)
+                .filter(|node| all_are_fenced || !node.fenced)
                 .map(|node| {
                     MetadataResponseBroker::default()
                         .with_node_id(BrokerId(node.id.0))

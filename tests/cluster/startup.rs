@@ -4,13 +4,14 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
 use serde_json::json;
 
-use crate::harness::node::{CLIENT_PORT, CONTROLLER_PORT, signal};
+use crate::harness::node::{CLIENT_PORT, CONTROLLER_PORT, Node, signal};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
-use crate::support::wire::Wire;
+use crate::support::wire::{Wire, decode_response, encode_request};
 use crate::support::{broker_binary, calls, temp_dir, two_cores, wait};
 
 #[test]
@@ -53,6 +54,34 @@ fn a_majority_restarts_a_cluster_whose_nodes_were_all_killed() {
     assert_eq!(cluster.read("t"), ["before", "after"]);
     cluster.revive();
     cluster.stop_and_compare(&[]);
+}
+
+#[test]
+fn metadata_lists_a_broker_throughout_a_restart_of_all_nodes() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.end_all(libc::SIGTERM);
+    cluster.nodes.iter_mut().for_each(Node::spawn);
+    let request = encode_request(12, 1, &MetadataRequest::default());
+    // Asks often: a node is registered but fenced for only one metadata write.
+    let first_response = |node: &Node| {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let response = Wire::try_connect(node.address(CLIENT_PORT)).and_then(|mut wire| {
+                wire.send_frame(&request)?;
+                wire.read_frame()
+            });
+            match response {
+                Ok(frame) => return decode_response::<MetadataRequest>(12, 1, frame),
+                Err(error) => assert!(Instant::now() < end, "{error}"),
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    std::thread::scope(|scope| {
+        for node in &cluster.nodes {
+            scope.spawn(move || assert_ne!(first_response(node).brokers, []));
+        }
+    });
 }
 
 #[test]
