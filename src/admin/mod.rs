@@ -1,9 +1,9 @@
 //! The admin HTTP interface, and what keeps partitions on the cores where they belong ([`balancer`]), both on the
-//! control thread.
+//! main thread.
 //!
 //! | path | answer |
 //! |---|---|
-//! | `/healthz` | 200 while the control thread runs |
+//! | `/healthz` | 200 while the main thread runs |
 //! | `/readyz` | 200 when clients are served, else 503 with the reasons, one a line |
 //! | `/metrics` | Prometheus text |
 //! | `/v1/status` | JSON: who this is, what it holds, what is wrong |

@@ -211,7 +211,7 @@ fn resource_of(broker: &Broker, kind: i8, name: &str) -> Result<ConfigResource, 
     }
 }
 
-/// The edit that the control thread makes, from what the settings are by then.
+/// The edit that the quorum thread makes, from what the settings are by then.
 fn edit(config: Arc<BrokerConfig>, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
     let scope = match resource {
         ConfigResource::Topic(_) => {

@@ -1,7 +1,7 @@
 //! The control loop: commands in, one after the other; images out.
 //!
 //! ```text
-//!   shards, admin                     control thread
+//!   shards, admin                     quorum thread
 //!   ControlHandle --(bounded)--> decide -> append + flush -> apply -> publish -> reply
 //! ```
 //!

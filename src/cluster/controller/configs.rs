@@ -34,7 +34,7 @@ impl ConfigEdit {
     }
 
     /// IncrementalAlterConfigs: from the present overrides to the new ones. The function is called
-    /// on the control thread, and must not block.
+    /// on the quorum thread, and must not block.
     pub fn from_fn(
         edit: impl Fn(&Overrides) -> Result<Overrides, ControllerError> + Send + Sync + 'static,
     ) -> Self {

@@ -39,7 +39,7 @@ pub enum ControllerErrorKind {
     UnknownServerError,
     /// KAFKA_STORAGE_ERROR (56, retriable): the metadata could not be made durable
     StorageError,
-    /// NOT_CONTROLLER (41, retriable): the control thread stops
+    /// NOT_CONTROLLER (41, retriable): the quorum thread stops
     NotController,
 }
 

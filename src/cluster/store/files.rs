@@ -33,7 +33,7 @@ pub trait MetadataFile {
     fn set_len(&mut self, len: u64) -> io::Result<()>;
 }
 
-/// The kernel's file system. Its calls block: they belong on the control thread.
+/// The kernel's file system. Its calls block: they belong on the quorum thread.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealFiles;
 
