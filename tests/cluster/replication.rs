@@ -208,3 +208,18 @@ fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
         );
     }
 }
+
+#[test]
+fn a_replica_whose_directory_was_removed_is_copied_again() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[]);
+    cluster.write("t", "a");
+    cluster[1].stop();
+    let directory = cluster[1].segments("t-0")[0].parent().unwrap().to_owned();
+    std::fs::remove_dir_all(&directory).unwrap();
+    cluster.revive();
+    cluster[1].wait_log(&["folder was missing", "t-0"]);
+    cluster.wait_state("t", 2, &[1, 2, 3]);
+    assert!(!directory.join("lost").exists());
+    cluster.stop_and_compare(&[]);
+}
