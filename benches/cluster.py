@@ -42,22 +42,38 @@ def cpu_seconds(pid: str) -> float:
 
 def produce(binary: str, bootstrap: str, load: str) -> float:
     """Records per second, from a client on core 1."""
-    command = ["taskset", "-c", "1", binary, "bench", "produce", "--json", "--bootstrap", bootstrap, *load.split()]
+    command = [
+        "taskset",
+        "-c",
+        "1",
+        binary,
+        "bench",
+        "produce",
+        "--json",
+        "--bootstrap",
+        bootstrap,
+        *load.split(),
+    ]
     return float(json.loads(subprocess.check_output(command))["records_per_second"])
 
 
 def measure_idle(binary: str) -> None:
     with started(binary, "cluster dev --nodes 3 --port 0") as cluster:
         bootstrap = cluster["bootstrap"].split(",")[0]
-        create = "topic create idle --partitions 1000 --bootstrap".split()
+        create = ["topic", "create", "idle", "--partitions", "1000", "--bootstrap"]
         subprocess.run([binary, *create, bootstrap], check=True)
-        produce(binary, bootstrap, "--topic idle --partitions 1000 --batch-bytes 1 --records 3000 --warm-up-seconds 0")
+        produce(
+            binary,
+            bootstrap,
+            "--topic idle --partitions 1000 --batch-bytes 1 --records 3000 --warm-up-seconds 0",
+        )
         time.sleep(10)
         before = {pid: cpu_seconds(pid) for pid in cluster["pids"].split(",")}
         time.sleep(IDLE_SECONDS)
         for node, (pid, seconds) in enumerate(before.items(), 1):
             resident = int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-            print(f"node {node}: {(cpu_seconds(pid) - seconds) / IDLE_SECONDS:.1%} of a core, {resident / 1e6:.0f} MB")
+            share = (cpu_seconds(pid) - seconds) / IDLE_SECONDS
+            print(f"node {node}: {share:.1%} of a core, {resident / 1e6:.0f} MB")
 
 
 def compare(binary: str, baseline: str, pairs: int) -> None:
@@ -67,16 +83,24 @@ def compare(binary: str, baseline: str, pairs: int) -> None:
             ratios = []
             for _ in range(1 + pairs):
                 order = random.sample([new["kafka"], old["kafka"]], 2)
-                rates = {to: produce(binary, to, f"--topic t --seconds 1 --warm-up-seconds 0 {load}") for to in order}
+                rates = {
+                    to: produce(binary, to, f"--topic t --seconds 1 --warm-up-seconds 0 {load}")
+                    for to in order
+                }
                 ratios.append(rates[new["kafka"]] / rates[old["kafka"]])
         low, median, high = statistics.quantiles(ratios[1:])  # the first pair warms up
-        print(f"{name}: {median:.2f} of the baseline's throughput (quartiles {low:.2f} to {high:.2f})", flush=True)
+        print(
+            f"{name}: {median:.2f} of the baseline's throughput (quartiles {low:.2f} to {high:.2f})",
+            flush=True,
+        )
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", default=str(TARGET / "release" / "ringmain"))
-    parser.add_argument("--baseline", help="compare a single node with this build, instead of measuring idle nodes")
+    parser.add_argument(
+        "--baseline", help="compare a single node with this build, instead of measuring idle nodes"
+    )
     parser.add_argument("--pairs", type=int, default=15)
     args = parser.parse_args()
     if args.baseline:

@@ -172,6 +172,11 @@ impl SimDisk {
             .unwrap_or_default()
     }
 
+    #[cfg(test)]
+    pub(crate) fn forget_fetches(&self) {
+        self.lock().fetched_bytes.clear();
+    }
+
     /// Flushes claim success and make nothing durable: for tests of the tests.
     pub fn lie_about_flushes(&self) {
         self.lock().flushes_lie = true;

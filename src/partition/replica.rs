@@ -193,7 +193,7 @@ impl<D: Disk> Partition<D> {
             .await
             .map_err(|error| {
                 format!(
-                    "cannot write {LEADER_EPOCH_CHECKPOINT} in {}: {error}",
+                    "cannot rebuild or write {LEADER_EPOCH_CHECKPOINT} in {}: {error}",
                     setup.dir.display()
                 )
             })?;

@@ -10,7 +10,7 @@ use crate::base::Offset;
 pub enum OpenError {
     /// Acknowledged records are damaged or missing; nothing was changed.
     #[error(
-        "{} is damaged at byte {position}: {reason}. Records below offset {durable_offset} were acknowledged and are not all readable, so nothing was cut. Restore the folder from a replica or a backup, or move it away to start the partition empty",
+        "{} is damaged at byte {position}: {reason}. Records below offset {durable_offset} were acknowledged and are not all readable, so nothing was cut. Restore the folder from a backup; if the partition has other replicas, move it away to have it copied again",
         file.display()
     )]
     Corrupt {

@@ -462,6 +462,8 @@ struct LogState<F: crate::io::disk::DiskFile> {
     compaction: CompactionMark,
     /// See [`Log::dropped_below`].
     dropped_below: Offset,
+    /// The snapshot that recovery began with. The one at the recovered end is of no use to a truncation.
+    recovered_snapshot: Option<(Offset, Vec<u8>)>,
     /// How many segments were removed since the log was opened.
     removed_segments: u64,
 }
@@ -517,6 +519,7 @@ impl<S: DerivedState> OpenedLog<S> {
             last_checkpoint: flushed.last_checkpoint,
             compaction: flushed.compaction,
             dropped_below: flushed.dropped_below,
+            recovered_snapshot: None,
             removed_segments: 0,
             end_at_tick: log_end,
             is_stirred: false,

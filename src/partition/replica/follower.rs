@@ -20,6 +20,8 @@ pub(super) struct Following {
     watermarks: Option<Watermarks>,
     /// A higher log start, with the high watermark to reach first: a coordinator moves its log start because later records replace the earlier ones.
     next_log_start: Option<Watermarks>,
+    /// Known even if no append succeeds, so that a full disk gets room.
+    leader_log_start: Offset,
     copy_began_at: Option<Offset>,
 }
 
@@ -29,6 +31,7 @@ impl Following {
             is_internal: matches!(topic, "__consumer_offsets" | "__transaction_state"),
             watermarks: None,
             next_log_start: None,
+            leader_log_start: Offset::ZERO,
             copy_began_at: None,
         }
     }
@@ -95,6 +98,7 @@ impl<D: Disk> Partition<D> {
         self.with_following(|following| following.watermarks = None);
         match response.outcome {
             FetchOutcome::Matched { watermarks, source } => {
+                self.with_following(|following| following.leader_log_start = watermarks.log_start);
                 if let Some(source) = source {
                     self.append_fetched(batches, &source, now).await?;
                 }
@@ -124,6 +128,9 @@ impl<D: Disk> Partition<D> {
     pub(crate) fn follow_log_start(&self) -> Option<Offset> {
         let saved = self.position()?.saved_log_start;
         let due = self.with_following(|following| {
+            if !following.is_internal {
+                return Some(following.leader_log_start.min(self.high_watermark()));
+            }
             let higher = following
                 .watermarks
                 .filter(|it| it.log_start > self.log_start());
@@ -131,9 +138,10 @@ impl<D: Disk> Partition<D> {
             following
                 .next_log_start
                 .take_if(|it| it.high_watermark <= self.high_watermark())
+                .map(|it| it.log_start)
         });
-        if let Some(watermarks) = due.flatten() {
-            self.delete_records(Some(watermarks.log_start)).ok()?;
+        if let Some(start) = due.flatten().filter(|start| *start > self.log_start()) {
+            self.delete_records(Some(start)).ok()?;
         }
         Some(self.log_start()).filter(|start| *start > saved)
     }

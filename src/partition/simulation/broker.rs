@@ -192,6 +192,8 @@ impl Broker {
         for core in self.cores() {
             core.logs.start_commit_log().await.unwrap();
         }
+        // Recovery reads through extents too, but no consumer has those.
+        self.disk.forget_fetches();
         for replica in self.replicas() {
             world.audit(self.node, &replica).await;
         }
@@ -226,6 +228,8 @@ impl Broker {
             replica
                 .follow_image(image, self.node, self.incarnation, self.world.clock.now())
                 .await;
+            // The next image may end a leadership before this task waits.
+            self.world.observe(self);
         }
         self.image.replace(image.clone());
         self.image_changed.notify_all();

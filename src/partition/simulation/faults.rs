@@ -257,6 +257,8 @@ impl Injector {
         }
         self.crash(key, node);
         match world.below(4) {
+            // Before that, a start cannot tell a removed folder from one that was never durable.
+            _ if !world.machine(node).checkpointed.borrow().contains(&key) => world.wipe(node),
             0 => world.remove_folder(node, key),
             1 => {
                 if world
@@ -306,6 +308,8 @@ impl World {
             self.stall_disk(node, false);
             self.delay_images(node, false);
         }
+        // A process that was paused may have a shutdown pending.
+        self.run_for(1);
         self.run_until("all nodes are active", || {
             self.plan.nodes().for_each(|node| self.start_node(node));
             self.are_all_active()
@@ -338,6 +342,7 @@ impl World {
         machine.disk.replace(SimDisk::new(self.next_seed()));
         machine.metadata.replace(SimFiles::new(self.next_seed()));
         machine.clean_stop.take();
+        machine.checkpointed.take();
         machine.high_watermarks.take();
         machine.destroyed.borrow_mut().extend(self.keys());
     }

@@ -64,7 +64,7 @@ impl Broker {
                 if replica.is_leader() && replica.log_start() > start {
                     world.trace.count(self.node, "retention");
                 }
-                if replica.has_old_segments() || world.percent(10) {
+                if replica.has_old_segments() || world.percent(25) {
                     self.save_log_start(&replica).await;
                 }
                 match expired.and(replica.compact(64, world.clock.timestamp()).await) {
@@ -88,7 +88,13 @@ impl Broker {
         let Some(core) = self.core_of(key) else {
             return;
         };
+        let has_flushed = replica.last_checkpoint().flushed_offset.0 > 0;
         core.logs.write_checkpoint().await.unwrap();
+        self.world
+            .machine(self.node)
+            .checkpointed
+            .borrow_mut()
+            .extend(has_flushed.then_some(key));
         self.spawn(async move |this| {
             this.process.sleep(this.world.below(300)).await;
             if let Some(replica) = this.replica(key)

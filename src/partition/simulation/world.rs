@@ -45,6 +45,8 @@ pub struct Machine {
     pub metadata: RefCell<SimFiles>,
     pub clean_stop: Cell<Option<BrokerEpoch>>,
     pub high_watermarks: RefCell<BTreeMap<PartitionKey, SavedHighWatermark>>,
+    /// Replicas of which a checkpoint has recorded flushed records.
+    pub checkpointed: RefCell<BTreeSet<PartitionKey>>,
     /// With power and without a process, it refuses connections.
     pub has_power: Cell<bool>,
     /// Replicas whose records were destroyed since the node last registered, so that the controller cannot know.
@@ -69,6 +71,7 @@ impl Cluster {
             disk: RefCell::new(SimDisk::new(random.next_u64())),
             metadata: RefCell::new(SimFiles::new(random.next_u64())),
             clean_stop: Cell::new(None),
+            checkpointed: RefCell::default(),
             high_watermarks: RefCell::default(),
             has_power: Cell::new(true),
             destroyed: RefCell::default(),

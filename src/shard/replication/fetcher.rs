@@ -18,15 +18,16 @@ use super::{LogLimit, handshake};
 use crate::base::{LeaderEpoch, NodeId, TimestampMs};
 use crate::config::cluster::ClusterConfig;
 use crate::io::executor;
-use crate::io::local::Gate;
+use crate::io::local::{Gate, Semaphore};
 use crate::io::socket::Socket;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::partition::replica::follower::FetchError;
-use crate::partition::replication::Position;
+use crate::partition::replication::{FetchOutcome, Position};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::timers::Timers;
 
+const TRUNCATIONS_AT_A_TIME: usize = 16;
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The first pause after a failure, which mostly is that the leader has not heard of its election yet. It doubles up to
 /// `replica.fetch.backoff.ms`.
@@ -42,6 +43,7 @@ struct Fetcher {
     followed: RefCell<HashMap<PartitionKey, Followed>>,
     due: KeyQueue,
     retries: RefCell<Timers<PartitionKey>>,
+    truncations: Semaphore,
     stopped: Gate,
     failures: LogLimit,
 }
@@ -63,6 +65,7 @@ impl FetcherHandle {
             followed: RefCell::default(),
             due: KeyQueue::new(),
             retries: RefCell::default(),
+            truncations: Semaphore::new(TRUNCATIONS_AT_A_TIME),
             stopped: Gate::closed(),
             failures: LogLimit::default(),
         });
@@ -213,7 +216,7 @@ impl Fetcher {
         })
     }
 
-    async fn receive(&self, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
+    async fn receive(self: &Rc<Self>, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
         // A response has at least one batch, however large the topic allows that to be.
         let mut reader = PeerReader::new(socket, i32::MAX as usize);
         let silence_max = self.config.replica_socket_timeout.max(2 * PING_INTERVAL);
@@ -228,7 +231,22 @@ impl Fetcher {
                     .ok()
                     .filter(|length| *length <= batches.len());
                 let length = length.ok_or(PeerError::Malformed("a response lacks its batches"))?;
-                self.apply(fetched, batches.split_to(length)).await;
+                let batches = batches.split_to(length);
+                let cuts = matches!(
+                    fetched.response.outcome,
+                    FetchOutcome::Diverged(_) | FetchOutcome::Reset { .. }
+                );
+                if cuts {
+                    // It takes several fsyncs, for which the other partitions need not wait.
+                    let (this, permit) = (Rc::clone(self), self.truncations.acquire(1).await);
+                    executor::spawn_local(async move {
+                        this.apply(fetched, batches).await;
+                        drop(permit);
+                    })
+                    .detach();
+                } else {
+                    self.apply(fetched, batches).await;
+                }
                 executor::yield_if_needed().await;
             }
             self.shard.partitions().wait_for_room().await;

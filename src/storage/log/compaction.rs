@@ -431,14 +431,17 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let _permit = self.small_files.acquire(1).await;
         let dropped_below =
             Some(rewriting.dropped_below).filter(|it| *it > self.state.borrow().dropped_below);
-        if let Some(offset) = dropped_below {
-            replace_file(
+        if let Some(offset) = dropped_below
+            && let Err(error) = replace_file(
                 disk,
                 &self.dir,
                 NEXT_DROPPED_BELOW,
                 &encode_dropped_below(offset),
             )
-            .await?;
+            .await
+        {
+            let _ = disk.remove_files(vec![path]).await;
+            return Err(error);
         }
         // Before their markers are gone: until a marker comes, a consumer would go on leaving out what
         // the producer wrote.

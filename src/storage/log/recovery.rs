@@ -280,6 +280,9 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         report,
     };
     let log = log.with(core, flushed);
+    log.inner.state.borrow_mut().recovered_snapshot = checkpoint
+        .and_then(|it| it.snapshot)
+        .filter(|(offset, _)| *offset < log_end);
     log.carry_over(&carried);
     log.inner.state.borrow().assert_offsets();
     Ok(log)

@@ -59,6 +59,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.write_epochs(from, until).await
     }
 
+    pub(crate) fn has_unsaved_epochs(&self) -> bool {
+        let state = self.inner.state.borrow();
+        self.inner
+            .derived
+            .borrow()
+            .unsaved_epochs(state.segments[0].base, state.log_end)
+            .is_some()
+    }
+
     /// The caller holds `small_files`.
     pub(super) async fn write_epochs(&self, from: Offset, until: Offset) -> io::Result<()> {
         let inner = &self.inner;

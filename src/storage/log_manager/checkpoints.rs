@@ -6,6 +6,7 @@ use std::io;
 
 use super::{LogManager, ManagedLog, Slot, entry, moves_of};
 use crate::base::ShardId;
+use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::io::disk::Disk;
 use crate::io::local::Semaphore;
 use crate::storage::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
@@ -88,6 +89,16 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     }
 
     async fn current_entries(&self) -> Vec<CheckpointEntry> {
+        // After a failover each log has a file to flush, which would take long one after the other.
+        let elected = self
+            .online()
+            .into_iter()
+            .filter(|(_, owner)| owner.log().has_unsaved_epochs());
+        self.run_all(
+            PARTITIONS_OPENED_AT_A_TIME,
+            elected.map(async |(_, owner)| drop(owner.log().checkpoint().await)),
+        )
+        .await;
         let mut entries = self.absent_entries();
         for (key, owner) in self.online() {
             let log = owner.log();

@@ -254,7 +254,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         // An older one may have a transaction open whose marker is gone.
         plan.snapshots_from = self.dropped_below().min(plan.end);
         let embedded = self.inner.state.borrow().last_checkpoint.snapshot.clone();
-        match embedded.filter(|(offset, _)| (plan.snapshots_from..=plan.end).contains(offset)) {
+        let recovered = self.inner.state.borrow().recovered_snapshot.clone();
+        match embedded
+            .into_iter()
+            .chain(recovered)
+            .find(|(offset, _)| (plan.snapshots_from..=plan.end).contains(offset))
+        {
             Some((offset, bytes)) => {
                 self.stage_file(&file_name(offset, FileKind::Snapshot), &bytes)
                     .await
