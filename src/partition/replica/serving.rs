@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::role::Role;
 use super::{Partition, SharedFile};
-use crate::base::{NodeId, Offset, TimestampMs};
+use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::LogEnd;
 use crate::io::disk::{Disk, Extent};
@@ -145,6 +145,14 @@ impl<D: Disk> Partition<D> {
         {
             if end.offset == self.log_start() {
                 return Err(reset());
+            }
+            // An empty log cannot rebuild a damaged epoch file. It learns the epoch, and keeps its place.
+            let is_empty = position.saved_log_start == end.offset;
+            if is_empty && end.epoch == LeaderEpoch::UNKNOWN && end.offset <= self.log_end() {
+                return Err(FetchOutcome::Reset {
+                    start: self.end_at(end.offset),
+                    dropped_below,
+                });
             }
             let common = self
                 .replayed

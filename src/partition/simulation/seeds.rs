@@ -116,6 +116,14 @@ fn cluster_seeds_keep_the_invariants() {
     }
 }
 
+/// In these, an eligible replica has an empty log and a damaged epoch file.
+#[test]
+fn an_empty_replica_that_lost_its_epochs_keeps_its_offset() {
+    for seed in [1083, 8330] {
+        run(Plan::random(seed));
+    }
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {

@@ -63,6 +63,9 @@ impl Broker {
                 let expired = replica.expire_records(world.clock.timestamp()).await;
                 if replica.is_leader() && replica.log_start() > start {
                     world.trace.count(self.node, "retention");
+                    // A replica that is being closed is no longer observed.
+                    let mut history = world.history(replica.key());
+                    history.log_start = history.log_start.max(replica.log_start());
                 }
                 if replica.has_old_segments() || world.percent(25) {
                     self.save_log_start(&replica).await;
