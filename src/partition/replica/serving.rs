@@ -159,6 +159,10 @@ impl<D: Disk> Partition<D> {
                 .borrow()
                 .epochs
                 .end_offset_for(end.epoch, self.log_end());
+            // Epochs rebuilt from a compacted log lack those of its gaps, so there is no point to truncate to.
+            if common.epoch == end.epoch && end.offset <= common.end_offset {
+                return Err(reset());
+            }
             return Err(FetchOutcome::Diverged(LogEnd {
                 epoch: common.epoch,
                 offset: common.end_offset,

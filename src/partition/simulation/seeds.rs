@@ -124,6 +124,12 @@ fn an_empty_replica_that_lost_its_epochs_keeps_its_offset() {
     }
 }
 
+/// The leader has a compacted log and a damaged epoch file, and a follower's log ends in a gap.
+#[test]
+fn a_follower_whose_epoch_the_leader_lost_is_reset() {
+    run(Plan::random(8849));
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {
