@@ -183,13 +183,22 @@ fn fill(producer: &Writer, write: &Write) -> KafkaResult<()> {
         let metadata = consumer.group_metadata().unwrap();
         let mut offsets = TopicPartitionList::new();
         offsets.add_partition_offset(EVENTS, 0, Offset::Offset(1))?;
-        retry(|| producer.send_offsets_to_transaction(&offsets, &metadata, PATIENCE))?;
+        // librdkafka 2.12 looks a group coordinator up again only when some connection goes up or down. If the one
+        // that it was given is fenced before it connects, it can wait forever. A new producer gets past that.
+        let limit = PATIENCE / 3;
+        retry_for(limit, || {
+            producer.send_offsets_to_transaction(&offsets, &metadata, limit)
+        })?;
     }
     producer.flush(PATIENCE)
 }
 
-fn retry(mut call: impl FnMut() -> KafkaResult<()>) -> KafkaResult<()> {
-    let end = Instant::now() + PATIENCE;
+fn retry(call: impl FnMut() -> KafkaResult<()>) -> KafkaResult<()> {
+    retry_for(PATIENCE, call)
+}
+
+fn retry_for(limit: Duration, mut call: impl FnMut() -> KafkaResult<()>) -> KafkaResult<()> {
+    let end = Instant::now() + limit;
     loop {
         match call() {
             Err(KafkaError::Transaction(error)) if error.is_retriable() && Instant::now() < end => {
