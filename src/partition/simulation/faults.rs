@@ -260,7 +260,7 @@ impl Injector {
             // Before that, a start cannot tell a removed folder from one that was never durable.
             _ if !world.machine(node).checkpointed.borrow().contains(&key) => world.wipe(node),
             0 => world.remove_folder(node, key),
-            1 => {
+            _ => {
                 if world
                     .machine(node)
                     .disk
@@ -273,7 +273,6 @@ impl Injector {
                     self.later(move |world| world.remove_folder(node, key));
                 }
             }
-            _ => world.wipe(node),
         }
     }
 
