@@ -124,7 +124,7 @@ impl ClusterStatus {
             if topic.partitions.iter().any(|it| it.replicas.len() == 1) {
                 self.single_copy_topics.push(topic.name.to_string());
             }
-            for (index, partition) in topic.partitions.iter().enumerate() {
+            for (index, partition) in (0..).zip(&topic.partitions) {
                 let name = || format!("{}-{index}", topic.name);
                 let own = usize::from(partition.leader == node);
                 if partition.leader == NO_LEADER {
@@ -132,7 +132,7 @@ impl ClusterStatus {
                 } else if partition.isr.len() < partition.replicas.len() {
                     self.under_replicated_partitions.push(name());
                     self.own.under_replicated += own;
-                    if partition.isr.len() < image.min_in_sync(topic, partition) {
+                    if partition.isr.len() < image.min_in_sync(topic.key(index)) {
                         self.under_min_isr_partitions.push(name());
                         self.own.under_min_isr += own;
                     }

@@ -15,8 +15,8 @@ use tracing::{error, warn};
 
 use super::{
     Broker, committed, configs, consumers, features, fetch, groups, log_dirs, markers, members,
-    metadata, offsets, produce, producer_ids, quotas, replicas, topics, transactional_offsets,
-    transactions,
+    metadata, offsets, produce, producer_ids, quotas, reassignments, replicas, topics,
+    transactional_offsets, transactions,
 };
 use crate::base::limits::NAMED_TIMES_MAX;
 use crate::io::disk::Disk;
@@ -333,11 +333,14 @@ impl BrokerService {
             ApiKey::ElectLeaders => {
                 request.encode(&replicas::hold_elections(broker, request.decode()?).await)
             }
-            ApiKey::AlterPartitionReassignments => request.encode(
-                &replicas::alter_partition_reassignments(broker, request.decode()?),
-            ),
+            ApiKey::AlterPartitionReassignments => {
+                request.encode(&reassignments::alter(broker, request.decode()?).await)
+            }
             ApiKey::ListPartitionReassignments => {
-                request.encode(&replicas::list_partition_reassignments(request.decode()?))
+                request.encode(&reassignments::list(broker, request.decode()?).await)
+            }
+            ApiKey::UnregisterBroker => {
+                request.encode(&reassignments::unregister_broker(broker, request.decode()?).await)
             }
             ApiKey::DescribeClientQuotas => {
                 request.encode(&quotas::describe_client_quotas(request.decode()?))

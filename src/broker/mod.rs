@@ -26,6 +26,7 @@ pub mod offsets;
 pub mod produce;
 pub mod producer_ids;
 pub mod quotas;
+mod reassignments;
 mod redirects;
 pub mod replicas;
 pub mod topics;

@@ -1,32 +1,25 @@
-//! ElectLeaders, AlterPartitionReassignments and ListPartitionReassignments: who has which partition.
-//!
-//! Replicas cannot be moved yet: the only reassignment accepted is the present assignment, and none is ever in progress.
+//! ElectLeaders.
 
 use std::collections::BTreeSet;
 
-use kafka_protocol::messages::alter_partition_reassignments_response::{
-    ReassignablePartitionResponse, ReassignableTopicResponse,
-};
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
-use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
-    ElectLeadersRequest, ElectLeadersResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, TopicName,
-};
+use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
-use crate::base::{NodeId, PartitionIndex};
-use crate::cluster::controller::check_replicas;
+use crate::base::PartitionIndex;
+
 use crate::cluster::controller::elect_leaders::{
     ElectionResult, ElectionResults, ElectionType, decide,
 };
 use crate::cluster::{MetadataImage, PartitionImage};
 use crate::storage::log_manager::PartitionKey;
 
-type Refusal = (ResponseError, String);
+pub use super::reassignments::{alter_partition_reassignments, list_partition_reassignments};
 
-fn find<'a>(
+pub(super) type Refusal = (ResponseError, String);
+
+pub(super) fn find<'a>(
     image: &'a MetadataImage,
     topic: &str,
     partition: PartitionIndex,
@@ -173,58 +166,4 @@ fn election_response(
     ElectLeadersResponse::default()
         .with_error_code(results.as_ref().err().map_or(0, |(code, _)| code.code()))
         .with_replica_election_results(topics)
-}
-
-pub fn alter_partition_reassignments(
-    broker: &Broker,
-    request: AlterPartitionReassignmentsRequest,
-) -> AlterPartitionReassignmentsResponse {
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|partition| {
-            let index = partition.partition_index;
-            let result = reassign(broker, &topic.name, index, partition.replicas);
-            let response = ReassignablePartitionResponse::default().with_partition_index(index);
-            match result {
-                Ok(()) => response.with_error_message(None),
-                Err((code, message)) => response
-                    .with_error_code(code.code())
-                    .with_error_message(Some(text(&message))),
-            }
-        });
-        ReassignableTopicResponse::default()
-            .with_partitions(partitions.collect())
-            .with_name(topic.name.clone())
-    });
-    AlterPartitionReassignmentsResponse::default()
-        .with_allow_replication_factor_change(request.allow_replication_factor_change)
-        .with_error_message(None)
-        .with_responses(topics.collect())
-}
-
-/// `None` cancels a reassignment.
-fn reassign(
-    broker: &Broker,
-    topic: &str,
-    partition: PartitionIndex,
-    replicas: Option<Vec<BrokerId>>,
-) -> Result<(), Refusal> {
-    let image = broker.image();
-    let (_, present) = find(&image, topic, partition)?;
-    let Some(replicas) = replicas else {
-        let message = "The partition is not being reassigned.".to_owned();
-        return Err((ResponseError::NoReassignmentInProgress, message));
-    };
-    let replicas: Vec<NodeId> = replicas.into_iter().map(|it| NodeId(it.0)).collect();
-    check_replicas(&image, &replicas).map_err(|error| (controller_code(&error), error.message))?;
-    if replicas != present.replicas {
-        let message = "Ringmain cannot reassign partitions yet; choose the replicas when you create the topic.";
-        return Err((ResponseError::InvalidReplicaAssignment, message.to_owned()));
-    }
-    Ok(())
-}
-
-pub fn list_partition_reassignments(
-    _: ListPartitionReassignmentsRequest,
-) -> ListPartitionReassignmentsResponse {
-    ListPartitionReassignmentsResponse::default().with_error_message(None)
 }

@@ -113,14 +113,10 @@ impl Broker {
         }
     }
 
-    /// Fewer replicas are better than no groups and transactions; Kafka refuses that. Fenced brokers count, and so
-    /// do voters that have not registered yet: the topic would keep its few replicas for good.
+    /// Fewer replicas are better than no groups and transactions; Kafka refuses that. The controller adds the
+    /// rest when brokers join.
     fn possible_replicas(&self, wanted: i16) -> i16 {
-        let broker_count = self
-            .image()
-            .brokers()
-            .len()
-            .max(self.config().cluster().voters.len());
+        let broker_count = self.image().brokers().len();
         wanted.min(i16::try_from(broker_count).unwrap_or(i16::MAX))
     }
 }

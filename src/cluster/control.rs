@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use super::controller::elect_leaders::{ElectionResults, ElectionType};
 use super::controller::group_configs::{GroupEdits, GroupRefusals};
+use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::{
     Command, ConfigChange, ConfigResult, ControllerContext, ControllerError, ControllerErrorKind,
     DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
@@ -21,6 +22,7 @@ use super::controller::{
 };
 use super::image::{BrokerImage, MetadataImage};
 use super::store::{MetadataStore, StoreError};
+use crate::base::NodeId;
 use crate::io::ring::across_threads;
 use crate::storage::log_manager::PartitionKey;
 
@@ -85,6 +87,15 @@ impl ControlHandle {
             reply,
         })
         .await
+    }
+
+    /// Resolves when the reassignments have started. Without any, it resolves when the shards' image is current.
+    pub(crate) async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
+        self.call(|reply| Request::Reassign(request, reply)).await
+    }
+
+    pub(crate) async fn unregister_broker(&self, node: NodeId) -> Answer<()> {
+        self.call(|reply| Request::Unregister(node, reply)).await
     }
 
     async fn call<T>(

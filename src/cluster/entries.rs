@@ -37,7 +37,9 @@ pub enum MetadataEntry {
         node: NodeId,
         registration: Box<Registration>,
     },
-    /// New leaders, ISRs or ELRs for partitions of one topic.
+    /// A broker has left for good, with its dynamic configs. Replica lists may still name it.
+    BrokerUnregistered(NodeId),
+    /// New replicas, leaders, ISRs or ELRs for partitions of one topic.
     PartitionsChanged {
         id: TopicId,
         changes: Vec<PartitionChange>,

@@ -17,10 +17,12 @@ use crate::storage::log_manager::PartitionKey;
 use super::entries::MetadataEntry;
 use super::records::MetadataRecord;
 
+mod reassignment;
 mod replication;
 
+pub(crate) use reassignment::Reassignment;
 pub(crate) use replication::{
-    ELECTION_SETTINGS, NO_LEADER, OutOfSync, PartitionChange, Registration,
+    ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER, OutOfSync, PartitionChange, Registration,
 };
 
 /// Settings that somebody set, by Kafka's name. Defaults are not among them.
@@ -72,6 +74,19 @@ pub struct TopicImage {
 impl TopicImage {
     pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionImage> {
         self.partitions.get(usize::try_from(index).ok()?)
+    }
+
+    pub(crate) fn key(&self, partition: PartitionIndex) -> PartitionKey {
+        PartitionKey {
+            topic_id: self.id,
+            partition,
+        }
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = PartitionKey> {
+        (0..)
+            .take(self.partitions.len())
+            .map(|index| self.key(index))
     }
 
     /// The number of replicas of partition 0, as Kafka reports it for the topic.
@@ -320,6 +335,12 @@ impl MetadataImage {
                 MetadataEntry::RegistrationReplaced { node, registration } => {
                     Arc::make_mut(&mut self.registrations)
                         .insert(*node, Registration::clone(registration));
+                    self.version += 1;
+                }
+                MetadataEntry::BrokerUnregistered(node) => {
+                    Arc::make_mut(&mut self.brokers).remove(node);
+                    Arc::make_mut(&mut self.registrations).remove(node);
+                    Arc::make_mut(&mut self.broker_overrides).remove(node);
                     self.version += 1;
                 }
                 MetadataEntry::PartitionsChanged { id, changes } => {

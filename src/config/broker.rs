@@ -190,6 +190,11 @@ impl BrokerConfig {
         self.unsigned("ringmain.producer.state.bytes")
     }
 
+    /// In bytes per second; `None` for the default, which is no limit.
+    pub(crate) fn throttled_rate(&self, setting: &str) -> Option<u64> {
+        Some(self.unsigned(setting)).filter(|rate| *rate < i64::MAX as u64)
+    }
+
     pub(crate) fn offsets_commit_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
     }

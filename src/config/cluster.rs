@@ -49,6 +49,15 @@ pub(crate) struct ClusterConfig {
     pub high_watermark_checkpoint_interval: Duration,
     pub replica_fetch_bytes_max: usize,
     pub replica_fetch_response_bytes_max: usize,
+    pub internal_topics: InternalTopics,
+}
+
+/// What the coordinators' topics should have, given enough brokers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct InternalTopics {
+    pub offsets_replicas: usize,
+    pub transactions_replicas: usize,
+    pub transactions_min_in_sync: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +96,11 @@ impl ClusterConfig {
             high_watermark_checkpoint_interval: millis(CHECKPOINT),
             replica_fetch_bytes_max: reader.unsigned("replica.fetch.max.bytes"),
             replica_fetch_response_bytes_max: reader.unsigned("replica.fetch.response.max.bytes"),
+            internal_topics: InternalTopics {
+                offsets_replicas: reader.unsigned("offsets.topic.replication.factor"),
+                transactions_replicas: reader.unsigned("transaction.state.log.replication.factor"),
+                transactions_min_in_sync: reader.unsigned("transaction.state.log.min.isr"),
+            },
         };
         if !config.voters.is_empty() {
             let own = config.voters.iter().find(|(id, _)| *id == node);

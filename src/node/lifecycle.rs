@@ -27,7 +27,7 @@ use crate::config::{BrokerConfig, format_cores};
 use crate::io::open_files::OpenFiles;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::ShardMetrics;
-use crate::shard::sweep::sweep_data_dir;
+use crate::shard::sweep::{mark_unassigned, sweep_data_dir};
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
 
 /// How long a stop waits for a partition that moves to another core.
@@ -59,7 +59,8 @@ impl Lifecycle {
         };
         self.state.set_image(Arc::clone(&image));
         let data_dir = self.config.data_dir.clone();
-        let previous_epoch = sweep_data_dir(&data_dir, &image)
+        let previous_epoch = mark_unassigned(&data_dir, &image, self.config.node_id)
+            .and_then(|()| sweep_data_dir(&data_dir, &image))
             .and_then(|()| clean_stop::take(&data_dir))
             .map_err(|error| {
                 NodeError::run(format!(

@@ -427,6 +427,11 @@ const SCHEMAS: &[Schema] = &[
         fields: &[all(INT32), all(PARTITIONS)],
     },
     Schema {
+        key: ApiKey::UnregisterBroker,
+        flexible_from: 0,
+        fields: &[all(INT32)],
+    },
+    Schema {
         key: ApiKey::DescribeClientQuotas,
         flexible_from: 1,
         fields: &[

@@ -1,5 +1,6 @@
 //! The partitions that this shard owns, and who waits for them.
 
+mod dropping;
 mod high_watermarks;
 mod moving;
 mod producers;
@@ -19,21 +20,17 @@ use super::admission::Admission;
 use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
 use super::removal::Doomed;
-use super::sweep::stray_name;
-use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
+use crate::base::{LeaderEpoch, ShardId, TimestampMs};
 use crate::cluster::reports::Incarnation;
 use crate::cluster::{MetadataImage, TopicImage, placement};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
 use crate::io::executor;
-use crate::io::local::Semaphore;
 use crate::observability::{CommitLogUsage, ShardMetrics};
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
 use crate::storage::commit::LoggedEntries;
 use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot};
-use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 use crate::storage::{CoreStorage, Log};
 
 pub use crate::storage::log_manager::Found;
@@ -187,7 +184,8 @@ impl Partitions {
     pub async fn apply(&self, image: &MetadataImage, found: &mut Found) {
         let former_id = self.own_id();
         let mut former = self.0.image.replace(image.clone());
-        self.drop_absent(&former, image).await;
+        self.drop_deleted(&former, image).await;
+        let unassigned = self.unassigned_since(&former, image);
         if self.follow_settings(image) || self.own_id() != former_id {
             // The defaults or the roles of all topics may have changed.
             former = MetadataImage::empty("");
@@ -215,8 +213,9 @@ impl Partitions {
                 }
             }
         }
-        // Elections do not wait for new folders.
+        // Elections do not wait for folders.
         self.assign_roles(changed).await;
+        self.drop_all(unassigned).await;
         let new: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
         self.open_all(missing, found).await;
         self.assign_roles(new).await;
@@ -244,85 +243,6 @@ impl Partitions {
         }
     }
 
-    /// Resolves when the folders' names are free for other topics; the files go in the background.
-    async fn drop_absent(&self, former: &MetadataImage, image: &MetadataImage) {
-        let keys_of = |topic: &Arc<TopicImage>| {
-            let topic_id = topic.id;
-            let partitions = (0..).zip(&topic.partitions);
-            let keys = partitions.map(move |(partition, _)| PartitionKey {
-                topic_id,
-                partition,
-            });
-            keys.collect::<Vec<_>>()
-        };
-        let turns = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
-        let mut retirements = Vec::new();
-        for key in former.topics_gone_in(image).flat_map(keys_of) {
-            self.0.router.routes().forget(key);
-            let deletion = self.0.logs.forget_departed(key);
-            retirements.extend(deletion.map(executor::spawn_local));
-            let slot = self.0.logs.remove(key);
-            if slot.is_none() {
-                continue; // another core's
-            }
-            // Parked fetches learn that the partition is gone by reading it again.
-            self.wake_all(key);
-            if let Some(Slot::Online(partition)) = slot {
-                let turn = turns.acquire(1).await;
-                let this = self.clone();
-                retirements.push(executor::spawn_local(async move {
-                    this.retire(&partition, key).await;
-                    drop(turn);
-                }));
-            } else if let Some(Slot::Offline(offline)) = slot {
-                self.0.metrics.partition_not_offline(&offline.folder);
-                self.put_aside(&offline.folder, key.topic_id).await;
-            }
-        }
-        for retirement in retirements {
-            retirement.await;
-        }
-    }
-
-    /// Frees the folder name of a partition that was offline. Its files stay: somebody may want to mend them.
-    async fn put_aside(&self, folder: &str, topic_id: TopicId) {
-        let data_dir = &self.config().data_dir;
-        let (dir, aside) = (data_dir.join(folder), data_dir.join(stray_name(folder)));
-        let disk = &self.0.storage.disk;
-        // The folder may be another topic's: that may be why the partition was offline.
-        let owner = disk.read_file(&dir.join(PARTITION_METADATA)).await;
-        let owner = owner.map(|text| decode_partition_metadata(&String::from_utf8_lossy(&text)));
-        let is_ours = match owner {
-            Ok(Ok(owner)) => owner == topic_id,
-            Ok(Err(_)) => true, // malformed: that may be why it was offline, too
-            Err(_) => false,
-        };
-        if !is_ours {
-            return;
-        }
-        let renamed = async {
-            disk.rename(&dir, &aside).await?;
-            disk.sync_dir(data_dir).await
-        };
-        match renamed.await {
-            Ok(()) => warn!(aside = %aside.display(),
-                "the folder of a deleted partition that was offline is put aside; remove it when it is not needed"),
-            Err(error) => warn!(%error, dir = %dir.display(),
-                "cannot put the folder of a deleted partition aside"),
-        }
-    }
-
-    /// Frees the partition's folder name, and has the files removed later.
-    async fn retire(&self, partition: &Partition<ShardDisk>, key: PartitionKey) {
-        match partition.retire().await {
-            Ok(dir) => self
-                .doomed()
-                .add_folder(dir, partition.file_delete_delay_ms()),
-            Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
-                "cannot remove the files of a deleted partition; the next start puts them aside"),
-        }
-    }
-
     async fn open_all(
         &self,
         missing: Vec<(PartitionKey, Arc<TopicImage>, TopicConfig)>,
@@ -333,13 +253,17 @@ impl Partitions {
             let folder = format!("{}-{}", topic.name, key.partition);
             let name = folder.clone();
             let open = async move |checkpoint, logged| {
-                let setup = PartitionSetup {
+                let mut setup = PartitionSetup {
                     checkpoint,
                     logged,
                     ..this.setup(key, &topic, config, 0)
                 };
-                let opened = this.open(key, setup).await;
+                let opened = async {
+                    setup.identity = this.0.logs.prepare_assigned(key, &setup.dir).await?;
+                    this.open(key, setup).await
+                };
                 opened
+                    .await
                     .map(Rc::new)
                     .inspect_err(|reason| this.0.metrics.partition_offline(&name, reason))
             };
@@ -383,7 +307,13 @@ impl Partitions {
     // --- the commit log ---------------------------------------------------------------------
 
     /// Restores the high watermarks, then [`quarantine`](Self::quarantine) and [`keep_carried`](Self::keep_carried).
-    pub(super) async fn finish_recovery(&self, found: Found) -> Result<(), String> {
+    pub(super) async fn finish_recovery(&self, mut found: Found) -> Result<(), String> {
+        found.logged.partitions.retain(|&(topic_id, partition), _| {
+            !self.is_assigned_elsewhere(PartitionKey {
+                topic_id,
+                partition,
+            })
+        });
         self.restore_high_watermarks().await;
         self.0.logs.finish_recovery(found).await
     }

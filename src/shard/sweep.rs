@@ -5,9 +5,10 @@ use std::path::Path;
 
 use tracing::{info, warn};
 
+use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::storage::core_folders;
-use crate::storage::names::{folder_aside, is_folder_aside};
+use crate::storage::names::{folder_aside, is_folder_aside, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
 /// The name under which a folder is put aside whose topic does not exist.
@@ -37,10 +38,7 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
             }
             continue;
         }
-        let Ok(text) = std::fs::read_to_string(path.join(PARTITION_METADATA)) else {
-            continue;
-        };
-        let Ok(topic_id) = decode_partition_metadata(&text) else {
+        let Some(topic_id) = topic_id_in(&path) else {
             continue;
         };
         if name.ends_with("-stray") || image.topic_by_id(topic_id).is_some() {
@@ -52,6 +50,33 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
         std::fs::rename(&path, &aside)?;
     }
     Ok(())
+}
+
+/// Marks for deletion the replicas that were reassigned to other nodes before the last run could drop them.
+pub(crate) fn mark_unassigned(
+    data_dir: &Path,
+    image: &MetadataImage,
+    node: NodeId,
+) -> io::Result<()> {
+    for entry in std::fs::read_dir(data_dir)? {
+        let path = entry?.path();
+        if let Some(name) = path.file_name().and_then(|name| name.to_str())
+            && let Some((topic, index)) = parse_partition_folder(name)
+            && let Some(topic) = image.topic(topic)
+            && image.is_assigned_elsewhere(topic.key(index), node)
+            && topic_id_in(&path) == Some(topic.id)
+        {
+            let marked = folder_aside(name, uuid::Uuid::new_v4(), "-delete");
+            std::fs::rename(&path, data_dir.join(marked))?;
+            std::fs::File::open(data_dir)?.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
+fn topic_id_in(folder: &Path) -> Option<TopicId> {
+    let text = std::fs::read_to_string(folder.join(PARTITION_METADATA)).ok()?;
+    decode_partition_metadata(&text).ok()
 }
 
 /// `profile.PID-delete`, which a killed `ringmain tune profile` leaves behind.

@@ -6,6 +6,7 @@
 
 mod checkpoints;
 mod startup;
+mod unassigned;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -85,6 +86,7 @@ pub(crate) struct LogManager<D: Disk, L> {
     slots: RefCell<KeyMap<Slot<L>>>,
     /// Logs that moved to another core, as they left. Until that core writes a checkpoint, only ours has them.
     departed: RefCell<KeyMap<CheckpointEntry>>,
+    unassigned: RefCell<KeyMap<unassigned::Unassigned>>,
     checkpoints: Checkpoints,
 }
 
@@ -96,6 +98,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             setup,
             slots: RefCell::default(),
             departed: RefCell::default(),
+            unassigned: RefCell::default(),
             checkpoints: Checkpoints::new(),
         })
     }

@@ -34,7 +34,19 @@ pub(crate) async fn detect<D: Disk>(
     if truncations == 0 && is_all_logged(checkpoint, logged) {
         return Ok(false);
     }
-    // As after a reset, recovery then ignores what checkpoints and commit logs still have of the old folder.
+    create_empty(disk, dir, topic_id, truncations, Some(LOST)).await?;
+    Ok(true)
+}
+
+/// Creates the folder of a replica whose former folder had so many truncations, with the empty file `marker`. As after
+/// a reset, recovery ignores what checkpoints and commit logs still have of the former one.
+pub(super) async fn create_empty<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    topic_id: TopicId,
+    truncations: u32,
+    marker: Option<&str>,
+) -> io::Result<()> {
     let reset = Truncation {
         count: truncations.saturating_add(1),
         log_start: Offset::ZERO,
@@ -58,14 +70,15 @@ pub(crate) async fn detect<D: Disk>(
         ),
         (TRUNCATION, reset.encode()),
         (&file_name(Offset::ZERO, FileKind::Log), Vec::new()),
-        (LOST, Vec::new()),
     ] {
         disk.write_file(&staged.join(name), &contents).await?;
     }
+    if let Some(marker) = marker {
+        disk.write_file(&staged.join(marker), &[]).await?;
+    }
     disk.sync_dir(&staged).await?;
     disk.rename(&staged, dir).await?;
-    disk.sync_dir(dir.parent().unwrap_or(dir)).await?;
-    Ok(true)
+    disk.sync_dir(dir.parent().unwrap_or(dir)).await
 }
 
 /// A folder is durable only with its first segment. Until then a crash may take it, and the commit logs have all records.

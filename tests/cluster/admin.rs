@@ -1,14 +1,9 @@
 //! Elections on request, reassignment, and the settings that all nodes share.
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
+
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, DescribeConfigsRequest, ElectLeadersRequest,
-    TopicName,
-};
+use kafka_protocol::messages::{DescribeConfigsRequest, ElectLeadersRequest};
 
 use crate::harness::node::Node;
 use crate::harness::{Cluster, wait_equal};
@@ -40,22 +35,6 @@ fn the_preferred_leader_is_elected_on_request_but_replicas_do_not_move() {
     assert_eq!(elect(&cluster[3]), [0]);
     cluster.wait_state("t", 2, &[1, 2, 3]);
     assert!(elect(&cluster[1]).is_empty());
-
-    for (replicas, code) in [
-        ([2, 1, 3], 0),
-        ([1, 2, 3], ResponseError::InvalidReplicaAssignment.code()),
-    ] {
-        let partition =
-            ReassignablePartition::default().with_replicas(Some(replicas.map(BrokerId).into()));
-        let topic = ReassignableTopic::default()
-            .with_name(TopicName("t".into()))
-            .with_partitions(vec![partition]);
-        let response = cluster[3].wire().call(
-            0,
-            &AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]),
-        );
-        assert_eq!(response.responses[0].partitions[0].error_code, code);
-    }
 }
 
 #[test]

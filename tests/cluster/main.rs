@@ -15,5 +15,6 @@ mod controller;
 mod elections;
 mod faults;
 mod harness;
+mod reassignments;
 mod replication;
 mod startup;

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::Answer;
+use crate::base::NodeId;
 use crate::cluster::controller::draft::Drafts;
 use crate::cluster::controller::elect_leaders::{self, ElectionResults, ElectionType};
 use crate::cluster::controller::group_configs::{self, GroupEdits, GroupRefusals};
+use crate::cluster::controller::reassign::{self, ReassignErrors, Reassignments};
 use crate::cluster::controller::{
-    Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide,
+    Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide, unregister,
 };
 use crate::cluster::entries::{MetadataEntry, encode_entries};
 use crate::cluster::image::MetadataImage;
@@ -22,6 +24,8 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 /// Each channel has room for its one answer.
 pub(crate) enum Request {
     Command(Command, flume::Sender<Answer>),
+    Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
+    Unregister(NodeId, flume::Sender<Answer<()>>),
     AlterGroupConfigs {
         edits: GroupEdits,
         validate_only: bool,
@@ -38,6 +42,8 @@ impl Request {
     pub(crate) fn refuse(&self, error: ControllerError) {
         match self {
             Self::Command(_, reply) => drop(reply.try_send(Err(error))),
+            Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
+            Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::ElectLeaders { reply, .. } => drop(reply.try_send(Err(error))),
         }
@@ -62,7 +68,7 @@ pub(crate) struct Batch {
     pub entries: Vec<MetadataEntry>,
     bytes: usize,
     answers: Vec<Respond>,
-    elections: Vec<Drafts>,
+    drafts: Vec<Drafts>,
 }
 
 impl Batch {
@@ -72,7 +78,7 @@ impl Batch {
             entries: Vec::new(),
             bytes: 0,
             answers: Vec::new(),
-            elections: Vec::new(),
+            drafts: Vec::new(),
         }
     }
 
@@ -113,12 +119,24 @@ impl Batch {
             } => {
                 let (drafts, results) =
                     elect_leaders::decide(&self.image, *kind, partitions.as_ref());
-                let added = self.add(drafts.entries());
-                self.elections.extend(added.is_ok().then_some(drafts));
-                respond(reply, added.map(|()| results))
+                respond(reply, self.add_drafts(drafts).map(|()| results))
+            }
+            Request::Reassign(request, reply) => {
+                let (drafts, errors) = reassign::decide(&self.image, request);
+                respond(reply, self.add_drafts(drafts).map(|()| errors))
+            }
+            Request::Unregister(node, reply) => {
+                let entries = unregister::decide(&self.image, *node);
+                respond(reply, entries.and_then(|it| self.add(it)))
             }
         };
         self.answers.push(answer);
+    }
+
+    fn add_drafts(&mut self, drafts: Drafts) -> Answer<()> {
+        self.add(drafts.entries())?;
+        self.drafts.push(drafts);
+        Ok(())
     }
 
     fn add(&mut self, entries: Vec<MetadataEntry>) -> Answer<()> {
@@ -143,7 +161,7 @@ impl Batch {
 
     /// To be called when the entries are durable and all shards have them.
     pub fn answer(self) {
-        for drafts in &self.elections {
+        for drafts in &self.drafts {
             drafts.log(&self.image);
         }
         for respond in self.answers {

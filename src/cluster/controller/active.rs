@@ -13,13 +13,14 @@ use super::elect_leaders::{self, ElectionType};
 use super::failover::{Deadlines, Failover};
 use super::registration::{RegistrationReply, RegistrationRequest, Restart};
 use super::sessions::{Heartbeat, Session, Sessions};
-use super::{features, isr};
+use super::{features, internal_topics, isr};
 use crate::base::NodeId;
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{BrokerImage, MetadataImage, Overrides, Registration};
 use crate::cluster::records::MetadataRecord;
 use crate::cluster::reports::IsrChange;
 use crate::config::Endpoint;
+use crate::config::cluster::InternalTopics;
 use crate::protocol::versions::FeatureRange;
 use crate::storage::log_manager::PartitionKey;
 
@@ -33,6 +34,7 @@ pub(crate) struct ControllerSettings {
     pub leader_rebalance_interval: Option<Duration>,
     /// From this node's file; recorded when the second broker registers.
     pub election_defaults: Overrides,
+    pub internal_topics: InternalTopics,
     pub features: &'static [FeatureRange],
 }
 
@@ -189,6 +191,8 @@ impl Controller {
 
     /// Each registration starts with a whole session timeout, under a new controller too.
     fn open_sessions(&mut self, image: &MetadataImage) {
+        self.sessions
+            .retain(|node, _| image.registration(*node).is_some());
         for broker in image.brokers() {
             if let Some(registration) = image.registration(broker.id)
                 && self
@@ -239,6 +243,10 @@ impl Controller {
             isr::decide(image, change, &mut changes.partitions);
         }
         entries.extend(changes.partitions.entries());
+        if entries.is_empty() && needs_failover {
+            (entries, changes.partitions) =
+                internal_topics::grow(image, self.settings.internal_topics);
+        }
         if !entries.is_empty() {
             return Some((entries, changes));
         }

@@ -102,6 +102,18 @@ impl Placer {
         Ok(placed.into_iter().map(complete).collect())
     }
 
+    /// `replicas` with further followers, as far as there are brokers for them.
+    pub fn extend(&mut self, replicas: &[NodeId], replication_factor: usize) -> Vec<NodeId> {
+        let mut replicas = replicas.to_vec();
+        while replicas.len() < replication_factor
+            && let Some(follower) = self.next_follower(&Load::default(), &replicas)
+        {
+            self.cluster.add(replicas[0], follower);
+            replicas.push(follower);
+        }
+        replicas
+    }
+
     fn check(&self, replication_factor: usize) -> Result<(), ControllerError> {
         let registered = self.active.len() + self.inactive.len();
         let reason = if self.active.is_empty() {

@@ -9,6 +9,8 @@ use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{MetadataImage, NO_LEADER, OutOfSync, PartitionImage, TopicImage};
 use crate::storage::log_manager::PartitionKey;
 
+mod replicas;
+
 /// The partitions of one decision that get a log line each at INFO. The others are counted, and logged at DEBUG.
 const LOGGED_PARTITIONS_MAX: usize = 20;
 
@@ -25,9 +27,12 @@ pub(super) enum Election {
 pub(super) struct PartitionDraft {
     pub partition: PartitionImage,
     pub out_of_sync: OutOfSync,
-    min_in_sync: usize,
+    /// Not limited by the number of replicas, which a reassignment changes.
+    configured_min_in_sync: usize,
     former_epoch: LeaderEpoch,
     election: Option<Election>,
+    /// What a reassignment did, for the log.
+    replica_change: Option<&'static str>,
 }
 
 impl PartitionDraft {
@@ -40,9 +45,10 @@ impl PartitionDraft {
         Self {
             partition: partition.clone(),
             out_of_sync: image.out_of_sync(key).cloned().unwrap_or_default(),
-            min_in_sync: image.min_in_sync(topic, partition),
+            configured_min_in_sync: image.min_in_sync_of(topic, usize::MAX),
             former_epoch: partition.leader_epoch,
             election: None,
+            replica_change: None,
         }
     }
 
@@ -50,14 +56,11 @@ impl PartitionDraft {
     pub fn set_isr(&mut self, is_member: impl Fn(NodeId) -> bool) {
         let replicas = self.partition.replicas.iter().copied();
         let isr: Vec<NodeId> = replicas.clone().filter(|node| is_member(*node)).collect();
-        if isr.len() >= self.min_in_sync {
+        if isr.len() >= self.min_in_sync() {
             self.out_of_sync.clear_eligible();
         } else {
-            let is_complete = |node: &NodeId| {
-                self.partition.isr.contains(node) || self.out_of_sync.eligible.contains(node)
-            };
             self.out_of_sync.eligible = replicas
-                .filter(|node| is_complete(node) && !isr.contains(node))
+                .filter(|node| self.is_complete(*node) && !isr.contains(node))
                 .collect();
             self.out_of_sync.crashed.retain(|node| !isr.contains(node));
         }
@@ -113,6 +116,12 @@ impl PartitionDraft {
     }
 
     fn describe(&self) -> &'static str {
+        if let Some(change) = self
+            .replica_change
+            .filter(|_| !self.may_have_lost_records())
+        {
+            return change;
+        }
         match self.election {
             Some(Election::InSync) => "elected a leader from the ISR",
             Some(Election::Preferred) => "elected the preferred leader",
@@ -163,7 +172,7 @@ impl Drafts {
         for (count, (key, draft)) in self.0.iter().enumerate() {
             let line = || {
                 format!(
-                    "{} partition={}-{} leader={} leader_epoch={} isr={:?} elr={:?}",
+                    "{} partition={}-{} leader={} leader_epoch={} isr={:?} elr={:?} replicas={:?}",
                     draft.describe(),
                     image
                         .topic_by_id(key.topic_id)
@@ -174,6 +183,7 @@ impl Drafts {
                     draft.partition.leader_epoch,
                     ids(&draft.partition.isr),
                     ids(&draft.out_of_sync.eligible),
+                    ids(&draft.partition.replicas),
                 )
             };
             if draft.may_have_lost_records() {

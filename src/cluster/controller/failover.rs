@@ -60,6 +60,7 @@ impl Failover<'_> {
                     draft.elect(leader);
                 }
             }
+            draft.finish_reassignment();
             if draft.partition != *partition || draft.out_of_sync != former {
                 drafts.insert(key, draft);
             }
@@ -164,6 +165,7 @@ impl Failover<'_> {
         let is_available = |node: &NodeId| {
             self.image.is_active(*node)
                 && !state.offline.contains(node)
+                && !state.is_new(*node)
                 && (self.restarts.contains_key(node)
                     || self.sessions.get(node).is_some_and(Session::is_heard))
         };

@@ -29,9 +29,12 @@ pub(crate) mod active;
 pub(crate) mod draft;
 pub(crate) mod elect_leaders;
 mod failover;
+mod internal_topics;
 mod isr;
+pub(crate) mod reassign;
 pub(crate) mod registration;
 pub(crate) mod sessions;
+pub(crate) mod unregister;
 
 pub use assign::check_replicas;
 pub use configs::{ConfigChange, ConfigEdit, ConfigResource, ConfigResult};

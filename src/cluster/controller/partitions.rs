@@ -12,8 +12,8 @@ use super::topics::cluster_full;
 use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates};
 
 /// The topic that groups live in.
-const OFFSETS_TOPIC_NAME: &str = "__consumer_offsets";
-const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
+pub(super) const OFFSETS_TOPIC_NAME: &str = "__consumer_offsets";
+pub(super) const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
 
 /// A topic that shall have more partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,7 +125,7 @@ fn grow(
     if additional > budget.cluster {
         return Err(cluster_full(defaults));
     }
-    let replication_factor = topic.partitions.first().map_or(1, |p| p.replicas.len());
+    let replication_factor = image.target_replication_factor(topic);
     let partitions: Vec<PartitionImage> = match &growth.assignments {
         None => placer.place(&topic.partitions, additional, replication_factor)?,
         Some(assignments) => assignments

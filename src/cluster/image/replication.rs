@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ApplyError, MetadataImage, Overrides, PartitionImage, TopicImage};
+use super::{ApplyError, MetadataImage, Overrides, PartitionImage, Reassignment, TopicImage};
 use crate::base::{NodeId, PartitionIndex, TopicId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::reports::{BrokerEpoch, Incarnation};
@@ -14,7 +14,7 @@ use crate::storage::log_manager::PartitionKey;
 
 pub(crate) const NO_LEADER: NodeId = NodeId(-1);
 
-const MIN_IN_SYNC: &str = "min.insync.replicas";
+pub(crate) const MIN_IN_SYNC: &str = "min.insync.replicas";
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
 
@@ -46,14 +46,24 @@ pub(crate) struct OutOfSync {
     pub crashed: Vec<NodeId>,
     /// Their nodes could not open them.
     pub offline: Vec<NodeId>,
-    /// Have lost their log, and have not been in sync since. An unclean election takes them last.
+    /// Are new or have lost their log, and have not been in sync since. An unclean election takes them last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emptied: Vec<NodeId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reassignment: Option<Reassignment>,
 }
 
 impl OutOfSync {
     pub fn is_empty(&self) -> bool {
-        self.eligible.is_empty() && self.offline.is_empty() && self.emptied.is_empty()
+        self.eligible.is_empty()
+            && self.offline.is_empty()
+            && self.emptied.is_empty()
+            && self.reassignment.is_none()
+    }
+
+    /// Whether a reassignment adds this replica, which has not been in sync yet.
+    pub fn is_new(&self, node: NodeId) -> bool {
+        self.emptied.contains(&node) && self.reassignment.as_ref().is_some_and(|it| it.adds(node))
     }
 
     pub fn clear_eligible(&mut self) {
@@ -88,11 +98,22 @@ impl MetadataImage {
         Some((topic, topic.partition(key.partition)?))
     }
 
-    /// The effective `min.insync.replicas`: at least 1, at most the number of replicas.
-    pub(crate) fn min_in_sync(&self, topic: &TopicImage, partition: &PartitionImage) -> usize {
+    /// The effective `min.insync.replicas`: at most the number of replicas, without those that are being added.
+    pub(crate) fn min_in_sync(&self, key: PartitionKey) -> usize {
+        let Some((topic, partition)) = self.partition(key) else {
+            return 1;
+        };
+        let replicas = self
+            .reassignment(key)
+            .map_or(&partition.replicas, |it| &it.original);
+        self.min_in_sync_of(topic, replicas.len())
+    }
+
+    /// The effective `min.insync.replicas` of a partition with so many replicas.
+    pub(crate) fn min_in_sync_of(&self, topic: &TopicImage, replicas: usize) -> usize {
         let configured = self.election_setting(topic, MIN_IN_SYNC, MIN_IN_SYNC);
         let configured: usize = configured.and_then(|text| text.parse().ok()).unwrap_or(1);
-        configured.min(partition.replicas.len()).max(1)
+        configured.min(replicas).max(1)
     }
 
     pub(crate) fn allows_unclean_election(&self, topic: &TopicImage) -> bool {
@@ -194,7 +215,7 @@ impl MetadataImage {
         let mut pruned = Vec::new();
         for (key, state) in states {
             let mut kept = match self.partition(*key) {
-                Some((topic, it)) if it.isr.len() < self.min_in_sync(topic, it) => continue,
+                Some((_, it)) if it.isr.len() < self.min_in_sync(*key) => continue,
                 Some(_) => OutOfSync::clone(state),
                 None => OutOfSync::default(),
             };

@@ -227,11 +227,8 @@ fn stored_entries_of_the_controller_keep_their_meaning() {
         topic_id: image.topic("t").unwrap().id,
         partition: 0,
     };
-    let (topic, partition) = image.partition(key).unwrap();
-    assert_eq!(
-        (partition.leader, image.min_in_sync(topic, partition)),
-        (NodeId(2), 2)
-    );
+    let (_, partition) = image.partition(key).unwrap();
+    assert_eq!((partition.leader, image.min_in_sync(key)), (NodeId(2), 2));
     assert_eq!(image.eligible_leaders(key), [NodeId(1)]);
     assert_eq!(image.registration(NodeId(1)).unwrap().epoch.0, 7);
 }

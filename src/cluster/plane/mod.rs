@@ -390,6 +390,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             session_timeout: cluster.is_clustered().then_some(cluster.session_timeout),
             leader_rebalance_interval: cluster.leader_rebalance_interval,
             election_defaults,
+            internal_topics: cluster.internal_topics,
             features: self.context.features,
         }
     }

@@ -45,7 +45,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["early.start.listeners", String, null, Any, High, ReadOnly, Inert(EARLY_START),
       "Listeners that open before the broker has started."],
     ["follower.replication.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium,
-      ClusterWide, Inert(THROTTLES),
+      ClusterWide, Effective,
       "The most that throttled replicas may fetch to this broker as follower, in bytes a \
        second."],
     ["initial.broker.registration.timeout.ms", Int, "60000", Any, Medium, ReadOnly, Inert(REGISTRATION),
@@ -56,7 +56,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       Effective,
       "How often leadership is checked for balance, in seconds."],
     ["leader.replication.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium,
-      ClusterWide, Inert(THROTTLES),
+      ClusterWide, Effective,
       "The most that throttled replicas may take from this broker as leader, in bytes a second."],
     ["metadata.log.dir", String, null, Any, High, ReadOnly, Inert(METADATA),
       "Where the metadata log lives."],

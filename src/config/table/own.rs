@@ -34,6 +34,9 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Memory for the state of idempotent and transactional producers on one core, in bytes; a producer \
        takes 384 for each partition that it writes to. When it is full, producers idle for an hour are \
        evicted, and new producers get the retriable KAFKA_STORAGE_ERROR."],
+    ["ringmain.reassignment.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium, ClusterWide, Effective,
+      "The most that a node sends, and the most that it receives, for replicas that a reassignment \
+       adds, in bytes per second. 0 pauses the copying."],
     ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), High, ReadOnly, Effective,
       "Size of each core's in-memory cache of recent records, in bytes."],
 };

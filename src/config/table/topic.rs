@@ -30,13 +30,13 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Maximum time until a record is synced to disk when `flush.messages` is above 1, in \
        milliseconds."],
     ["follower.replication.throttled.replicas", List, "", ThrottledReplicas, Medium, ClusterWide,
-      Inert(THROTTLES),
+      Effective,
       "Replicas whose fetching is throttled on the follower: `*` or a list of partition:broker."],
     ["index.interval.bytes", Int, "4096", AtLeast(0), Medium, ClusterWide, Effective,
       "Log bytes between offset index entries; smaller values speed up lookups and use more \
        memory."],
     ["leader.replication.throttled.replicas", List, "", ThrottledReplicas, Medium, ClusterWide,
-      Inert(THROTTLES),
+      Effective,
       "Replicas whose fetching is throttled on the leader: `*` or a list of partition:broker."],
     ["local.retention.bytes", Long, "-2", AtLeast(-2), Medium, ClusterWide, Inert(TIERED),
       "Size of the log kept locally once segments are in remote storage, in bytes; -2 takes \

@@ -107,7 +107,10 @@ impl<D: Disk> Partition<D> {
         else {
             return false;
         };
-        let Some(partition) = topic.partition(key.partition) else {
+        let Some(partition) = topic
+            .partition(key.partition)
+            .filter(|it| it.replicas.contains(&node))
+        else {
             return false;
         };
         let _lock = match partition.leader_epoch > self.leader_epoch() {
@@ -145,7 +148,7 @@ impl<D: Disk> Partition<D> {
             in_sync: partition.isr.iter().copied().collect(),
         };
         let mut state = self.state.borrow_mut();
-        state.set_min_in_sync(image.min_in_sync(topic, partition));
+        state.set_min_in_sync(image.min_in_sync(key));
         let mut moved = state.reassigned(assignment, TimestampMs::NONE);
         if let Role::Leader(leadership) = &mut replication.role {
             leadership.reassigned(&partition.replicas, partition.partition_epoch, now);

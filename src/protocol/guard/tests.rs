@@ -203,6 +203,11 @@ fn samples() -> Vec<(ApiKey, i16, Bytes)> {
             .encode(body, version)
             .unwrap();
     });
+    add(ApiKey::UnregisterBroker, &|version, body| {
+        UnregisterBrokerRequest::default()
+            .encode(body, version)
+            .unwrap();
+    });
     add(ApiKey::DescribeClientQuotas, &|version, body| {
         use kafka_protocol::messages::describe_client_quotas_request::*;
         let component = ComponentData::default()
@@ -366,6 +371,7 @@ impl RequestKind {
             ApiKey::AlterPartitionReassignments => {
                 AlterPartitionReassignmentsRequest::decode(body, version).is_ok()
             }
+            ApiKey::UnregisterBroker => UnregisterBrokerRequest::decode(body, version).is_ok(),
             ApiKey::ListPartitionReassignments => {
                 ListPartitionReassignmentsRequest::decode(body, version).is_ok()
             }

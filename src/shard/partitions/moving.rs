@@ -8,7 +8,7 @@ use crate::config::TopicConfig;
 use crate::partition::Partition;
 use crate::shard::messages::{PartitionKey, ShardCosts};
 use crate::shard::moves::Departed;
-use crate::storage::log_manager::moves_of;
+use crate::storage::log_manager::{Slot, moves_of};
 
 impl Partitions {
     /// Has the checkpoint say that the commit log may hold partitions that started on that shard. Resolves
@@ -44,8 +44,8 @@ impl Partitions {
         })
     }
 
-    /// Opens a partition that another shard has taken out; calls of this shard go to it from now on. One whose
-    /// topic was deleted meanwhile is deleted.
+    /// Opens a partition that another shard has taken out; calls of this shard go to it from now on. One that
+    /// was deleted or reassigned meanwhile is dropped.
     pub async fn adopt(&self, departed: Departed) {
         let Departed {
             key,
@@ -54,13 +54,13 @@ impl Partitions {
             parts,
         } = departed;
         let known = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
-        let is_gone = known.is_none();
+        let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
         let topic = known.unwrap_or(topic);
         let config = TopicConfig::from_overrides(&self.config().topic_defaults, &topic.overrides);
         let setup = self.setup(key, &topic, config, moves);
         let partition = Rc::new(Partition::of_parts(&self.0.storage, setup, parts));
         if is_gone {
-            self.retire(&partition, key).await;
+            self.drop_slot(key, Slot::Online(partition)).await;
             return;
         }
         self.0.logs.adopt(key, partition);

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use super::key_queue::KeyQueue;
 use super::messages::{Fetched, ITEMS_PER_MESSAGE_MAX, PositionUpdate, Purpose};
+use super::throttle::{self, Throttle};
 use super::{LogLimit, handshake};
 use crate::base::{LeaderEpoch, NodeId, TimestampMs};
 use crate::config::cluster::ClusterConfig;
@@ -43,6 +44,7 @@ struct Fetcher {
     followed: RefCell<HashMap<PartitionKey, Followed>>,
     due: KeyQueue,
     retries: RefCell<Timers<PartitionKey>>,
+    throttle: Throttle,
     truncations: Semaphore,
     stopped: Gate,
     failures: LogLimit,
@@ -65,6 +67,11 @@ impl FetcherHandle {
             followed: RefCell::default(),
             due: KeyQueue::new(),
             retries: RefCell::default(),
+            throttle: Throttle::new(
+                shard,
+                &throttle::FOLLOWER,
+                shard.partitions().config().node_id,
+            ),
             truncations: Semaphore::new(TRUNCATIONS_AT_A_TIME),
             stopped: Gate::closed(),
             failures: LogLimit::default(),
@@ -131,7 +138,7 @@ impl Fetcher {
             .await?;
         let (this, sending_socket) = (Rc::clone(self), Rc::clone(&socket));
         let sending = executor::spawn_local(async move {
-            let Err(_) = this.send(&sending_socket).await;
+            let Err(_) = or(this.send(&sending_socket), this.throttle.run()).await;
             sending_socket.shutdown();
         });
         let ended = self.receive(&socket).await;
@@ -203,8 +210,9 @@ impl Fetcher {
         let followed = all.get_mut(&key)?;
         partition.watch(&followed.waker);
         let position = partition.position()?;
-        let is_fetch =
-            followed.fetching != Some(position.leader_epoch) && !self.retries.borrow().runs(&key);
+        let is_fetch = followed.fetching != Some(position.leader_epoch)
+            && !self.retries.borrow().runs(&key)
+            && self.throttle.admits(key, &followed.waker);
         if is_fetch {
             followed.fetching = Some(position.leader_epoch);
         }
@@ -232,6 +240,7 @@ impl Fetcher {
                     .filter(|length| *length <= batches.len());
                 let length = length.ok_or(PeerError::Malformed("a response lacks its batches"))?;
                 let batches = batches.split_to(length);
+                self.throttle.record(fetched.key, fetched.batch_bytes);
                 let cuts = matches!(
                     fetched.response.outcome,
                     FetchOutcome::Diverged(_) | FetchOutcome::Reset { .. }

@@ -1,7 +1,7 @@
 //! Connections between brokers, core to core, on the shards' rings.
 //!
 //! Reading order: [`messages`], [`handshake`], [`fetcher`] (a follower core's connection to a leader node), [`session`]
-//! (its other end), [`requests`] (markers and transaction verification), [`upkeep`], [`status`].
+//! (its other end), [`throttle`], [`requests`] (markers and transaction verification), [`upkeep`], [`status`].
 //!
 //! Deliberately absent: decisions. They are in `partition`, where the simulation runs them.
 
@@ -12,6 +12,7 @@ pub(super) mod messages;
 mod requests;
 mod session;
 pub(super) mod status;
+mod throttle;
 mod upkeep;
 
 use std::cell::{Cell, RefCell};

@@ -11,6 +11,7 @@ use futures_lite::future::or;
 
 use super::key_queue::KeyQueue;
 use super::messages::{Fetched, MESSAGE_BYTES_MAX, PositionUpdate};
+use super::throttle::{self, Throttle};
 use crate::base::limits::FETCH_RESPONSE_BYTES_MAX;
 use crate::base::time::monotonic_now;
 use crate::io::disk::{Disk, Extent};
@@ -42,6 +43,7 @@ struct Session<'a> {
     call: Serve,
     parked: RefCell<HashMap<PartitionKey, Parked>>,
     due: KeyQueue,
+    throttle: Throttle,
     pinged: Gate,
 }
 
@@ -56,9 +58,14 @@ pub(super) async fn serve(
         call,
         parked: RefCell::default(),
         due: KeyQueue::new(),
+        throttle: Throttle::new(shard, &throttle::LEADER, call.from.node),
         pinged: Gate::closed(),
     };
-    or(session.receive(), session.respond()).await
+    or(
+        or(session.receive(), session.respond()),
+        session.throttle.run(),
+    )
+    .await
 }
 
 impl Session<'_> {
@@ -119,11 +126,13 @@ impl Session<'_> {
             let fetches: Vec<Parked> = keys
                 .iter()
                 .filter_map(|key| self.parked.borrow().get(key).cloned())
+                .filter(|fetch| self.throttle.admits(fetch.key, &fetch.waker))
                 .collect();
             let served = self.shard.fan_out(self.call, fetches.clone()).await.await;
             let (mut responses, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
             for (fetch, served) in fetches.into_iter().zip(served) {
                 let Some((response, extents)) = served else {
+                    self.throttle.record(fetch.key, 0);
                     continue;
                 };
                 // Each owner has read up to the whole limit.
@@ -140,6 +149,7 @@ impl Session<'_> {
                 }
                 parked.remove(&fetch.key);
                 let batch_bytes = extents.iter().map(Extent::len).sum();
+                self.throttle.record(fetch.key, batch_bytes);
                 responses.push(Fetched {
                     key: fetch.key,
                     response,

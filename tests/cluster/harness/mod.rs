@@ -2,6 +2,7 @@
 
 pub mod network;
 pub mod node;
+pub mod reassigning;
 pub mod replicas;
 pub mod requests;
 
@@ -159,6 +160,7 @@ impl Cluster {
         wait_for("a healthy cluster", || {
             self.nodes.iter().try_for_each(check)
         });
+        self.wait_reassigned();
     }
 
     /// A `ringmain` command against this cluster; `line` is split at spaces.

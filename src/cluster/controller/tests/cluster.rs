@@ -9,6 +9,7 @@ use crate::cluster::controller::registration::{BrokerIdentity, RegistrationReque
 use crate::cluster::controller::sessions::Heartbeat;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange, LogEnd, ReplicaReport};
 use crate::config::Endpoint;
+use crate::config::cluster::InternalTopics;
 use crate::storage::log_manager::PartitionKey;
 
 pub const KEY: PartitionKey = PartitionKey {
@@ -36,6 +37,11 @@ pub fn new_controller() -> Controller {
         session_timeout: Some(Duration::from_secs(3)),
         leader_rebalance_interval: Some(Duration::from_secs(300)),
         election_defaults: [("min.insync.replicas".into(), "2".into())].into(),
+        internal_topics: InternalTopics {
+            offsets_replicas: 3,
+            transactions_replicas: 3,
+            transactions_min_in_sync: 2,
+        },
         features: &[],
     })
 }

@@ -11,6 +11,7 @@ mod elections;
 mod features;
 mod partitions;
 mod placement;
+mod reassignments;
 mod topics;
 
 fn context() -> ControllerContext {

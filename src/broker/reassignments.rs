@@ -1,0 +1,186 @@
+//! AlterPartitionReassignments, ListPartitionReassignments and UnregisterBroker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use kafka_protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
+    UnregisterBrokerRequest, UnregisterBrokerResponse,
+};
+use tracing::{debug, info};
+
+use super::Broker;
+use super::errors::{ResponseError, controller_code, text};
+use super::replicas::{Refusal, find};
+use crate::base::NodeId;
+use crate::cluster::controller::reassign::{self, ReassignError, ReassignErrors, Reassignments};
+use crate::cluster::{ControllerError, ControllerErrorKind, MetadataImage};
+
+/// Without a quorum the image stays as it is, so that `kafka-topics.sh --describe` still works.
+async fn catch_up(broker: &Broker) {
+    if let Err(error) = broker.control.reassign(Reassignments::default()).await {
+        debug!(%error, "cannot confirm that the metadata is current");
+    }
+}
+
+pub(super) async fn alter(
+    broker: &Broker,
+    request: AlterPartitionReassignmentsRequest,
+) -> AlterPartitionReassignmentsResponse {
+    catch_up(broker).await;
+    let image = broker.image();
+    let result = broker.control.reassign(wanted(&image, &request)).await;
+    alter_response(&image, request, result)
+}
+
+/// Answers from the image alone, which is enough on a single node. If replicas would have to change, the answer is
+/// NOT_CONTROLLER.
+pub fn alter_partition_reassignments(
+    broker: &Broker,
+    request: AlterPartitionReassignmentsRequest,
+) -> AlterPartitionReassignmentsResponse {
+    let image = broker.image();
+    let (drafts, errors) = reassign::decide(&image, &wanted(&image, &request));
+    let result = match drafts.entries().is_empty() {
+        true => Ok(errors),
+        false => {
+            Err(ControllerErrorKind::NotController.with("The reassignment needs the controller."))
+        }
+    };
+    alter_response(&image, request, result)
+}
+
+fn wanted(image: &MetadataImage, request: &AlterPartitionReassignmentsRequest) -> Reassignments {
+    let targets = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().filter_map(|partition| {
+            let (key, _) = find(image, &topic.name, partition.partition_index).ok()?;
+            let replicas = partition.replicas.as_ref();
+            Some((
+                key,
+                replicas.map(|ids| ids.iter().map(|id| NodeId(id.0)).collect()),
+            ))
+        })
+    });
+    Reassignments {
+        targets: targets.collect(),
+        keeps_replication_factor: !request.allow_replication_factor_change,
+    }
+}
+
+fn alter_response(
+    image: &MetadataImage,
+    request: AlterPartitionReassignmentsRequest,
+    result: Result<ReassignErrors, ControllerError>,
+) -> AlterPartitionReassignmentsResponse {
+    let response = AlterPartitionReassignmentsResponse::default()
+        .with_allow_replication_factor_change(request.allow_replication_factor_change);
+    let errors = match result {
+        Ok(errors) => errors,
+        Err(error) => {
+            return response
+                .with_error_code(controller_code(&error).code())
+                .with_error_message(Some(text(&error.message)));
+        }
+    };
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let refusal = match find(image, &topic.name, partition.partition_index) {
+                Ok((key, _)) => errors.get(&key).map(refusal_of),
+                Err(unknown) => Some(unknown),
+            };
+            ReassignablePartitionResponse::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(refusal.as_ref().map_or(0, |(code, _)| code.code()))
+                .with_error_message(refusal.map(|(_, message)| text(&message)))
+        });
+        ReassignableTopicResponse::default()
+            .with_partitions(partitions.collect())
+            .with_name(topic.name)
+    });
+    response
+        .with_error_message(None)
+        .with_responses(topics.collect())
+}
+
+fn refusal_of(error: &ReassignError) -> Refusal {
+    let code = match error {
+        ReassignError::NotInProgress => ResponseError::NoReassignmentInProgress,
+        ReassignError::Refused(error) => controller_code(error),
+    };
+    (code, error.to_string())
+}
+
+pub(super) async fn list(
+    broker: &Broker,
+    request: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    // A reassignment that another node has just started would otherwise seem complete.
+    catch_up(broker).await;
+    let image = broker.image();
+    let wanted: Option<BTreeSet<_>> = request.topics.map(|topics| {
+        let keys = topics.iter().flat_map(|topic| {
+            topic
+                .partition_indexes
+                .iter()
+                .filter_map(|index| broker.key_by_name(&topic.name, *index))
+        });
+        keys.collect()
+    });
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for (key, reassignment) in image.reassignments() {
+        if wanted.as_ref().is_none_or(|it| it.contains(&key))
+            && let Some((topic, partition)) = image.partition(key)
+        {
+            let replicas_except = |nodes: &[NodeId]| {
+                partition
+                    .replicas
+                    .iter()
+                    .filter(|it| !nodes.contains(it))
+                    .map(|it| BrokerId(it.0))
+                    .collect()
+            };
+            topics.entry(&topic.name).or_default().push(
+                OngoingPartitionReassignment::default()
+                    .with_partition_index(key.partition)
+                    .with_replicas(replicas_except(&[]))
+                    .with_adding_replicas(replicas_except(&reassignment.original))
+                    .with_removing_replicas(replicas_except(&reassignment.target)),
+            );
+        }
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| {
+        OngoingTopicReassignment::default()
+            .with_name(TopicName(text(name)))
+            .with_partitions(partitions)
+    });
+    ListPartitionReassignmentsResponse::default()
+        .with_error_message(None)
+        .with_topics(topics.collect())
+}
+
+/// The answer of a single node, which has nowhere to move a replica.
+pub fn list_partition_reassignments(
+    _: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    ListPartitionReassignmentsResponse::default().with_error_message(None)
+}
+
+pub(super) async fn unregister_broker(
+    broker: &Broker,
+    request: UnregisterBrokerRequest,
+) -> UnregisterBrokerResponse {
+    let node = NodeId(request.broker_id.0);
+    let result = broker.control.unregister_broker(node).await;
+    let error = result
+        .inspect(|()| info!(%node, "broker unregistered"))
+        .err();
+    UnregisterBrokerResponse::default()
+        .with_error_code(error.as_ref().map_or(0, |it| controller_code(it).code()))
+        .with_error_message(error.map(|it| text(&it.message)))
+}

@@ -1,0 +1,93 @@
+//! How a reassignment changes a partition's replicas: new ones are added first, and old ones go when the new ones are
+//! in sync.
+
+use super::PartitionDraft;
+use crate::base::NodeId;
+use crate::cluster::image::{NO_LEADER, Reassignment};
+
+impl PartitionDraft {
+    /// The replicas from before any running reassignment.
+    pub fn original_replicas(&self) -> &[NodeId] {
+        self.out_of_sync
+            .reassignment
+            .as_ref()
+            .map_or(&self.partition.replicas, |it| &it.original)
+    }
+
+    /// Whether the replica has every committed record.
+    pub fn is_complete(&self, node: NodeId) -> bool {
+        self.partition.isr.contains(&node) || self.out_of_sync.eligible.contains(&node)
+    }
+
+    pub(super) fn min_in_sync(&self) -> usize {
+        self.configured_min_in_sync
+            .min(self.original_replicas().len())
+            .max(1)
+    }
+
+    /// Starts a reassignment, or gives the running one another target. Of the replicas that only its former target
+    /// had, the complete ones stay until the end.
+    pub fn reassign(&mut self, target: Vec<NodeId>) {
+        let original = self.original_replicas().to_vec();
+        let removing = self.partition.replicas.iter().filter(|node| {
+            !target.contains(node) && (original.contains(node) || self.is_complete(**node))
+        });
+        let replicas = target.iter().chain(removing).copied().collect();
+        self.out_of_sync.reassignment = Some(Reassignment { original, target });
+        self.set_replicas(replicas);
+        self.replica_change = Some("reassignment started");
+        self.finish_reassignment();
+    }
+
+    /// Does nothing while the target cannot do without the other replicas.
+    pub fn finish_reassignment(&mut self) {
+        let (partition, configured_min) = (&self.partition, self.configured_min_in_sync);
+        let is_ready = |it: &mut Reassignment| {
+            let in_sync = it.target.iter().filter(|node| partition.isr.contains(node));
+            let required = if it.target.len() == partition.replicas.len() {
+                0
+            } else if it.target.len() < it.original.len() {
+                it.target.len()
+            } else {
+                configured_min.min(it.target.len())
+            };
+            in_sync.count() >= required
+                && it
+                    .target
+                    .iter()
+                    .all(|node| !it.adds(*node) || partition.isr.contains(node))
+        };
+        if let Some(Reassignment { original, target }) =
+            self.out_of_sync.reassignment.take_if(is_ready)
+        {
+            self.replica_change = Some(if original == target {
+                "reassignment cancelled"
+            } else {
+                "reassignment completed"
+            });
+            self.set_replicas(target);
+        }
+    }
+
+    fn set_replicas(&mut self, replicas: Vec<NodeId>) {
+        let former = std::mem::replace(&mut self.partition.replicas, replicas);
+        let (replicas, state) = (&self.partition.replicas, &mut self.out_of_sync);
+        for nodes in [&mut state.crashed, &mut state.offline, &mut state.emptied] {
+            nodes.retain(|node| replicas.contains(node));
+        }
+        state
+            .emptied
+            .extend(replicas.iter().filter(|node| !former.contains(node)));
+        if former.iter().any(|node| !replicas.contains(node)) {
+            // A removed replica is deleted. If it is added again, its progress from before must not count.
+            self.set_leader(self.partition.leader);
+        }
+        let isr = self.partition.isr.clone();
+        self.set_isr(|node| isr.contains(&node));
+        if self.partition.leader == NO_LEADER
+            && let Some(&leader) = self.partition.isr.first()
+        {
+            self.elect(leader);
+        }
+    }
+}

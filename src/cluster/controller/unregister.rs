@@ -1,0 +1,40 @@
+//! UnregisterBroker: the cluster forgets a stopped broker.
+
+use super::draft::{Drafts, PartitionDraft, all_partitions};
+use super::{ControllerError, ControllerErrorKind};
+use crate::base::NodeId;
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::MetadataImage;
+
+pub(crate) fn decide(
+    image: &MetadataImage,
+    node: NodeId,
+) -> Result<Vec<MetadataEntry>, ControllerError> {
+    let refuse = |message| Err(ControllerErrorKind::InvalidRequest.with(message));
+    let broker = image.broker(node).ok_or_else(|| {
+        ControllerErrorKind::BrokerIdNotRegistered.with(format!("Broker {node} is not registered."))
+    })?;
+    if !broker.fenced {
+        return refuse(format!(
+            "Broker {node} is running. Empty it with `ringmain cluster decommission {node}` and stop it first."
+        ));
+    }
+    let mut drafts = Drafts::default();
+    for (key, topic, partition) in
+        all_partitions(image).filter(|(_, _, it)| it.replicas.contains(&node))
+    {
+        let mut draft = PartitionDraft::new(image, key, topic, partition);
+        if partition.isr.is_empty() || partition.isr.contains(&node) {
+            return refuse(format!(
+                "Broker {node} may have the last copy of {}-{}. Start a replica of that partition and move it off this broker, or delete the topic.",
+                topic.name, key.partition
+            ));
+        }
+        // Without the registration, nothing shows whether the next broker with this id has the same disk.
+        draft.disqualify(node);
+        drafts.insert(key, draft);
+    }
+    let mut entries = drafts.entries();
+    entries.push(MetadataEntry::BrokerUnregistered(node));
+    Ok(entries)
+}

@@ -1,0 +1,47 @@
+//! A partition whose replicas are being moved. Its replica list holds the target first, then those that will go.
+
+use serde::{Deserialize, Serialize};
+
+use super::{MetadataImage, TopicImage};
+use crate::base::NodeId;
+use crate::storage::log_manager::PartitionKey;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Reassignment {
+    /// What a cancellation returns to. A change of the target keeps it.
+    pub original: Vec<NodeId>,
+    pub target: Vec<NodeId>,
+}
+
+impl Reassignment {
+    pub fn adds(&self, node: NodeId) -> bool {
+        self.target.contains(&node) && !self.original.contains(&node)
+    }
+}
+
+impl MetadataImage {
+    pub(crate) fn reassignment(&self, key: PartitionKey) -> Option<&Reassignment> {
+        self.out_of_sync(key)?.reassignment.as_ref()
+    }
+
+    pub(crate) fn reassignments(&self) -> impl Iterator<Item = (PartitionKey, &Reassignment)> {
+        self.out_of_sync
+            .iter()
+            .filter_map(|(key, it)| Some((*key, it.reassignment.as_ref()?)))
+    }
+
+    /// Whether the partition exists and has no replica on `node`.
+    pub(crate) fn is_assigned_elsewhere(&self, key: PartitionKey, node: NodeId) -> bool {
+        self.partition(key)
+            .is_some_and(|(_, it)| !it.replicas.contains(&node))
+    }
+
+    /// The number of replicas of partition 0, once it has moved.
+    pub(crate) fn target_replication_factor(&self, topic: &TopicImage) -> usize {
+        match self.reassignment(topic.key(0)) {
+            Some(reassignment) => reassignment.target.len(),
+            None => topic.partitions.first().map_or(1, |it| it.replicas.len()),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Drops the replicas of deleted topics, and those that a reassignment took off this node.
+
+use std::rc::Rc;
+
+use tracing::warn;
+
+use super::Partitions;
+use crate::base::TopicId;
+use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use crate::cluster::MetadataImage;
+use crate::io::disk::Disk;
+use crate::io::executor;
+use crate::io::local::Semaphore;
+use crate::partition::Partition;
+use crate::shard::messages::{PartitionKey, ShardDisk};
+use crate::shard::sweep::stray_name;
+use crate::storage::log_manager::Slot;
+use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+
+impl Partitions {
+    pub(super) async fn drop_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
+        let keys = former.topics_gone_in(image).flat_map(|topic| topic.keys());
+        self.drop_all(keys.inspect(|key| {
+            self.0.router.routes().forget(*key);
+            self.0.logs.forget_unassigned(*key);
+        }))
+        .await;
+    }
+
+    /// Their routes stay, because a replica that returns must be opened by the core that dropped it.
+    pub(super) fn unassigned_since(
+        &self,
+        former: &MetadataImage,
+        image: &MetadataImage,
+    ) -> Vec<PartitionKey> {
+        let node = self.config().node_id;
+        let changed = image
+            .topics_changed_since(former)
+            .filter_map(|topic| Some((former.topic_by_id(topic.id)?, topic)));
+        changed
+            .flat_map(|(old, new)| old.keys().zip(&old.partitions).zip(&new.partitions))
+            .filter(|((_, old), new)| old.replicas.contains(&node) && !new.replicas.contains(&node))
+            .map(|((key, _), _)| key)
+            .collect()
+    }
+
+    pub(super) fn is_assigned_elsewhere(&self, key: PartitionKey) -> bool {
+        self.0
+            .image
+            .borrow()
+            .is_assigned_elsewhere(key, self.config().node_id)
+    }
+
+    /// Resolves when the folders' names are free; the files are removed in the background.
+    pub(super) async fn drop_all(&self, keys: impl IntoIterator<Item = PartitionKey>) {
+        let permits = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
+        let mut tasks = Vec::new();
+        for key in keys {
+            let deletion = self.0.logs.forget_departed(key);
+            tasks.extend(deletion.map(executor::spawn_local));
+            let Some(slot) = self.0.logs.remove(key) else {
+                continue; // another core's
+            };
+            // Parked fetches learn that the partition is gone by reading it again.
+            self.wake_all(key);
+            let (this, permit) = (self.clone(), permits.acquire(1).await);
+            tasks.push(executor::spawn_local(async move {
+                this.drop_slot(key, slot).await;
+                drop(permit);
+            }));
+        }
+        for task in tasks {
+            task.await;
+        }
+    }
+
+    pub(super) async fn drop_slot(&self, key: PartitionKey, slot: Slot<Rc<Partition<ShardDisk>>>) {
+        match &slot {
+            Slot::Online(partition) => self.retire(partition, key).await,
+            Slot::Offline(offline) => {
+                self.0.metrics.partition_not_offline(&offline.folder);
+                self.put_aside(&offline.folder, key.topic_id).await;
+            }
+        }
+        if self.exists(key) {
+            self.0.logs.remember_unassigned(key, &slot);
+        }
+    }
+
+    /// Frees the folder name of a partition that was offline. Its files stay: somebody may want to mend them.
+    async fn put_aside(&self, folder: &str, topic_id: TopicId) {
+        let data_dir = &self.config().data_dir;
+        let (dir, aside) = (data_dir.join(folder), data_dir.join(stray_name(folder)));
+        let disk = &self.0.storage.disk;
+        // The folder may be another topic's: that may be why the partition was offline.
+        let owner = disk.read_file(&dir.join(PARTITION_METADATA)).await;
+        let owner = owner.map(|text| decode_partition_metadata(&String::from_utf8_lossy(&text)));
+        let is_ours = match owner {
+            Ok(Ok(owner)) => owner == topic_id,
+            Ok(Err(_)) => true, // malformed: that may be why it was offline, too
+            Err(_) => false,
+        };
+        if !is_ours {
+            return;
+        }
+        let renamed = async {
+            disk.rename(&dir, &aside).await?;
+            disk.sync_dir(data_dir).await
+        };
+        match renamed.await {
+            Ok(()) => warn!(aside = %aside.display(),
+                "the folder of a deleted partition that was offline is put aside; remove it when it is not needed"),
+            Err(error) => warn!(%error, dir = %dir.display(),
+                "cannot put the folder of a deleted partition aside"),
+        }
+    }
+
+    /// Frees the partition's folder name, and has the files removed later.
+    async fn retire(&self, partition: &Partition<ShardDisk>, key: PartitionKey) {
+        match partition.retire().await {
+            Ok(dir) => self
+                .doomed()
+                .add_folder(dir, partition.file_delete_delay_ms()),
+            Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
+                "cannot remove the files of a deleted partition; the next start puts them aside"),
+        }
+    }
+}

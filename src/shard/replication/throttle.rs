@@ -1,0 +1,247 @@
+//! Limits the bytes per second that a node sends and receives for replicas outside the ISR.
+//!
+//! All cores share one [`Quota`] for each direction. Each connection has a [`Throttle`], which lets one throttled fetch
+//! through at a time, the lowest partition first, so that reassignments complete one after another.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+use std::time::Duration;
+
+use crate::base::NodeId;
+use crate::base::time::monotonic_now;
+use crate::io::executor;
+use crate::io::local::Notify;
+use crate::shard::core::Shard;
+use crate::shard::messages::PartitionKey;
+
+const REASSIGNMENT_RATE: &str = "ringmain.reassignment.throttled.rate";
+/// The longest wait for a response or for quota before the state is checked again. Unused quota lasts as long.
+const INTERVAL: Duration = Duration::from_millis(100);
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// Charged for a fetch until its size is known, so that the connections do not all start at once.
+const DEPOSIT_BYTES: f64 = 1_048_576.0;
+
+/// A process runs one node.
+pub(super) static LEADER: Quota = Quota::new(
+    "leader.replication.throttled.rate",
+    "leader.replication.throttled.replicas",
+);
+pub(super) static FOLLOWER: Quota = Quota::new(
+    "follower.replication.throttled.rate",
+    "follower.replication.throttled.replicas",
+);
+
+pub(super) struct Quota {
+    rate_setting: &'static str,
+    replicas_setting: &'static str,
+    bucket: Mutex<TokenBucket>,
+}
+
+impl Quota {
+    const fn new(rate_setting: &'static str, replicas_setting: &'static str) -> Self {
+        Self {
+            rate_setting,
+            replicas_setting,
+            bucket: Mutex::new(TokenBucket::EMPTY),
+        }
+    }
+
+    fn bucket(&self) -> MutexGuard<'_, TokenBucket> {
+        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Goes negative, because a response's size is known only afterwards.
+struct TokenBucket {
+    bytes: f64,
+    refilled_at: Duration,
+}
+
+impl TokenBucket {
+    const EMPTY: Self = Self {
+        bytes: 0.0,
+        refilled_at: Duration::ZERO,
+    };
+
+    /// Takes the deposit, or says when to try again.
+    fn take_deposit(&mut self, rate: f64, now: Duration) -> Result<(), Duration> {
+        let elapsed = now.saturating_sub(self.refilled_at);
+        self.refilled_at += elapsed;
+        self.bytes = (self.bytes + rate * elapsed.as_secs_f64()).min(rate * INTERVAL.as_secs_f64());
+        if self.bytes <= 0.0 {
+            let wait = Duration::try_from_secs_f64(-self.bytes / rate).unwrap_or(INTERVAL);
+            return Err(wait.clamp(PAUSE_MIN, INTERVAL));
+        }
+        self.bytes -= DEPOSIT_BYTES;
+        Ok(())
+    }
+}
+
+/// Returns the deposit when dropped.
+struct Deposit(&'static Quota);
+
+impl Drop for Deposit {
+    fn drop(&mut self) {
+        self.0.bucket().bytes += DEPOSIT_BYTES;
+    }
+}
+
+pub(super) struct Throttle {
+    shard: Rc<Shard>,
+    quota: &'static Quota,
+    follower: NodeId,
+    waiting: RefCell<BTreeMap<PartitionKey, Waker>>,
+    granted: Cell<Option<PartitionKey>>,
+    queued: Notify,
+    answered: Notify,
+}
+
+impl Throttle {
+    pub fn new(shard: &Rc<Shard>, quota: &'static Quota, follower: NodeId) -> Self {
+        Self {
+            shard: Rc::clone(shard),
+            quota,
+            follower,
+            waiting: RefCell::default(),
+            granted: Cell::new(None),
+            queued: Notify::new(),
+            answered: Notify::new(),
+        }
+    }
+
+    /// Whether the fetch may go ahead. If not, `waker` is woken when it should ask again.
+    pub fn admits(&self, key: PartitionKey, waker: &Waker) -> bool {
+        if self.granted.get() == Some(key) || !self.applies_to(key) {
+            return true;
+        }
+        self.waiting.borrow_mut().insert(key, waker.clone());
+        self.queued.notify_all();
+        false
+    }
+
+    /// To be called for each fetch that was admitted.
+    pub fn record(&self, key: PartitionKey, bytes: u64) {
+        let was_granted = self.granted.get() == Some(key);
+        if bytes > 0 && (was_granted || self.applies_to(key)) {
+            self.quota.bucket().bytes -= bytes as f64;
+        }
+        if was_granted {
+            self.granted.set(None);
+            self.answered.notify_all();
+        }
+    }
+
+    /// Lets the waiting fetches through as the quota allows.
+    pub async fn run<E>(&self) -> Result<Infallible, E> {
+        let mut checked_version = None;
+        loop {
+            let version = self.shard.image().version();
+            if checked_version.replace(version) != Some(version) {
+                let mut waiting = self.waiting.borrow_mut();
+                waiting
+                    .extract_if(.., |key, _| !self.applies_to(*key))
+                    .for_each(|(_, waker)| waker.wake());
+            }
+            if self.waiting.borrow().is_empty() {
+                self.queued.notified().await;
+                continue;
+            }
+            let rates =
+                [self.quota.rate_setting, REASSIGNMENT_RATE].map(|setting| self.rate(setting));
+            let rate = rates.into_iter().flatten().min().unwrap_or(u64::MAX);
+            let taken = self
+                .quota
+                .bucket()
+                .take_deposit(rate as f64, monotonic_now());
+            match taken {
+                Ok(()) => self.grant_next(Deposit(self.quota)).await,
+                Err(wait) => executor::sleep(wait).await,
+            }
+        }
+    }
+
+    async fn grant_next(&self, _deposit: Deposit) {
+        let Some((key, waker)) = self.waiting.borrow_mut().pop_first() else {
+            return;
+        };
+        self.granted.set(Some(key));
+        waker.wake();
+        // The leader parks a fetch for which it has nothing.
+        let _ = executor::timeout(INTERVAL, self.answered.notified()).await;
+    }
+
+    fn applies_to(&self, key: PartitionKey) -> bool {
+        let image = self.shard.image();
+        let Some((topic, _)) = image
+            .partition(key)
+            .filter(|(_, it)| !it.isr.contains(&self.follower))
+        else {
+            return false;
+        };
+        let is_added = image
+            .reassignment(key)
+            .is_some_and(|it| it.adds(self.follower));
+        let node = self.shard.partitions().config().node_id;
+        let replicas = topic.overrides.get(self.quota.replicas_setting);
+        (is_added && self.rate(REASSIGNMENT_RATE).is_some())
+            || replicas.is_some_and(|list| {
+                self.rate(self.quota.rate_setting).is_some() && is_listed(list, key.partition, node)
+            })
+    }
+
+    fn rate(&self, setting: &str) -> Option<u64> {
+        self.shard.partitions().config().throttled_rate(setting)
+    }
+}
+
+/// `list` is `*`, or pairs of partition and broker such as `0:1,0:2`.
+fn is_listed(list: &str, partition: i32, node: NodeId) -> bool {
+    list.split(',')
+        .map(str::trim)
+        .any(|item| match item.split_once(':') {
+            Some((index, broker)) => index.parse() == Ok(partition) && broker.parse() == Ok(node.0),
+            None => item == "*",
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bucket_keeps_its_rate_whatever_the_size_of_responses() {
+        for (rate, response) in [(0.0, 1e3), (1e4, 1e2), (1e6, 1e6), (1e6, 5e6), (1e9, 1e6)] {
+            let (mut bucket, mut now, mut sent) =
+                (TokenBucket::EMPTY, Duration::from_secs(1000), 0.0);
+            while now < Duration::from_secs(1100) {
+                match bucket.take_deposit(rate, now) {
+                    Ok(()) => {
+                        bucket.bytes += DEPOSIT_BYTES - response;
+                        sent += response;
+                    }
+                    Err(wait) => now += wait,
+                }
+            }
+            assert!(
+                (99.0 * rate..=106.0 * rate).contains(&sent),
+                "{sent} at {rate}"
+            );
+        }
+    }
+
+    #[test]
+    fn replicas_are_listed_by_partition_and_broker() {
+        for (list, expected) in [
+            ("*", true),
+            ("0:2, 1:2", true),
+            ("", false),
+            ("2:1,11:2,1:22", false),
+        ] {
+            assert_eq!(is_listed(list, 1, NodeId(2)), expected, "{list}");
+        }
+    }
+}
