@@ -96,10 +96,11 @@ impl World {
                 && it.high_watermark() == leader.log_end()
                 && it.log_start() >= leader.log_start()
         };
-        partition
-            .replicas
-            .iter()
-            .all(|node| partition.isr.contains(node) && replica(*node).is_some_and(is_level))
+        self.image().reassignment(key).is_none()
+            && partition
+                .replicas
+                .iter()
+                .all(|node| partition.isr.contains(node) && replica(*node).is_some_and(is_level))
     }
 
     fn compare_replicas(self: &Rc<Self>, key: PartitionKey) {

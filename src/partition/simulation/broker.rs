@@ -48,6 +48,8 @@ pub struct Broker {
     pub connections: Connections,
     pub cores: RefCell<Vec<Core>>,
     pub hosted: RefCell<BTreeMap<PartitionKey, Hosted>>,
+    /// A replica that returns is opened there.
+    pub dropped_by: RefCell<BTreeMap<PartitionKey, Core>>,
     lost: RefCell<Vec<PartitionKey>>,
     /// The last one that all replicas have followed.
     image: RefCell<MetadataImage>,
@@ -107,6 +109,7 @@ impl Broker {
             connections: Connections::default(),
             cores: RefCell::default(),
             hosted: RefCell::default(),
+            dropped_by: RefCell::default(),
             lost: RefCell::default(),
             image: RefCell::new(MetadataImage::empty("")),
             image_changed: Notify::new(),
@@ -150,6 +153,7 @@ impl Broker {
         let (world, data_dir) = (&self.world, Path::new(DATA_DIR));
         self.disk.create_dir_all(data_dir).await.unwrap();
         self.disk.sync_dir(Path::new("/")).await.unwrap();
+        self.sweep_unassigned(image).await;
         let shard_count = world.pick(&[1, 1, 2]);
         for shard in (0..shard_count).map(ShardId) {
             let mut found = Found::read_placed(&self.disk, data_dir, shard, shard_count, placement)
@@ -203,13 +207,13 @@ impl Broker {
 
     pub async fn apply(self: &Rc<Self>, image: &MetadataImage) {
         let _lock = self.placement_lock.acquire(1).await;
+        self.drop_unassigned(image).await;
         for key in self.unopened(image) {
-            self.open(
-                &self.cores()[usize::from(self.home_of(key).0)],
-                key,
-                &mut Found::default(),
-            )
-            .await;
+            let former = self.dropped_by.borrow_mut().remove(&key);
+            let core = former
+                .inspect(|_| self.world.trace.count(self.node, "replica returned"))
+                .unwrap_or_else(|| self.cores().remove(self.home_of(key).0.into()));
+            self.open(&core, key, &mut Found::default()).await;
         }
         if image
             .registration(self.node)
@@ -269,11 +273,12 @@ impl Broker {
     async fn open(self: &Rc<Self>, core: &Core, key: PartitionKey, found: &mut Found) {
         let (this, owner) = (Rc::clone(self), core.clone());
         let open = async move |checkpoint, logged| {
-            let setup = PartitionSetup {
+            let mut setup = PartitionSetup {
                 checkpoint,
                 logged,
                 ..this.setup(&owner, key, 0)
             };
+            setup.identity = owner.logs.prepare_assigned(key, &setup.dir).await.unwrap();
             if lost::detect(
                 &this.disk,
                 &setup.dir,

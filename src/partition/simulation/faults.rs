@@ -33,6 +33,8 @@ const FAULTS: &[Fault] = &[
     Injector::cut_links,
     Injector::hold_link,
     Injector::move_replicas,
+    Injector::reassign,
+    Injector::reassign,
     Injector::destroy_data,
     Injector::damage_derived_file,
 ];
@@ -247,6 +249,10 @@ impl Injector {
                 });
         }
         self.write_burst(key);
+    }
+
+    fn reassign(&mut self, key: PartitionKey, node: NodeId) {
+        self.world.reassign_randomly(node, key);
     }
 
     /// Once a run, and only where every committed record has a second copy: more is not promised.

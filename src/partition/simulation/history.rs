@@ -79,6 +79,14 @@ impl History {
         }
     }
 
+    /// A single replica keeps its epoch over a restart. What it lost then, no other replica has seen.
+    pub fn resume_epoch(&mut self, epoch: LeaderEpoch, leader: Incarnation, log_end: Offset) {
+        if self.leaders.insert(epoch, leader) != Some(leader) {
+            self.appended
+                .retain(|place, _| place.0 != epoch || place.1 < log_end);
+        }
+    }
+
     pub fn committed_end(&self) -> Offset {
         Offset(self.committed.len() as i64)
     }

@@ -52,6 +52,9 @@ impl World {
             );
             let mut history = self.history(key);
             if replica.is_leader() {
+                if self.was_single_replica(broker, key, observed.epoch) {
+                    history.resume_epoch(observed.epoch, broker.incarnation, observed.end);
+                }
                 let first = *history
                     .leaders
                     .entry(observed.epoch)
@@ -90,6 +93,19 @@ impl World {
             drop(history);
             self.check_electable(key);
         }
+    }
+
+    /// Whether the partition had no other replica in this epoch when the process registered.
+    fn was_single_replica(&self, broker: &Broker, key: PartitionKey, epoch: LeaderEpoch) -> bool {
+        let images = self.images.borrow();
+        let registered = images.values().find(|image| {
+            image
+                .registration(broker.node)
+                .is_some_and(|it| it.incarnation == broker.incarnation)
+        });
+        registered
+            .and_then(|image| partition_in(image, key))
+            .is_some_and(|it| it.leader_epoch == epoch && it.replicas == [broker.node])
     }
 
     /// Takes each image that a control plane hands out.
@@ -132,6 +148,7 @@ impl World {
                     image.eligible_leaders(key)
                 ),
             );
+            self.count_reassignment(node, &former, key);
             if let Some(change) = change_between(&former, image, key) {
                 self.trace.count(node, change);
             }

@@ -22,6 +22,7 @@ mod history;
 mod invariants;
 mod network;
 mod plan;
+mod reassigning;
 mod records;
 mod requests;
 mod scenarios;

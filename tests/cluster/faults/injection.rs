@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 
 use crate::harness::Cluster;
 use crate::harness::network::Network;
@@ -20,6 +21,10 @@ pub enum Fault {
     Stop,
     Pause,
     Wipe,
+    /// Every partition moves twice, and a node is killed during the second move.
+    Reassign,
+    /// Each node is stopped and started in turn.
+    RollingRestart,
     /// The largest minority loses the other nodes. Clients reach both sides, as in all cuts.
     Split,
     /// Packets are dropped in one direction.
@@ -30,7 +35,7 @@ pub enum Fault {
     Refuse,
 }
 
-pub const PROCESS_FAULTS: [Fault; 7] = [
+pub const PROCESS_FAULTS: [Fault; 9] = [
     Fault::Kill,
     Fault::KillController,
     Fault::KillMajority,
@@ -38,6 +43,8 @@ pub const PROCESS_FAULTS: [Fault; 7] = [
     Fault::Stop,
     Fault::Pause,
     Fault::Wipe,
+    Fault::Reassign,
+    Fault::RollingRestart,
 ];
 pub const NETWORK_FAULTS: [Fault; 4] = [
     Fault::Split,
@@ -83,6 +90,19 @@ impl Fault {
                 cluster[nodes[0]].kill();
                 cluster[nodes[0]].wipe();
             }
+            Self::Reassign => {
+                reassign_all(cluster, nodes, 2, random);
+                cluster.wait_reassigned();
+                reassign_all(cluster, nodes, 3, random);
+                cluster[nodes[0]].kill();
+            }
+            Self::RollingRestart => {
+                for id in nodes {
+                    cluster.wait_healthy();
+                    cluster[*id].stop();
+                    cluster[*id].start();
+                }
+            }
             Self::Split => {
                 let (minority, majority) = nodes.split_at(nodes.len() / 2);
                 filter(minority, majority, "drop");
@@ -114,5 +134,23 @@ impl Fault {
     pub fn duration(self, random: &mut StdRng) -> Duration {
         let is_silent = self == Self::Pause || NETWORK_FAULTS.contains(&self);
         Duration::from_millis(random.random_range(if is_silent { 1000..3000 } else { 0..800 }))
+    }
+}
+
+fn reassign_all(cluster: &Cluster, nodes: &[i32], replicas: usize, random: &mut StdRng) {
+    let (asked, mut nodes) = (&cluster[nodes[0]], nodes.to_vec());
+    asked.set_throttle(
+        "ringmain.reassignment.throttled.rate",
+        random.random_bool(0.5).then_some(20 << 20),
+    );
+    for topic in asked.metadata().topics {
+        let name = topic.name.unwrap();
+        for partition in topic.partitions {
+            nodes.shuffle(random);
+            assert_eq!(
+                asked.reassign(&name, partition.partition_index, Some(&nodes[..replicas])),
+                0
+            );
+        }
     }
 }
