@@ -221,6 +221,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             Event::Tick => {}
             Event::Message(message) => self.handle_message(message)?,
             Event::ConnectionRefused(address) => {
+                self.quorum.handle_connection_refused(&address);
                 if let Some(controller) = &mut self.controller {
                     controller
                         .state
@@ -374,12 +375,20 @@ impl<F: MetadataFiles> ControlPlane<F> {
             }
             self.controller = term.map(|term| ActiveController {
                 term,
-                state: Controller::new(self.controller_settings()),
+                state: self.new_controller(),
                 in_flight: None,
                 backoff_until: Duration::ZERO,
             });
         }
         Ok(())
+    }
+
+    fn new_controller(&self) -> Controller {
+        let mut controller = Controller::new(self.controller_settings());
+        for address in self.quorum.closed_listeners() {
+            controller.handle_connection_refused(self.image(), address);
+        }
+        controller
     }
 
     fn controller_settings(&self) -> ControllerSettings {

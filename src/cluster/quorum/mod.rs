@@ -2,11 +2,12 @@
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
 //! (first start and migration), this file, [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
-//! [`membership`] (learners and voters).
+//! [`membership`] (learners and voters), [`early_election`].
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
 pub(super) mod directory;
+mod early_election;
 pub(super) mod file;
 mod joining;
 mod log;
@@ -98,6 +99,8 @@ struct Peer {
     node: NodeId,
     address: Endpoint,
     heard_at: Duration,
+    /// When its port last refused a connection, if that was later.
+    refused_at: Option<Duration>,
 }
 
 pub(crate) struct Quorum<F: MetadataFiles> {
@@ -110,6 +113,7 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     now: Duration,
     next_tick: Duration,
     election_ticks: usize,
+    early_election: Option<early_election::EarlyElection>,
     /// The last entries from the leader could not be stored.
     is_disk_full: bool,
     /// The leader and term that were logged last, and when.
@@ -139,6 +143,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             now,
             next_tick: now,
             election_ticks: TICKS_PER_ELECTION,
+            early_election: None,
             is_disk_full: false,
             announced: (0, 0, now),
             peers: BTreeMap::new(),
@@ -174,7 +179,7 @@ impl<F: MetadataFiles> Quorum<F> {
             return;
         }
         let timeout = self.settings.cluster.election_timeout;
-        let period = timeout / TICKS_PER_ELECTION as u32;
+        let period = self.tick_period();
         self.next_tick = (self.next_tick + period).max(now + period / 2);
         if self.raft.raft.election_elapsed == 0 {
             self.election_ticks = self
@@ -193,7 +198,12 @@ impl<F: MetadataFiles> Quorum<F> {
         }) {
             self.raft.report_snapshot(id, SnapshotStatus::Failure);
         }
+        self.campaign_early();
         self.ask_to_join();
+    }
+
+    fn tick_period(&self) -> Duration {
+        self.settings.cluster.election_timeout / TICKS_PER_ELECTION as u32
     }
 
     /// Follow it with [`Quorum::poll`].
@@ -400,6 +410,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 node: from.node,
                 address: from.address.clone(),
                 heard_at: self.now,
+                refused_at: None,
             },
         );
     }

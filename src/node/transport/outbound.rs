@@ -9,7 +9,7 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
 
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
@@ -21,6 +21,7 @@ const PEERS_MAX: usize = 256;
 const QUEUED_FRAMES_MAX: usize = 1024;
 const QUEUED_BYTES_MAX: usize = BODY_BYTES_MAX + (1 << 20);
 
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
 const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
@@ -114,11 +115,13 @@ async fn deliver<M>(
                 {
                     let _ = events.send(PeerEvent::Refused(address.clone())).await;
                 }
+                // A process that is just ending resets one attempt. Only the next one tells that it is gone.
+                if !std::mem::replace(&mut has_failed, true) {
+                    sleep(FIRST_RETRY_DELAY).await;
+                    continue;
+                }
                 let cause = explain(&error);
-                // A process that is just ending resets one attempt, which would be misread.
-                if std::mem::replace(&mut has_failed, true)
-                    && logs.entry(cause.clone()).or_default().allows()
-                {
+                if logs.entry(cause.clone()).or_default().allows() {
                     has_warned = true;
                     warn!(
                         address = address.to_string(),

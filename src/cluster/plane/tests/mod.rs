@@ -4,7 +4,7 @@ use super::*;
 use crate::base::TopicId;
 use crate::cluster::controller::{NewTopic, TopicSelector};
 use crate::cluster::{Command, Reply};
-use network::Network;
+use network::{Network, address};
 
 mod network;
 
@@ -150,6 +150,33 @@ fn a_killed_node_fails_over_before_its_session_expires() {
             leaders(it.image(3)) == [3 - killed, 3].into() && !answer.is_empty()
         });
         assert!(is_created(answer.recv().unwrap()));
+    }
+}
+
+#[test]
+fn a_dead_controller_is_replaced_without_an_election_timeout() {
+    for (first, second) in [(2, 3), (3, 2)] {
+        let mut network = with_topic();
+        network.pass_ms(100);
+        network.nodes.remove(&1);
+        for id in [first, second] {
+            network.pass_ms(20);
+            network.handle(id, Event::ConnectionRefused(address(1)));
+        }
+        network.within_ms(200, |it| leaders(it.image(3)) == [2, 3].into());
+    }
+}
+
+#[test]
+fn refusals_that_only_one_voter_gets_start_no_election() {
+    for id in [2, 3] {
+        let mut network = with_topic();
+        let before = network.node(1).plane.status().quorum;
+        for _ in 0..200 {
+            network.handle(id, Event::ConnectionRefused(address(1)));
+            network.pass_ms(10);
+        }
+        assert_eq!(network.node(1).plane.status().quorum, before);
     }
 }
 

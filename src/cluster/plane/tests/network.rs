@@ -35,7 +35,7 @@ pub struct Network {
     messages: Vec<(i32, Endpoint, Vec<u8>)>,
 }
 
-fn address(node: i32) -> Endpoint {
+pub fn address(node: i32) -> Endpoint {
     Endpoint {
         host: "node".into(),
         port: node as u16,
