@@ -7,6 +7,8 @@
 //! refused and the second accepted, the first is lost or reordered. So retriable refusals are remembered, and later
 //! batches wait for the refused one.
 
+mod gaps;
+
 use std::collections::HashMap;
 
 use super::messages::PartitionKey;
@@ -42,11 +44,13 @@ pub(super) struct Admission {
     /// When a refusal last found no room in `refusals`.
     overflowed_at: Option<TimestampMs>,
     refused_count: u64,
+    pub gaps: gaps::SequenceGaps,
 }
 
 impl Admission {
     /// Sets the true count, which expiry, deletions and moves change, and drops old refusals.
     pub fn update(&mut self, count: usize, budget_bytes: usize, now: TimestampMs) {
+        self.gaps.expire(now);
         self.count = count;
         self.count_max = budget_bytes / PRODUCER_STATE_BYTES;
         let is_recent = |at: &TimestampMs| now.0.saturating_sub(at.0) < REFUSAL_KEPT_MS;
@@ -113,12 +117,9 @@ impl Admission {
 
     /// Remembers the batch if its producer will send it again.
     pub fn refused(&mut self, batch: FirstBatch, error: &PartitionError, now: TimestampMs) {
-        use PartitionError::{NotEnoughReplicas, NotHere, NotLeader, Storage, Unverified};
         let known = self.refusal_of(batch);
-        if !matches!(
-            error,
-            Storage(_) | Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
-        ) || known.is_some_and(|known| precedes(known.sequence, batch.sequence))
+        if !is_retriable(error)
+            || known.is_some_and(|known| precedes(known.sequence, batch.sequence))
         {
             return;
         }
@@ -145,6 +146,14 @@ impl Admission {
         let reason = "no memory for another producer's state; reuse producers, or raise ringmain.producer.state.bytes";
         PartitionError::Storage(reason.to_owned())
     }
+}
+
+fn is_retriable(error: &PartitionError) -> bool {
+    use PartitionError::{NotEnoughReplicas, NotHere, NotLeader, Storage, Unverified};
+    matches!(
+        error,
+        Storage(_) | Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
+    )
 }
 
 #[cfg(test)]

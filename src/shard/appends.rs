@@ -178,7 +178,13 @@ impl Shard {
                 .admission()
                 .refused(first, &error, TimestampMs::now());
         }
-        error
+        if self.image().brokers().len() < 2 {
+            return error;
+        }
+        self.partitions()
+            .admission()
+            .gaps
+            .answer(key, header, error, TimestampMs::now())
     }
 
     fn enqueue(
@@ -240,13 +246,16 @@ impl Shard {
         short_permit: Permit,
         long: &Semaphore,
     ) -> Appended {
+        let partition = self
+            .writable(item.key, item.requires_all)
+            .map_err(|error| self.refuse(&item, error))?;
         let ProduceItem {
             key,
             records,
             produce_version,
             requires_all,
         } = item;
-        let partition = self.writable(key, requires_all)?;
+
         let mut ingest = partition.ingest(produce_version, TimestampMs::now());
         if BatchHeader::parse(&records).is_ok_and(|header| partition.is_retry(&header)) {
             // It is not stored again, and recompression may be what made the first attempt time out.
@@ -296,8 +305,9 @@ impl Shard {
         ingested: Ingested,
         now: TimestampMs,
     ) -> Appended {
-        let produced = match first_batch(key, Some(&partition), &ingested.valid.header) {
-            None => partition.append_ingested(ingested, now)?,
+        let header = ingested.valid.header;
+        let produced = match first_batch(key, Some(&partition), &header) {
+            None => partition.append_ingested(ingested, now),
             Some(first) => {
                 let admission = || self.partitions().admission();
                 let mut checked = admission().check(first);
@@ -307,9 +317,9 @@ impl Shard {
                 checked
                     .and_then(|()| partition.append_ingested(ingested, now))
                     .inspect(|_| admission().admitted(first))
-                    .inspect_err(|error| admission().refused(first, error, now))?
             }
         };
+        let produced = produced.map_err(|error| self.refuse_batch(key, &header, error))?;
         partition.count_cost(produced.bytes);
         self.metrics()
             .count_append(produced.record_count, produced.bytes);

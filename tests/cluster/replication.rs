@@ -223,3 +223,30 @@ fn a_replica_whose_directory_was_removed_is_copied_again() {
     assert!(!directory.join("lost").exists());
     cluster.stop_and_compare(&[]);
 }
+
+#[test]
+fn a_batch_behind_a_refused_one_gets_the_same_error() {
+    let send = |cluster: &Cluster, producer, sequence| {
+        let request = calls::produce_request(
+            "t",
+            0,
+            -1,
+            Batch::of(&["v"]).producer(producer, 0, sequence).build(),
+        );
+        cluster[1].wire().call(PRODUCE_BY_NAME, &request).responses[0].partition_responses[0]
+            .error_code
+    };
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2], &[]);
+    assert_eq!([send(&cluster, 7, 0), send(&cluster, 8, 0)], [0, 0]);
+    cluster[2].stop();
+    cluster.wait_state("t", 1, &[1]);
+    assert_eq!(send(&cluster, 7, 1), code::NOT_ENOUGH_REPLICAS);
+    cluster.revive();
+    cluster.wait_state("t", 1, &[1, 2]);
+    assert_eq!(
+        [2, 1, 2].map(|it| send(&cluster, 7, it)),
+        [code::NOT_ENOUGH_REPLICAS, 0, 0]
+    );
+    assert_eq!(send(&cluster, 8, 2), code::OUT_OF_ORDER_SEQUENCE_NUMBER);
+}

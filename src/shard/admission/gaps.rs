@@ -1,0 +1,65 @@
+//! A batch that follows a refused one gets the same retriable error, not OUT_OF_ORDER_SEQUENCE_NUMBER.
+//!
+//! That error makes librdkafka raise its producer epoch and resend the unacknowledged batches of all partitions. During
+//! a failover some of those are stored already, and would be duplicated.
+
+use std::collections::HashMap;
+
+use super::{REFUSAL_KEPT_MS, is_retriable};
+use crate::base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
+use crate::base::{ProducerSession, TimestampMs};
+use crate::partition::PartitionError;
+use crate::partition::producers::verification::precedes;
+use crate::protocol::batch::BatchHeader;
+use crate::shard::messages::PartitionKey;
+
+/// Refusals that find it full are not remembered.
+#[derive(Default)]
+pub(in crate::shard) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
+
+struct Gap {
+    /// The lowest that was refused.
+    sequence: i32,
+    error: PartitionError,
+    at: TimestampMs,
+}
+
+impl SequenceGaps {
+    /// What to answer for a batch that was refused with `error`.
+    pub fn answer(
+        &mut self,
+        key: PartitionKey,
+        header: &BatchHeader,
+        error: PartitionError,
+        now: TimestampMs,
+    ) -> PartitionError {
+        let id = (key, header.producer());
+        let earlier = self
+            .0
+            .get(&id)
+            .filter(|gap| precedes(gap.sequence, header.base_sequence));
+        if let (PartitionError::OutOfOrderSequence { .. }, Some(gap)) = (&error, earlier) {
+            return gap.error.clone();
+        }
+        if header.has_producer()
+            && is_retriable(&error)
+            && self.0.len() < REFUSED_PRODUCERS_PER_CORE_MAX
+        {
+            let sequence = earlier.map_or(header.base_sequence, |gap| gap.sequence);
+            self.0.insert(
+                id,
+                Gap {
+                    sequence,
+                    error: error.clone(),
+                    at: now,
+                },
+            );
+        }
+        error
+    }
+
+    pub(super) fn expire(&mut self, now: TimestampMs) {
+        self.0
+            .retain(|_, gap| now.0.saturating_sub(gap.at.0) < REFUSAL_KEPT_MS);
+    }
+}
