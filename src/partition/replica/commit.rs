@@ -81,7 +81,7 @@ impl<D: Disk> Partition<D> {
             self.while_leading(wait.leader_epoch, self.log.flush_through(end))
                 .await?;
         }
-        if self.is_sole_replica() {
+        if self.is_sole_replica() && self.check_leadership(wait.leader_epoch).is_ok() {
             return Ok(());
         }
         self.replication

@@ -20,6 +20,7 @@ mod faults;
 mod fetching;
 mod history;
 mod invariants;
+mod lost_epochs;
 mod network;
 mod plan;
 mod reassigning;

@@ -120,20 +120,6 @@ fn cluster_seeds_keep_the_invariants() {
     }
 }
 
-/// In these, an eligible replica has an empty log and a damaged epoch file.
-#[test]
-fn an_empty_replica_that_lost_its_epochs_keeps_its_offset() {
-    for seed in [1083, 8330] {
-        run(Plan::random(seed));
-    }
-}
-
-/// The leader has a compacted log and a damaged epoch file, and a follower's log ends in a gap.
-#[test]
-fn a_follower_whose_epoch_the_leader_lost_is_reset() {
-    run(Plan::random(8849));
-}
-
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {
