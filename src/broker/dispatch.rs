@@ -15,7 +15,7 @@ use tracing::{error, warn};
 
 use super::{
     Broker, committed, configs, consumers, features, fetch, groups, log_dirs, markers, members,
-    metadata, offsets, produce, producer_ids, quotas, reassignments, replicas, topics,
+    metadata, offsets, produce, producer_ids, quorum, quotas, reassignments, replicas, topics,
     transactional_offsets, transactions,
 };
 use crate::base::limits::NAMED_TIMES_MAX;
@@ -348,6 +348,15 @@ impl BrokerService {
             ApiKey::UpdateFeatures => {
                 let asked = request.decode()?;
                 request.encode(&features::update_features(broker, version, asked).await)
+            }
+            ApiKey::DescribeQuorum => {
+                request.encode(&quorum::describe_quorum(broker, version, request.decode()?).await)
+            }
+            ApiKey::AddRaftVoter => {
+                request.encode(&quorum::add_voter(broker, request.decode()?).await)
+            }
+            ApiKey::RemoveRaftVoter => {
+                request.encode(&quorum::remove_voter(broker, request.decode()?).await)
             }
             ApiKey::ListConfigResources => {
                 let asked = request.decode()?;

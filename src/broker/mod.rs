@@ -25,6 +25,7 @@ pub mod metadata;
 pub mod offsets;
 pub mod produce;
 pub mod producer_ids;
+mod quorum;
 pub mod quotas;
 mod reassignments;
 mod redirects;

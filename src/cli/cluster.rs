@@ -16,6 +16,7 @@ use replication::Replication;
 mod cores;
 mod dev;
 mod replication;
+mod voters;
 
 /// Where a broker of ours has its admin HTTP unless told otherwise.
 const ADMIN_PORT: u16 = 9644;
@@ -35,6 +36,10 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     Status(StatusArgs),
     Dev(dev::DevArgs),
+    /// Make a running node a voter of the metadata quorum.
+    AddVoter(voters::VoterArgs),
+    /// Remove a voter from the metadata quorum. It keeps running as a broker.
+    RemoveVoter(voters::VoterArgs),
 }
 
 /// Show brokers, the quorum, unavailable partitions with the cause, and load per core.
@@ -67,6 +72,8 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.command {
         ClusterCommand::Status(args) => status(&args),
         ClusterCommand::Dev(args) => dev::run(&args),
+        ClusterCommand::AddVoter(args) => voters::set_voter(&args, true),
+        ClusterCommand::RemoveVoter(args) => voters::set_voter(&args, false),
     }
 }
 

@@ -162,7 +162,7 @@ impl Cluster {
     }
 
     /// Learns the other brokers while `home` can still name them.
-    pub(super) fn discover(&mut self) -> Result<(), ClientError> {
+    pub(crate) fn discover(&mut self) -> Result<(), ClientError> {
         if self.known.is_empty() {
             self.metadata(Some(&[]))?;
         }

@@ -24,6 +24,7 @@ pub mod metadata;
 pub mod partitioner;
 pub mod produced;
 pub mod producer;
+pub(crate) mod quorum;
 pub mod topics;
 pub mod transactions;
 

@@ -21,6 +21,7 @@ use super::controller::{
     PartitionGrowthResult, ProducerIdBlock, Reply, TopicSelector,
 };
 use super::image::{BrokerImage, MetadataImage};
+use super::quorum::{QuorumDescription, QuorumRequest};
 use super::store::{MetadataStore, StoreError};
 use crate::base::NodeId;
 use crate::io::ring::across_threads;
@@ -110,6 +111,11 @@ impl ControlHandle {
         across_threads(answer.recv_async())
             .await
             .map_err(|_| stopping())?
+    }
+
+    /// Resolves with the leader's view after the request. A change is committed by then.
+    pub(crate) async fn ask_quorum(&self, request: QuorumRequest) -> Answer<QuorumDescription> {
+        self.call(|reply| Request::Quorum(request, reply)).await
     }
 
     pub async fn register_broker(&self, broker: BrokerImage) -> Result<(), ControllerError> {

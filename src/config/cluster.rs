@@ -31,7 +31,7 @@ const TIMER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// All of it is fixed at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterConfig {
-    /// In the configured order; empty on a single node.
+    /// In the configured order; empty on a single node. Once a cluster has formed, its log decides who votes.
     pub voters: Vec<(NodeId, Endpoint)>,
     /// `None` on a single node.
     pub controller_listener: Option<ControllerListener>,
@@ -166,6 +166,12 @@ fn voters(settings: &BrokerSettings) -> Result<Vec<(NodeId, Endpoint)>, Problem>
     Ok(voters)
 }
 
+/// As a value of `controller.quorum.voters`.
+pub(crate) fn format_voters(voters: &[(NodeId, Endpoint)]) -> String {
+    let entries = voters.iter().map(|(id, address)| format!("{id}@{address}"));
+    entries.collect::<Vec<_>>().join(",")
+}
+
 fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
     let (id, address) = entry.split_once('@')?;
     let id = id.parse().ok().filter(|id| *id >= 0)?;
@@ -174,15 +180,12 @@ fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
 
 fn check_role(settings: &BrokerSettings, node: NodeId, is_listed: bool) -> Result<(), Problem> {
     let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
-    let sentence = match (roles.iter().any(|role| role == "controller"), is_listed) {
-        (true, false) => format!(
-            "does not name this node ({node}); correct `node.id`, or set `{ROLES}` to `broker` to join without a vote"
-        ),
-        (false, true) => format!(
-            "names this node ({node}), but `{ROLES}` has no `controller`; add that role, or choose another `node.id`"
-        ),
-        _ => return Ok(()),
-    };
+    if !is_listed || roles.iter().any(|role| role == "controller") {
+        return Ok(());
+    }
+    let sentence = format!(
+        "names this node ({node}), but `{ROLES}` has no `controller`; add that role, or choose another `node.id`"
+    );
     Err(Problem::unusable(VOTERS, sentence))
 }
 

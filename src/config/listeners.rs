@@ -75,14 +75,28 @@ pub(super) fn client_listeners(settings: &BrokerSettings) -> Result<Vec<ClientLi
     bound.into_iter().map(with_advertised).collect()
 }
 
+impl super::BrokerConfig {
+    pub(crate) fn controller_listener_name(&self) -> Option<String> {
+        controller_listener_name(&self.settings)
+    }
+}
+
+fn controller_listener_name(settings: &BrokerSettings) -> Option<String> {
+    let names = text(settings, "controller.listener.names");
+    names
+        .split(',')
+        .map(str::trim)
+        .find(|it| !it.is_empty())
+        .map(str::to_ascii_uppercase)
+}
+
 /// The first listener of `controller.listener.names`. `listed` is this node's address in the voter list.
 pub(super) fn controller_listener(
     settings: &BrokerSettings,
     listed: Option<&Endpoint>,
 ) -> Result<ControllerListener, Problem> {
     let key = "controller.listener.names";
-    let names = text(settings, key).to_ascii_uppercase();
-    let Some(name) = names.split(',').map(str::trim).find(|it| !it.is_empty()) else {
+    let Some(name) = &controller_listener_name(settings) else {
         let sentence = "is required in a cluster; set it to CONTROLLER and add CONTROLLER://HOST:PORT to `listeners`";
         return Err(Problem::unusable(key, sentence));
     };
@@ -90,7 +104,7 @@ pub(super) fn controller_listener(
     let address_in = |key| -> Result<_, Problem> {
         let found = entries(settings, key)?
             .into_iter()
-            .find(|it| it.name == name);
+            .find(|it| it.name == *name);
         Ok(found.map(|listener| listener.endpoint))
     };
     let Some(bind) = address_in(LISTENERS)? else {

@@ -440,6 +440,30 @@ const SCHEMAS: &[Schema] = &[
         ],
     },
     Schema {
+        key: ApiKey::DescribeQuorum,
+        flexible_from: 0,
+        fields: &[all(Shape::Array(&[
+            all(TEXT),
+            all(Shape::Array(&[all(INT32)])),
+        ]))],
+    },
+    Schema {
+        key: ApiKey::AddRaftVoter,
+        flexible_from: 0,
+        fields: &[
+            all(TEXT),
+            all(INT32),
+            all(INT32),
+            all(UUID),
+            all(Shape::Array(&[all(TEXT), all(TEXT), all(INT16)])),
+        ],
+    },
+    Schema {
+        key: ApiKey::RemoveRaftVoter,
+        flexible_from: 0,
+        fields: &[all(TEXT), all(INT32), all(UUID)],
+    },
+    Schema {
         key: ApiKey::UpdateFeatures,
         flexible_from: 0,
         fields: &[

@@ -49,3 +49,6 @@ pub fn decode<T: Decodable>(api_key: i16, version: i16, body: Bytes) -> Result<T
     let mut body = utf8::LossyBody { body, replacements };
     T::decode(&mut body, version).map_err(|error| DecodeError::Malformed(error.to_string()))
 }
+
+/// Kafka's name for the metadata log, which no topic may have.
+pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -71,6 +71,7 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::ListPartitionReassignments, 0, 0),
     range(ApiKey::OffsetDelete, 0, 0),
     range(ApiKey::DescribeClientQuotas, 0, 1),
+    range(ApiKey::DescribeQuorum, 0, 2),
     range(ApiKey::UpdateFeatures, 0, 2),
     range(ApiKey::DescribeCluster, 0, 2),
     range(ApiKey::DescribeProducers, 0, 0),
@@ -81,6 +82,8 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::ConsumerGroupDescribe, 0, 1),
     range(ApiKey::ListConfigResources, 0, 1),
     range(ApiKey::DescribeTopicPartitions, 0, 0),
+    range(ApiKey::AddRaftVoter, 0, 0),
+    range(ApiKey::RemoveRaftVoter, 0, 0),
 ];
 
 /// A feature of the whole cluster (KIP-584): levels from 0, which is "off", to `max`. A cluster begins

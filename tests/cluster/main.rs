@@ -18,3 +18,4 @@ mod harness;
 mod reassignments;
 mod replication;
 mod startup;
+mod voters;

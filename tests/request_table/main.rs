@@ -23,6 +23,7 @@ mod frames;
 mod group_configs;
 mod groups;
 mod patterns;
+mod quorum;
 mod records;
 mod table;
 mod topics;
@@ -46,6 +47,7 @@ fn requests_are_answered_as_by_kafka() {
     configs::ask(&mut table);
     records::ask(&mut table);
     cluster::ask(&mut table);
+    quorum::ask(&mut table);
     groups::ask(&mut table);
     consumers::ask(&mut table);
     transactions::ask(&mut table);

@@ -176,6 +176,10 @@ impl Table {
         let mut poor = Vec::new();
         for api in versions::APIS {
             let (name, served) = served(api.key as i16);
+            // These need a second node; tests/cluster has their successes.
+            if name.ends_with("RaftVoter") {
+                continue;
+            }
             for version in served {
                 let rows = self.answers.0.get(&name).into_iter().flatten();
                 let mut answers = rows.filter_map(|(_, answers)| answers.get(&version));

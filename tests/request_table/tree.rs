@@ -248,7 +248,7 @@ fn text(field: &str, text: &str) -> Value {
 }
 
 /// Calls `change` for each field of the tree, the outer ones first.
-fn change_fields(tree: &mut Value, change: &impl Fn(&str, &mut Value)) {
+pub fn change_fields(tree: &mut Value, change: &impl Fn(&str, &mut Value)) {
     if let Value::Object(fields) = tree {
         for (field, value) in fields {
             change(field, value);

@@ -13,6 +13,7 @@ use crate::cluster::controller::{
 };
 use crate::cluster::entries::{MetadataEntry, encode_entries};
 use crate::cluster::image::MetadataImage;
+use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
 use crate::cluster::records::MetadataRecord;
 use crate::cluster::store::BATCH_BYTES_MAX;
 use crate::storage::log_manager::PartitionKey;
@@ -26,6 +27,8 @@ pub(crate) enum Request {
     Command(Command, flume::Sender<Answer>),
     Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
     Unregister(NodeId, flume::Sender<Answer<()>>),
+    /// The control plane passes it to the quorum's leader.
+    Quorum(QuorumRequest, flume::Sender<Answer<QuorumDescription>>),
     AlterGroupConfigs {
         edits: GroupEdits,
         validate_only: bool,
@@ -41,6 +44,7 @@ pub(crate) enum Request {
 impl Request {
     pub(crate) fn refuse(&self, error: ControllerError) {
         match self {
+            Self::Quorum(_, reply) => drop(reply.try_send(Err(error))),
             Self::Command(_, reply) => drop(reply.try_send(Err(error))),
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
@@ -94,6 +98,10 @@ impl Batch {
     /// Decides a request on the image that those before it have made.
     pub fn decide(&mut self, request: &Request, context: &mut ControllerContext) {
         let answer = match request {
+            Request::Quorum(_, reply) => respond(
+                reply,
+                Err(ControllerErrorKind::InvalidRequest.with("This metadata store has no quorum.")),
+            ),
             Request::Command(command, reply) => {
                 let answer = decide(&self.image, command.clone(), context).and_then(
                     |Decision { records, reply }| {

@@ -5,15 +5,13 @@ use std::sync::Arc;
 
 use crate::base::limits::TOPIC_NAME_CHARS_MAX;
 use crate::base::{NodeId, TopicId};
+use crate::protocol::METADATA_TOPIC;
 
 use super::super::image::{MetadataImage, Overrides, PartitionImage};
 use super::super::records::MetadataRecord;
 use super::assign::{Placer, place_as_told};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::{ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates};
-
-/// The name that Kafka keeps for the quorum's own log.
-const CLUSTER_METADATA_TOPIC_NAME: &str = "__cluster_metadata";
 
 /// A topic as a client asks for it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -162,7 +160,7 @@ fn create_topic(
     placer: &mut Placer,
     context: &mut ControllerContext,
 ) -> Result<(CreatedTopic, MetadataRecord), ControllerError> {
-    if topic.name == CLUSTER_METADATA_TOPIC_NAME {
+    if topic.name == METADATA_TOPIC {
         return Err(ControllerErrorKind::InvalidRequest
             .with(format!("Nobody may create the topic '{}'.", topic.name)));
     }

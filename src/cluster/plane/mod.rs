@@ -25,6 +25,7 @@ mod commands;
 mod lifecycle;
 mod message;
 mod publisher;
+mod quorum_calls;
 mod readiness;
 mod shutdown;
 
@@ -34,6 +35,7 @@ use lifecycle::Lifecycle;
 use message::BrokerMessage;
 pub(crate) use message::Message;
 use publisher::Publisher;
+use quorum_calls::QuorumCalls;
 use readiness::Readiness;
 use shutdown::Shutdown;
 
@@ -109,6 +111,7 @@ pub(crate) struct ControlPlane<F: MetadataFiles> {
     /// `None` until the shards have started.
     broker: Option<LocalBroker>,
     commands: Commands,
+    quorum_calls: QuorumCalls,
     readiness: Readiness,
     shutdown: Option<Shutdown>,
     /// The listeners that have refused a connection since the shutdown began.
@@ -149,6 +152,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             controller: None,
             broker: None,
             commands: Commands::default(),
+            quorum_calls: QuorumCalls::default(),
             readiness: Readiness::default(),
             shutdown: None,
             stopped_peers: BTreeSet::new(),
@@ -171,11 +175,14 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     /// Like [`Event::Request`], but decided with the next event, so that several requests can share one flush.
     pub fn queue_request(&mut self, request: Request) {
-        self.commands.push(request);
+        match request {
+            Request::Quorum(request, reply) => self.begin_quorum_call(request, reply),
+            other => self.commands.push(other),
+        }
     }
 
     pub fn accepts_requests(&self) -> bool {
-        self.commands.has_room()
+        self.commands.has_room() && self.quorum_calls.has_room()
     }
 
     pub fn status(&self) -> PlaneStatus {
@@ -231,7 +238,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
                     self.stopped_peers.insert(address);
                 }
             }
-            Event::Request(request) => self.commands.push(request),
+            Event::Request(request) => self.queue_request(request),
             Event::ShardsStarted {
                 image,
                 identity,
@@ -337,6 +344,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             if !(self.poll_broker()?
                 || self.poll_controller()
                 || self.poll_commands()
+                || self.poll_quorum_calls()
                 || self.poll_shutdown())
             {
                 break;

@@ -5,8 +5,10 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::{Action, ControlPlane};
+use crate::base::NodeId;
 use crate::cluster::image::ELECTION_SETTINGS;
 use crate::cluster::store::MetadataFiles;
+use crate::config::cluster::format_voters;
 use crate::config::{BrokerSettings, Entries};
 
 /// A reason is logged once it has lasted from one check to the next, and again at the longer interval.
@@ -17,6 +19,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct Readiness {
     was_ready: bool,
     has_compared_defaults: bool,
+    /// The voters that this node's list was last compared with.
+    compared_voters: Vec<NodeId>,
     next_check: Duration,
     reason: Option<String>,
     next_log: Duration,
@@ -85,6 +89,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
         } else {
             self.waiting_for_cluster()
         };
+        if reason.is_none() {
+            self.compare_voters();
+        }
         if reason != self.readiness.reason {
             self.readiness.reason = reason;
             self.readiness.next_log = self.now;
@@ -94,6 +101,27 @@ impl<F: MetadataFiles> ControlPlane<F> {
             warn!("not ready: {reason}");
             self.readiness.next_log = self.now + REPEAT_INTERVAL;
         }
+    }
+
+    fn compare_voters(&mut self) {
+        let voters = self.quorum.status().voters;
+        let mut listed: Vec<NodeId> = self
+            .settings
+            .cluster
+            .voters
+            .iter()
+            .map(|(node, _)| *node)
+            .collect();
+        listed.sort();
+        // A list of one would make this node run alone.
+        if voters != self.readiness.compared_voters && voters != listed && voters.len() > 1 {
+            warn!(
+                "controller.quorum.voters disagrees with the quorum, whose voters are {}; update the setting, \
+                 or use `ringmain cluster add-voter` or `remove-voter`",
+                format_voters(&self.quorum.voters()).escape_debug()
+            );
+        }
+        self.readiness.compared_voters = voters;
     }
 
     fn compare_defaults(&mut self) {

@@ -84,7 +84,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     /// When all nodes are stopped together, the last ones need not wait for an election.
     fn have_most_voters_stopped(&self) -> bool {
-        let voters = &self.settings.cluster.voters;
+        let voters = self.quorum.voters();
         2 * voters
             .iter()
             .filter(|(_, address)| self.stopped_peers.contains(address))

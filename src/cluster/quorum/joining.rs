@@ -2,6 +2,8 @@
 //!
 //! A node without a leader asks all listed voters to let it join. If all of them answer that they are empty too, the one
 //! with the lowest id founds a quorum of one. Everybody else writes nothing until a leader sends a snapshot.
+//!
+//! Once the quorum has formed, the list is only a way to find it: any member that is asked names the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +19,7 @@ use crate::base::{NodeId, TopicId};
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
 use crate::config::Endpoint;
+use crate::config::cluster::format_voters;
 
 const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 /// A voter that has not replied for longer counts as unreachable.
@@ -28,7 +31,9 @@ pub(super) struct Joining {
     next_request: Duration,
     next_warning: Duration,
     pub hears_itself: bool,
-    /// From the listed voters.
+    /// The leader that a reply has named.
+    leader: Option<(NodeId, Endpoint)>,
+    /// From the nodes that were asked.
     replies: BTreeMap<NodeId, Reply>,
     /// On the leader: who asks for the id of a member, and since when.
     pub claims: BTreeMap<NodeId, (RaftId, Duration)>,
@@ -48,9 +53,9 @@ impl<F: MetadataFiles> Quorum<F> {
         }
         if self.is_settled() {
             let membership = &self.state().membership;
-            let is_listed = self.listed_address(self.settings.node).is_some()
-                && membership.voter_of(self.settings.node).is_some();
-            return (is_listed && !membership.voters.contains(&self.id()))
+            let voter = membership.voter_of(self.settings.node);
+            return voter
+                .is_some_and(|id| id != self.id())
                 .then(|| "catching up to become a voter".to_owned());
         }
         if let Some(own) = &self.settings.cluster.controller_listener
@@ -63,7 +68,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 self.settings.node, own.advertised
             ));
         }
-        let problem = |(node, address): &(NodeId, Endpoint)| match self.reply_of(*node) {
+        let problem = |(node, address): (NodeId, Endpoint)| match self.reply_of(node) {
             None => Some(format!("node {node} at {address} does not answer")),
             Some(Reply {
                 refusal: Some(refusal),
@@ -75,7 +80,7 @@ impl<F: MetadataFiles> Quorum<F> {
             Some(reply)
                 if reply.is_empty
                     && !self.is_formed()
-                    && self.state().membership.voter_of(*node).is_some() =>
+                    && self.state().membership.voter_of(node).is_some() =>
             {
                 Some(format!(
                     "node {node} lost its data before the cluster had formed; empty the other nodes' directories too"
@@ -95,12 +100,20 @@ impl<F: MetadataFiles> Quorum<F> {
         self.leader().is_some() && self.is_formed()
     }
 
-    pub(super) fn other_voters(&self) -> impl Iterator<Item = &(NodeId, Endpoint)> {
-        self.settings
-            .cluster
-            .voters
-            .iter()
+    pub(super) fn other_voters(&self) -> impl Iterator<Item = (NodeId, Endpoint)> {
+        self.voters()
+            .into_iter()
             .filter(|(node, _)| *node != self.settings.node)
+    }
+
+    fn nodes_to_ask(&self) -> BTreeMap<NodeId, Endpoint> {
+        let listed = self.settings.cluster.voters.iter().cloned();
+        let mut nodes: BTreeMap<_, _> = listed
+            .chain(self.voters())
+            .chain(self.joining.leader.clone())
+            .collect();
+        nodes.remove(&self.settings.node);
+        nodes
     }
 
     fn reply_of(&self, node: NodeId) -> Option<&Reply> {
@@ -117,7 +130,11 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     pub(super) fn ask_to_join(&mut self) {
-        if self.is_settled() || self.now < self.joining.next_request {
+        if self.is_settled() {
+            self.joining.leader = None;
+            return;
+        }
+        if self.now < self.joining.next_request {
             return;
         }
         self.joining.next_request = self.now + JOIN_INTERVAL;
@@ -126,7 +143,7 @@ impl<F: MetadataFiles> Quorum<F> {
         {
             self.send_to(own.advertised.clone(), Body::Echo);
         }
-        for (to, address) in self.other_voters().cloned().collect::<Vec<_>>() {
+        for (to, address) in self.nodes_to_ask() {
             self.send_to(
                 address,
                 Body::Join {
@@ -148,7 +165,9 @@ impl<F: MetadataFiles> Quorum<F> {
                 self.settings.node, ours.cluster_id
             ));
         }
-        if self.state().membership.nodes.contains_key(&from.id) {
+        let membership = &self.state().membership;
+        let is_member = membership.nodes.contains_key(&from.id);
+        if is_member {
             let is_live = |peer: &&Peer| {
                 peer.address != *address
                     && self.now <= peer.heard_at + 2 * self.settings.cluster.election_timeout
@@ -168,6 +187,14 @@ impl<F: MetadataFiles> Quorum<F> {
                 return None;
             }
         }
+        // The id of a node that has left may be used again at another address, whatever an old list says.
+        let is_free = self.is_formed()
+            && membership.voter_of(node).is_none()
+            && self.image().registration(node).is_none();
+        // This node may be behind the leader that has admitted the sender.
+        if is_free || (!is_member && from.cluster_id.is_some()) {
+            return None;
+        }
         let listed = self
             .listed_address(node)
             .filter(|listed| *listed != address)?;
@@ -176,13 +203,26 @@ impl<F: MetadataFiles> Quorum<F> {
         ))
     }
 
+    /// The first voters need equal lists. Later, a list may be older or newer, but must give no voter a wrong address.
+    fn accepts_list(&self, listed: &[(NodeId, Endpoint)]) -> bool {
+        if !self.is_formed() {
+            return listed == self.sorted_voters();
+        }
+        let voters = self.voters();
+        listed.iter().all(|it| {
+            voters.contains(it)
+                || self.settings.cluster.voters.contains(it)
+                || voters.iter().all(|(node, _)| *node != it.0)
+        })
+    }
+
     pub(super) fn handle_join(
         &mut self,
         from: &Sender,
         voters: &[(NodeId, Endpoint)],
         asked: NodeId,
     ) -> Result<(), QuorumError> {
-        let (node, own_voters) = (self.settings.node, self.sorted_voters());
+        let node = self.settings.node;
         let mut reason = self.objection_to(from).or_else(|| {
 (asked != node).then(|| format!("controller.quorum.voters of node {} lists the address of node {node} for node {asked}; correct it", from.node))
 });
@@ -190,19 +230,12 @@ impl<F: MetadataFiles> Quorum<F> {
         let is_member = reason.is_none()
             && self.is_formed()
             && self.state().membership.nodes.contains_key(&from.id);
-        if reason.is_none() && voters != own_voters {
-            let text = |voters: &[(NodeId, Endpoint)]| {
-                voters
-                    .iter()
-                    .map(|(id, address)| format!("{id}@{address}"))
-                    .collect::<Vec<_>>()
-                    .join(",")
-            };
+        if reason.is_none() && !self.accepts_list(voters) {
             reason = Some(format!(
                 "controller.quorum.voters disagree: node {} has {}, but node {node} has {}; use the same list on all nodes",
                 from.node,
-                text(voters),
-                text(&own_voters)
+                format_voters(voters),
+                format_voters(&self.voters())
             ));
         }
         if reason.is_none() || is_member {
@@ -234,6 +267,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 to: from.id,
                 asked,
                 refusal,
+                leader: self.leader_node().zip(self.leader_address().cloned()),
             },
         );
         Ok(())
@@ -244,10 +278,19 @@ impl<F: MetadataFiles> Quorum<F> {
         from: &Sender,
         asked: NodeId,
         refusal: Option<Refusal>,
+        leader: Option<(NodeId, Endpoint)>,
     ) -> Result<(), QuorumError> {
-        if self.is_settled() || self.listed_address(asked).is_none() {
+        let nodes = self.nodes_to_ask();
+        if self.is_settled() || !nodes.contains_key(&asked) {
             return Ok(());
         }
+        self.joining
+            .replies
+            .retain(|node, _| nodes.contains_key(node));
+        if refusal.is_none() && leader.is_some() {
+            self.joining.leader = leader;
+        }
+
         let refusal = refusal.map(|it| Refusal {
             reason: printable(&it.reason),
             ..it
@@ -260,33 +303,30 @@ impl<F: MetadataFiles> Quorum<F> {
                 refusal,
             },
         );
-        let refusals: Vec<&Refusal> = self
-            .other_voters()
-            .filter_map(|(node, _)| self.reply_of(*node)?.refusal.as_ref())
-            .filter(|it| it.is_final)
-            .collect();
-        // One stranger at a voter's address must not stop a node that has data.
-        let is_ours = self
-            .identity()
-            .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
-        let is_refused_by_ours = is_ours
-            && self
-                .reply_of(asked)
-                .is_some_and(|it| it.refusal.as_ref().is_some_and(|it| it.is_final));
-        let needed = if !is_refused_by_ours {
-            self.other_voters().count() / 2 + 1
-        } else {
-            1
+        let final_refusal = |node| {
+            self.reply_of(node)?
+                .refusal
+                .as_ref()
+                .filter(|it| it.is_final)
         };
-        if refusals.len() >= needed {
-            return Err(QuorumError::Refused(refusals[0].reason.clone()));
+        if let Some(refusal) = final_refusal(asked) {
+            // One stranger at a voter's address must not stop a node that has data.
+            let is_ours = self
+                .identity()
+                .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
+            let refusals = self
+                .other_voters()
+                .filter_map(|(node, _)| final_refusal(node));
+            if is_ours || refusals.count() > self.other_voters().count() / 2 {
+                return Err(QuorumError::Refused(refusal.reason.clone()));
+            }
         }
         let is_first = self
             .sorted_voters()
             .first()
             .is_some_and(|(node, _)| *node == self.settings.node);
         let all_are_empty = self.other_voters().all(|(node, _)| {
-            self.reply_of(*node)
+            self.reply_of(node)
                 .is_some_and(|it| it.is_empty && it.refusal.is_none())
         });
         if is_first && all_are_empty && self.stored.is_none() && self.raft.raft.term == 0 {

@@ -1,5 +1,5 @@
-//! The leader's changes of the membership. Every node joins as a learner. A listed voter is promoted when it has caught
-//! up, and replaces the voter that it was before its disk was wiped.
+//! The leader's changes of the membership. Every node joins as a learner. The first voters are promoted when they have
+//! caught up. Later, a learner is promoted by itself only to replace the voter that it was before its disk was wiped.
 
 use tracing::{info, warn};
 
@@ -11,6 +11,8 @@ use crate::cluster::store::MetadataFiles;
 
 /// A learner may be so many entries behind and still be promoted.
 const PROMOTION_LAG_MAX: u64 = 8;
+/// A learner without a registration is removed after so many election timeouts of silence.
+const DEPARTURE_TIMEOUTS: u32 = 10;
 
 impl<F: MetadataFiles> Quorum<F> {
     /// Asks the voter that is furthest along, among those that `may_lead`, to take over. False if there is none.
@@ -74,23 +76,57 @@ impl<F: MetadataFiles> Quorum<F> {
         None
     }
 
+    /// Removes a silent learner that was unregistered, never registered, or whose node has come back with another disk.
+    /// If it still runs, it asks to join again.
+    pub(super) fn remove_departed_learner(&mut self) {
+        let membership = &self.state().membership;
+        if !self.may_append() || !self.is_formed() || !membership.outgoing.is_empty() {
+            return;
+        }
+        let has_successor = |node: &NodeId| {
+            membership
+                .nodes
+                .iter()
+                .any(|(id, it)| it == node && !self.is_silent(*id))
+        };
+        let departed = membership.learners().find(|(id, node)| {
+            self.is_silent_for(*id, DEPARTURE_TIMEOUTS)
+                && (self.image().registration(*node).is_none() || has_successor(node))
+        });
+        if let Some((id, node)) = departed {
+            info!(%node, "removing a silent learner from the quorum");
+            self.propose_change(&MembershipChange::RemoveLearner(id));
+        }
+    }
+
     pub(super) fn change_membership(&mut self) {
+        if self.is_leader() && !self.raft.raft.promotable() {
+            // It was elected while its removal was in the log. raft-rs would let it lead on.
+            let term = self.raft.raft.term;
+            self.raft.raft.become_follower(term, raft::INVALID_ID);
+        }
         if !self.may_append() {
             return;
         }
-        let membership = &self.state().membership;
-        if !membership.outgoing.is_empty() {
+        if !self.state().membership.outgoing.is_empty() {
             return self.propose_change(&MembershipChange::LeaveJoint);
         }
+        self.promote_learners();
+        if self.may_append() {
+            self.continue_voter_change();
+        }
+    }
+
+    fn promote_learners(&mut self) {
+        let membership = &self.state().membership;
         let is_due = |(id, node): &(RaftId, NodeId)| {
-            let has_caught_up = self.matched(*id)
-                > self.state().index.saturating_sub(PROMOTION_LAG_MAX)
-                && !self.is_silent(*id);
-            self.listed_address(*node).is_some()
-                && has_caught_up
-                && membership
-                    .voter_of(*node)
-                    .map_or(!self.is_formed(), |former| self.is_silent(former))
+            let is_wanted = match membership.voter_of(*node) {
+                Some(former) => self.is_silent(former),
+                None => !self.is_formed() && self.listed_address(*node).is_some(),
+            };
+            is_wanted
+                && self.matched(*id) > self.state().index.saturating_sub(PROMOTION_LAG_MAX)
+                && !self.is_silent(*id)
         };
         let (promote, nodes): (Vec<RaftId>, Vec<NodeId>) =
             membership.learners().filter(is_due).unzip();
@@ -107,7 +143,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.propose_change(&MembershipChange::EnterJoint { promote, remove });
     }
 
-    fn propose_change(&mut self, change: &MembershipChange) {
+    pub(super) fn propose_change(&mut self, change: &MembershipChange) {
         if let Err(error) = self
             .raft
             .propose_conf_change(encode(change), change.to_raft())
@@ -116,7 +152,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    fn matched(&self, id: RaftId) -> u64 {
+    pub(super) fn matched(&self, id: RaftId) -> u64 {
         self.raft
             .raft
             .prs()
@@ -124,13 +160,18 @@ impl<F: MetadataFiles> Quorum<F> {
             .map_or(0, |progress| progress.matched)
     }
 
-    /// Only a leader hears the others regularly, so silence counts from the election.
     fn is_silent(&self, id: RaftId) -> bool {
+        self.is_silent_for(id, 2)
+    }
+
+    /// Only a leader hears the others regularly, so silence counts from the election.
+    fn is_silent_for(&self, id: RaftId, election_timeouts: u32) -> bool {
         let elected_at = self.announced.2;
         let heard_at = self
             .peers
             .get(&id)
             .map_or(elected_at, |peer| peer.heard_at.max(elected_at));
-        id != self.id() && self.now > heard_at + 2 * self.settings.cluster.election_timeout
+        id != self.id()
+            && self.now > heard_at + election_timeouts * self.settings.cluster.election_timeout
     }
 }

@@ -5,6 +5,7 @@ use raft::prelude::{Entry, EntryType, MessageType};
 use serde::{Deserialize, Serialize};
 
 use super::log::snapshot_of;
+use super::requests::{Call, QuorumResponse};
 use super::state::{COUNTER_MAX, Proposal, RaftId, State};
 use crate::base::NodeId;
 use crate::config::Endpoint;
@@ -27,7 +28,7 @@ pub(super) struct Sender {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Body {
     Raft(Box<RaftMessage>),
-    /// From a node without a leader, to every listed voter.
+    /// From a node without a leader, to every voter that it knows of.
     Join {
         voters: Vec<(NodeId, Endpoint)>,
         to: NodeId,
@@ -37,9 +38,16 @@ pub(super) enum Body {
         to: RaftId,
         asked: NodeId,
         refusal: Option<Refusal>,
+        /// The joining node's list may lack it.
+        leader: Option<(NodeId, Endpoint)>,
     },
     /// To the sender's own address. If it does not arrive, no reply will.
     Echo,
+    Call(Call),
+    Response {
+        call: u64,
+        response: QuorumResponse,
+    },
     Propose(Proposal),
     /// The leader's disk is full.
     Refuse {

@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
 //! (first start and migration), this file, [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
-//! [`membership`] (learners and voters), [`early_election`].
+//! [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask).
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
@@ -15,9 +15,11 @@ mod membership;
 mod messages;
 mod proposals;
 mod ready;
+mod requests;
 mod state;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -42,6 +44,8 @@ use state::{RaftId, State};
 
 pub(crate) use messages::Message;
 pub(crate) use proposals::Outcome;
+pub(crate) use requests::{MemberDescription, QuorumDescription, QuorumRequest, QuorumResponse};
+pub(crate) use voters::VOTER_CHECK_TIMEOUTS;
 
 const TICKS_PER_ELECTION: usize = 10;
 const TICKS_PER_HEARTBEAT: usize = 2;
@@ -122,6 +126,12 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     snapshots_sent: BTreeMap<RaftId, Duration>,
     joining: joining::Joining,
     proposals: proposals::Proposals,
+    /// On the leader, for this term.
+    contacts: BTreeMap<RaftId, requests::Contact>,
+    voter_change: Option<voters::VoterChange>,
+    /// The membership has not changed after this index.
+    membership_index: u64,
+    responses: Vec<(u64, QuorumResponse)>,
     outbox: Vec<(Endpoint, Message)>,
 }
 
@@ -135,6 +145,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             None => (None, raw_node(new_id, RaftLog::new(State::empty()))?),
         };
         let mut quorum = Self {
+            membership_index: raft.store().state.index,
             files,
             settings,
             random,
@@ -150,6 +161,9 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             snapshots_sent: BTreeMap::new(),
             joining: Default::default(),
             proposals: Default::default(),
+            contacts: BTreeMap::new(),
+            voter_change: None,
+            responses: Vec::new(),
             outbox: Vec::new(),
         };
         quorum.process_ready()?;
@@ -157,13 +171,13 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             if quorum.stored.is_none() {
                 quorum.found_cluster()?;
             }
-            if !quorum.is_sole_voter() {
+            if !quorum.may_run_alone() {
                 return Err(QuorumError::NoVoters);
             }
             quorum.raft.campaign()?;
             quorum.process_ready()?;
             // A promotion of other voters may have been in the log.
-            if !quorum.is_sole_voter() {
+            if !quorum.may_run_alone() {
                 return Err(QuorumError::NoVoters);
             }
         }
@@ -189,8 +203,8 @@ impl<F: MetadataFiles> Quorum<F> {
         self.raft
             .raft
             .set_randomized_election_timeout(self.election_ticks);
-        // A sole voter writes nothing until somebody wants to join: it may be in the wrong cluster.
-        if self.is_leader() || !self.is_sole_voter() {
+        // A former single node writes nothing until somebody wants to join: it may be in the wrong cluster.
+        if self.is_leader() || self.is_formed() || !self.is_sole_voter() {
             self.raft.tick();
         }
         for (id, _) in self.snapshots_sent.extract_if(.., |_, sent_at| {
@@ -200,6 +214,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
         self.campaign_early();
         self.ask_to_join();
+        self.remove_departed_learner();
     }
 
     fn tick_period(&self) -> Duration {
@@ -210,13 +225,18 @@ impl<F: MetadataFiles> Quorum<F> {
     pub fn handle_message(&mut self, Message { from, body }: Message) -> Result<(), QuorumError> {
         match body {
             Body::Join { voters, to } => self.handle_join(&from, &voters, to)?,
-            Body::JoinReply { to, asked, refusal } if to == self.id() => {
-                self.handle_join_reply(&from, asked, refusal)?
-            }
+            Body::JoinReply {
+                to,
+                asked,
+                refusal,
+                leader,
+            } if to == self.id() => self.handle_join_reply(&from, asked, refusal, leader)?,
             Body::JoinReply { .. } => {}
             Body::Echo => self.joining.hears_itself |= from.id == self.id(),
             _ if self.objection_to(&from).is_some() => {}
             Body::Raft(message) => self.step(&from, *message)?,
+            Body::Call(call) => self.handle_call(from.id, call),
+            Body::Response { call, response } => self.responses.push((call, response)),
             Body::Propose(proposal) => self.enqueue(from.id, proposal),
             Body::Refuse { proposal, reason } => {
                 self.proposals.settle(proposal, Outcome::Refused(reason))
@@ -274,8 +294,16 @@ impl<F: MetadataFiles> Quorum<F> {
             (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote, None) => return Ok(()),
             _ => {}
         }
+        let is_response = message.term == self.raft.raft.term
+            && matches!(
+                message.msg_type,
+                MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
+            );
         // It fails only for a response from a node that is no member any more.
         let _ = self.raft.step(message);
+        if is_response {
+            self.record_contact(from.id);
+        }
         Ok(())
     }
 
@@ -367,9 +395,35 @@ impl<F: MetadataFiles> Quorum<F> {
         self.state().membership.voters.iter().eq([&self.id()])
     }
 
-    /// Whether the listed voters have been promoted.
+    /// Whether the first voters have been promoted. From then on the log decides who votes.
     fn is_formed(&self) -> bool {
-        !self.is_clustered() || self.state().membership.voters.len() > 1
+        !self.is_clustered() || self.has_had_peers()
+    }
+
+    /// The election defaults are stored with the second broker, and outlast a return to one voter.
+    fn has_had_peers(&self) -> bool {
+        self.state().membership.voters.len() > 1 || self.image().election_defaults().is_some()
+    }
+
+    fn may_run_alone(&self) -> bool {
+        self.is_sole_voter() && (!self.has_had_peers() || self.state().membership.nodes.len() == 1)
+    }
+
+    /// With their controller listeners. Until the quorum has formed, these are the listed voters.
+    pub fn voters(&self) -> Vec<(NodeId, Endpoint)> {
+        if !self.is_formed() {
+            return self.settings.cluster.voters.clone();
+        }
+        let voter = |id: &RaftId| Some((self.node_of(*id)?, self.address_of(*id)?.clone()));
+        let mut voters: Vec<_> = self
+            .state()
+            .membership
+            .voters
+            .iter()
+            .filter_map(voter)
+            .collect();
+        voters.sort();
+        voters
     }
 
     fn node_of(&self, id: RaftId) -> Option<NodeId> {

@@ -35,6 +35,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 );
                 log.hard_state = hard_state;
                 log.append(ready.entries());
+                self.membership_index = log.state.index;
                 *self.raft.mut_store() = log;
                 self.write_snapshot()?;
                 self.proposals
@@ -133,6 +134,9 @@ impl<F: MetadataFiles> Quorum<F> {
                 // A change that Raft refuses is refused on all nodes.
                 if let Ok(conf) = self.raft.apply_conf_change(&change.to_raft()) {
                     self.raft.mut_store().state.membership.follow(&change, conf);
+                    self.membership_index = entry.index;
+                    let members = &self.raft.store().state.membership.nodes;
+                    self.contacts.retain(|id, _| members.contains_key(id));
                 }
             } else if let Some(proposal) = self
                 .raft
@@ -160,6 +164,8 @@ impl<F: MetadataFiles> Quorum<F> {
             return;
         };
         self.announced = (leader, term, self.now);
+        self.contacts.clear();
+        self.voter_change = None;
         if self.is_clustered() {
             info!(
                 controller = self.node_of(leader).map(|node| node.0),

@@ -47,6 +47,7 @@ pub(super) struct Proposal {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum MembershipChange {
+    /// Also demotes a voter.
     AddLearner(RaftId, NodeId),
     RemoveLearner(RaftId),
     EnterJoint {

@@ -313,11 +313,13 @@ fn empty_nodes_join_a_single_node_that_has_data() {
 fn a_misconfigured_node_is_told_why_and_changes_nothing() {
     let foreign = empty_files(9);
     Quorum::open(foreign.clone(), settings(5, 5, 0), Duration::ZERO).unwrap();
+    let mut wrong_list = settings(5, 5, 3);
+    wrong_list.cluster.voters[2].1 = address(9);
     for (stranger, files, cause) in [
         (settings(2, 5, 3), empty_files(1), "duplicate node id"),
         (settings(4, 5, 3), empty_files(1), "duplicate node id"),
         (
-            settings(5, 5, 5),
+            wrong_list,
             empty_files(1),
             "controller.quorum.voters disagree",
         ),

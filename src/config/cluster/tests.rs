@@ -54,7 +54,6 @@ fn each_mistake_is_named() {
         (&voters("1@a:2,1@b:2"), "names node 1 twice"),
         (&voters("1@a:2,2@a:2"), "names a:2 twice"),
         (&voters("1@a:2,2@0.0.0.0:2"), "no node can connect"),
-        ("node.id = 4", "does not name this node (4)"),
         ("process.roles = 'broker'", "has no `controller`"),
         (
             "node.id = 4\nprocess.roles = 'broker'",

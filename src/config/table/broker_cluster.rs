@@ -38,7 +38,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["controller.quorum.retry.backoff.ms", Int, "20", AtLeast(0), Low, ReadOnly, Inert(QUORUM),
       "How long a voter waits before it asks again, in milliseconds."],
     ["controller.quorum.voters", List, "", Any, High, ReadOnly, Effective,
-      "The voters of the quorum as `id@host:port`, the same on every node. With fewer than two, \
+      "The first voters as `id@host:port`, the same on each of them. Later, a node finds the \
+       quorum through any listed node. With fewer than two, \
        the node runs alone."],
     ["controller.socket.timeout.ms", Int, "30000", Any, Medium, ReadOnly, Inert(PEER_TIMEOUTS),
       "How long the controller's connections wait, in milliseconds."],
@@ -84,7 +85,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How many fetchers copy from each other broker."],
     ["process.roles", List, "broker,controller", EachOf(&["broker", "controller"]), High, ReadOnly,
       Effective,
-      "`broker,controller` for a voter of the quorum, `broker` for any other node. A controller \
+      "`broker,controller`; a node outside the voter list may also have `broker`. A controller \
        alone is refused."],
     ["replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807", AtLeast(0),
       Medium, ClusterWide, Inert(ONE_DIRECTORY),

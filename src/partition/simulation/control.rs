@@ -15,7 +15,7 @@ use crate::cluster::controller::{NewTopic, ReplicaAssignment};
 use crate::cluster::plane::{
     Action, BrokerIdentity, ControlPlane, Event, PlaneSettings, TICK_INTERVAL,
 };
-use crate::cluster::quorum::{Quorum, QuorumSettings};
+use crate::cluster::quorum::{Quorum, QuorumRequest, QuorumSettings};
 use crate::cluster::reports::{BrokerEpoch, Incarnation};
 use crate::cluster::store::sim::SimFiles;
 use crate::cluster::store::{MetadataFiles, SnapshotPolicy};
@@ -209,6 +209,29 @@ impl Broker {
                 }
             }
         }
+    }
+
+    pub fn set_voter(self: &Rc<Self>, node: NodeId, is_voter: bool) {
+        let voters = self.control.plane.borrow().status().quorum.voters;
+        if voters.contains(&node) == is_voter {
+            return;
+        }
+        let (reply, answer) = flume::bounded(1);
+        self.handle(Event::Request(Request::Quorum(
+            QuorumRequest::SetVoter { node, is_voter },
+            reply,
+        )));
+        self.spawn(async move |this| {
+            while answer.is_empty() {
+                this.process.sleep(100).await;
+            }
+            let event = match answer.recv().unwrap() {
+                Ok(_) if is_voter => "voter added",
+                Ok(_) => "voter removed",
+                Err(_) => "voter change refused",
+            };
+            this.world.trace.count(node, event);
+        });
     }
 
     pub fn shut_down(self: &Rc<Self>) {

@@ -32,6 +32,7 @@ const FAULTS: &[Fault] = &[
     Injector::degrade_network,
     Injector::cut_links,
     Injector::hold_link,
+    Injector::change_voters,
     Injector::move_replicas,
     Injector::reassign,
     Injector::reassign,
@@ -224,6 +225,25 @@ impl Injector {
                 .cut
                 .retain(|link| !links.contains(link))
         });
+    }
+
+    /// Where a disk may be lost, the last three nodes stay voters.
+    fn change_voters(&mut self, key: PartitionKey, _: NodeId) {
+        let world = Rc::clone(&self.world);
+        for _ in 0..=world.below(3) {
+            let node = self.any_node();
+            if world.plan.min_in_sync < 2 || node.0 <= world.plan.node_count - 3 {
+                let at = self.any_node();
+                world.on_broker(at, 0, move |broker| broker.set_voter(node, false));
+                self.later(move |world| {
+                    world.on_broker(at, 0, move |broker| broker.set_voter(node, true))
+                });
+            }
+        }
+        if world.percent(40) {
+            world.run_for(world.below(150));
+            self.crash(key, self.any_node());
+        }
     }
 
     fn hold_link(&mut self, _: PartitionKey, node: NodeId) {

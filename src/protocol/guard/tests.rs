@@ -162,6 +162,28 @@ fn samples() -> Vec<(ApiKey, i16, Bytes)> {
             .encode(body, version)
             .unwrap();
     });
+    add(ApiKey::DescribeQuorum, &|version, body| {
+        use kafka_protocol::messages::describe_quorum_request::*;
+        let topic = TopicData::default()
+            .with_topic_name(name())
+            .with_partitions(vec![PartitionData::default(); 2]);
+        DescribeQuorumRequest::default()
+            .with_topics(vec![topic])
+            .encode(body, version)
+            .unwrap();
+    });
+    add(ApiKey::AddRaftVoter, &|version, body| {
+        use kafka_protocol::messages::add_raft_voter_request::*;
+        AddRaftVoterRequest::default()
+            .with_listeners(vec![Listener::default().with_host(name().0)])
+            .encode(body, version)
+            .unwrap();
+    });
+    add(ApiKey::RemoveRaftVoter, &|version, body| {
+        RemoveRaftVoterRequest::default()
+            .encode(body, version)
+            .unwrap();
+    });
     add(ApiKey::DescribeLogDirs, &|version, body| {
         use kafka_protocol::messages::describe_log_dirs_request::*;
         let topic = DescribableLogDirTopic::default()
@@ -357,6 +379,9 @@ impl RequestKind {
             }
             ApiKey::DescribeConfigs => DescribeConfigsRequest::decode(body, version).is_ok(),
             ApiKey::UpdateFeatures => UpdateFeaturesRequest::decode(body, version).is_ok(),
+            ApiKey::DescribeQuorum => DescribeQuorumRequest::decode(body, version).is_ok(),
+            ApiKey::AddRaftVoter => AddRaftVoterRequest::decode(body, version).is_ok(),
+            ApiKey::RemoveRaftVoter => RemoveRaftVoterRequest::decode(body, version).is_ok(),
             ApiKey::AlterConfigs => AlterConfigsRequest::decode(body, version).is_ok(),
             ApiKey::CreatePartitions => CreatePartitionsRequest::decode(body, version).is_ok(),
             ApiKey::IncrementalAlterConfigs => {

@@ -7,14 +7,16 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use crate::harness::Cluster;
 use crate::harness::network::Network;
 use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
+use crate::harness::{Cluster, wait_for};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     Kill,
     KillController,
+    /// The controller is removed from the voters, and its successor is killed while it is added again.
+    ChangeVoters,
     /// One node after another, so that their logs end at different offsets.
     KillMajority,
     KillAll,
@@ -35,9 +37,10 @@ pub enum Fault {
     Refuse,
 }
 
-pub const PROCESS_FAULTS: [Fault; 9] = [
+pub const PROCESS_FAULTS: [Fault; 10] = [
     Fault::Kill,
     Fault::KillController,
+    Fault::ChangeVoters,
     Fault::KillMajority,
     Fault::KillAll,
     Fault::Stop,
@@ -77,6 +80,7 @@ impl Fault {
         };
         match self {
             Self::Kill | Self::KillController => cluster[nodes[0]].kill(),
+            Self::ChangeVoters => change_voters(cluster, random),
             Self::KillMajority => {
                 for id in &nodes[..=nodes.len() / 2] {
                     cluster[*id].kill();
@@ -153,4 +157,24 @@ fn reassign_all(cluster: &Cluster, nodes: &[i32], replicas: usize, random: &mut 
             );
         }
     }
+}
+
+fn change_voters(cluster: &mut Cluster, random: &mut StdRng) {
+    cluster.wait_healthy();
+    let node = cluster.controller();
+    cluster.run(&format!("cluster remove-voter {node}"));
+    let successor = cluster.controller();
+    let mut add = cluster.command(&format!("cluster add-voter {node}"));
+    std::thread::scope(|scope| {
+        // It is refused while the node is fenced.
+        scope.spawn(|| {
+            wait_for("add-voter", || {
+                let output = add.output().unwrap();
+                output.status.success().then_some(()).ok_or(output)
+            })
+        });
+        sleep(Duration::from_millis(random.random_range(0..200)));
+        cluster[successor].kill();
+        cluster.revive();
+    });
 }

@@ -7,6 +7,7 @@ use crate::cluster::{Command, Reply};
 use network::{Network, address};
 
 mod network;
+mod voters;
 
 fn create(name: &str) -> Command {
     Command::CreateTopics {

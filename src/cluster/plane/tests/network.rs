@@ -29,8 +29,12 @@ pub struct Network {
     pub nodes: BTreeMap<i32, Node>,
     pub files: BTreeMap<i32, SimFiles>,
     pub clean_stops: BTreeMap<i32, BrokerEpoch>,
+    /// The messages with which processes have ended, where a test expects that.
+    failures: Option<BTreeMap<i32, String>>,
+    /// Neither run nor refuse connections.
+    paused: BTreeMap<i32, Node>,
     voters: i32,
-    now: Duration,
+    pub now: Duration,
     starts: u64,
     messages: Vec<(i32, Endpoint, Vec<u8>)>,
 }
@@ -58,6 +62,10 @@ impl Network {
     }
 
     pub fn start(&mut self, id: i32) {
+        self.start_with(id, |_| {});
+    }
+
+    pub fn start_with(&mut self, id: i32, configure: impl FnOnce(&mut ClusterConfig)) {
         self.starts += 1;
         let (node, seed) = (NodeId(id), self.starts);
         let mut cluster = BrokerConfig::from_settings(BrokerSettings::default())
@@ -72,6 +80,7 @@ impl Network {
                 advertised: address(id),
             });
         }
+        configure(&mut cluster);
         let files = self
             .files
             .entry(id)
@@ -85,7 +94,10 @@ impl Network {
             policy: SnapshotPolicy::default(),
             seed,
         };
-        let quorum = Quorum::open(files, settings, self.now).unwrap();
+        let quorum = match Quorum::open(files, settings, self.now) {
+            Ok(quorum) => quorum,
+            Err(error) => return self.fail(id, error.to_string()),
+        };
         let mut topics = 0;
         let context = ControllerContext {
             defaults: Defaults {
@@ -175,9 +187,38 @@ impl Network {
                     self.nodes.remove(&id);
                     return;
                 }
-                Action::Fatal(message) => panic!("node {id}: {message}"),
+                Action::Fatal(message) => return self.fail(id, message),
             }
         }
+    }
+
+    fn fail(&mut self, id: i32, message: String) {
+        let Some(failures) = &mut self.failures else {
+            panic!("node {id}: {message}")
+        };
+        failures.insert(id, message);
+        self.nodes.remove(&id);
+    }
+
+    /// Does `action`, and returns the message with which that node then ends.
+    #[track_caller]
+    pub fn expect_failure(&mut self, id: i32, action: impl FnOnce(&mut Self)) -> String {
+        self.failures = Some(BTreeMap::new());
+        action(self);
+        self.within_ms(10_000, |it| !it.nodes.contains_key(&id));
+        self.failures.take().unwrap().remove(&id).unwrap()
+    }
+
+    pub fn pause(&mut self, id: i32) {
+        self.paused.extend(self.nodes.remove_entry(&id));
+    }
+
+    pub fn resume(&mut self, id: i32) {
+        self.nodes.extend(self.paused.remove_entry(&id));
+    }
+
+    pub fn quorum(&self, id: i32) -> QuorumStatus {
+        self.nodes[&id].plane.status().quorum
     }
 
     pub fn confirm_publication(&mut self, id: i32) {
@@ -194,7 +235,7 @@ impl Network {
                     to.port.into(),
                     Event::Message(postcard::from_bytes(&bytes).unwrap()),
                 );
-            } else {
+            } else if !self.paused.contains_key(&to.port.into()) {
                 self.handle(from, Event::ConnectionRefused(to));
             }
         }

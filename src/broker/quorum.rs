@@ -1,0 +1,237 @@
+//! DescribeQuorum, AddRaftVoter and RemoveRaftVoter. Any node passes them to the quorum's leader.
+
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_quorum_response::{
+    Listener, Node, PartitionData, ReplicaState, TopicData,
+};
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, BrokerId, DescribeQuorumRequest,
+    DescribeQuorumResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use super::Broker;
+use super::errors::controller_code;
+use crate::base::{NodeId, TimestampMs, TopicId};
+use crate::cluster::ControllerErrorKind;
+use crate::cluster::quorum::{MemberDescription, QuorumDescription, QuorumRequest};
+use crate::protocol::METADATA_TOPIC;
+
+type Refusal = (ResponseError, String);
+
+pub(super) async fn describe_quorum(
+    broker: &Broker,
+    version: i16,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
+    let is_metadata_log = matches!(&request.topics[..], [topic]
+        if topic.topic_name.as_str() == METADATA_TOPIC && topic.partitions.iter().map(|it| it.partition_index).eq([0]));
+    let mut response = DescribeQuorumResponse::default();
+    let partition = if is_metadata_log {
+        match ask(broker, QuorumRequest::Describe).await {
+            Ok(quorum) => {
+                if version >= 2 {
+                    response.nodes = voter_addresses(broker, &quorum);
+                }
+                metadata_partition(&quorum, version)
+            }
+            Err((code, message)) => {
+                return response
+                    .with_error_code(code.code())
+                    .with_error_message(Some(message.into()));
+            }
+        }
+    } else {
+        PartitionData::default()
+            .with_error_code(ResponseError::UnknownTopicOrPartition.code())
+            .with_error_message(Some(format!("Ask for {METADATA_TOPIC}-0 only.").into()))
+    };
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|it| partition.clone().with_partition_index(it.partition_index));
+        TopicData::default()
+            .with_partitions(partitions.collect())
+            .with_topic_name(topic.topic_name)
+    });
+    response.with_topics(topics.collect())
+}
+
+/// The request's listeners are not used: the node has given its address when it joined.
+pub(super) async fn add_voter(
+    broker: &Broker,
+    request: AddRaftVoterRequest,
+) -> AddRaftVoterResponse {
+    let response = AddRaftVoterResponse::default();
+    match set_voter(
+        broker,
+        request.cluster_id,
+        NodeId(request.voter_id),
+        request.voter_directory_id,
+        true,
+    )
+    .await
+    {
+        Ok(()) => response,
+        Err((code, message)) => response
+            .with_error_code(code.code())
+            .with_error_message(Some(message.into())),
+    }
+}
+
+pub(super) async fn remove_voter(
+    broker: &Broker,
+    request: RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
+    let response = RemoveRaftVoterResponse::default();
+    match set_voter(
+        broker,
+        request.cluster_id,
+        NodeId(request.voter_id),
+        request.voter_directory_id,
+        false,
+    )
+    .await
+    {
+        Ok(()) => response,
+        Err((code, message)) => response
+            .with_error_code(code.code())
+            .with_error_message(Some(message.into())),
+    }
+}
+
+/// A directory id of zero stands for whichever the node has.
+async fn set_voter(
+    broker: &Broker,
+    cluster_id: Option<StrBytes>,
+    node: NodeId,
+    directory: Uuid,
+    is_voter: bool,
+) -> Result<(), Refusal> {
+    let own_id = broker.image().cluster_id().to_string();
+    if cluster_id.is_some_and(|it| it.as_str() != own_id) {
+        return Err((
+            ResponseError::InconsistentClusterId,
+            format!("this cluster's id is {own_id}"),
+        ));
+    }
+    if node.0 < 0 {
+        return Err((
+            ResponseError::InvalidRequest,
+            "a node id cannot be negative".to_owned(),
+        ));
+    }
+    let quorum = ask(broker, QuorumRequest::Describe).await?;
+    let member = quorum.members.iter().find(|it| it.node == node);
+    match (member.is_some_and(|it| it.is_voter), is_voter) {
+        (true, true) => {
+            return Err((
+                ResponseError::DuplicateVoter,
+                format!("node {node} is already a voter"),
+            ));
+        }
+        (false, false) => {
+            return Err((
+                ResponseError::VoterNotFound,
+                format!("node {node} is not a voter"),
+            ));
+        }
+        _ => {}
+    }
+    if let Some(actual) = member
+        .map(directory_id)
+        .filter(|it| !directory.is_nil() && *it != directory)
+    {
+        let code = if is_voter {
+            ResponseError::InvalidRequest
+        } else {
+            ResponseError::VoterNotFound
+        };
+        return Err((
+            code,
+            format!("the directory id of node {node} is {}", TopicId(actual)),
+        ));
+    }
+    ask(broker, QuorumRequest::SetVoter { node, is_voter })
+        .await
+        .map(drop)
+}
+
+async fn ask(broker: &Broker, request: QuorumRequest) -> Result<QuorumDescription, Refusal> {
+    broker
+        .control
+        .ask_quorum(request)
+        .await
+        .map_err(|error| match error.kind {
+            // As from a Kafka broker that cannot forward a request.
+            ControllerErrorKind::NotController => (ResponseError::RequestTimedOut, error.message),
+            _ => (controller_code(&error), error.message),
+        })
+}
+
+fn metadata_partition(quorum: &QuorumDescription, version: i16) -> PartitionData {
+    let now = TimestampMs::now().0;
+    let timestamp =
+        |age: Option<Duration>| age.map_or(-1, |it| now.saturating_sub(it.as_millis() as i64));
+    let state = |member: &MemberDescription| {
+        ReplicaState::default()
+            .with_replica_id(BrokerId(member.node.0))
+            .with_replica_directory_id(if version >= 2 {
+                directory_id(member)
+            } else {
+                Uuid::nil()
+            })
+            .with_log_end_offset(member.log_end_offset.map_or(-1, |it| it as i64))
+            .with_last_fetch_timestamp(timestamp(member.since_response))
+            .with_last_caught_up_timestamp(timestamp(member.since_caught_up))
+    };
+    let states = |is_voter| {
+        quorum
+            .members
+            .iter()
+            .filter(|it| it.is_voter == is_voter)
+            .map(state)
+            .collect()
+    };
+    PartitionData::default()
+        .with_leader_id(BrokerId(quorum.leader.0))
+        .with_leader_epoch(i32::try_from(quorum.term).unwrap_or(i32::MAX))
+        .with_high_watermark(quorum.high_watermark as i64)
+        .with_current_voters(states(true))
+        .with_observers(states(false))
+}
+
+fn voter_addresses(broker: &Broker, quorum: &QuorumDescription) -> Vec<Node> {
+    let name = StrBytes::from(
+        broker
+            .config()
+            .controller_listener_name()
+            .unwrap_or_default(),
+    );
+    let voters = quorum.members.iter().filter(|it| it.is_voter);
+    voters
+        .map(|voter| {
+            let listeners = voter.address.iter().map(|it| {
+                Listener::default()
+                    .with_name(name.clone())
+                    .with_host(it.host.clone().into())
+                    .with_port(it.port)
+            });
+            Node::default()
+                .with_node_id(BrokerId(voter.node.0))
+                .with_listeners(listeners.collect())
+        })
+        .collect()
+}
+
+fn directory_id(member: &MemberDescription) -> Uuid {
+    let id = member
+        .directory_id
+        .as_ref()
+        .and_then(|it| it.parse::<TopicId>().ok());
+    id.map_or(Uuid::nil(), |it| it.0)
+}

@@ -1,0 +1,60 @@
+//! `ringmain cluster add-voter` and `remove-voter`.
+
+use clap::Args;
+use kafka_protocol::ResponseError;
+
+use crate::cli::Failure;
+use crate::cli::options::ConnectArgs;
+use crate::cli::output::{counted, print_json, print_line};
+use crate::client::ClientError;
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain cluster add-voter 4
+  ringmain cluster remove-voter 1 --json
+
+A change that would lose the quorum is refused. After your last change, update
+controller.quorum.voters in the nodes' files; they need no restart.")]
+pub(super) struct VoterArgs {
+    /// The node's id
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    node: i32,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub(super) fn set_voter(args: &VoterArgs, is_voter: bool) -> Result<(), Failure> {
+    let (unchanged, role) = match is_voter {
+        true => (ResponseError::DuplicateVoter, "now"),
+        false => (ResponseError::VoterNotFound, "no longer"),
+    };
+    let mut cluster = args.connect.connect()?;
+    let before = cluster.patiently(|it| {
+        it.discover()?;
+        it.home().describe_quorum()
+    })?;
+    let is_change = before.voters.contains(&args.node) != is_voter;
+    match cluster.patiently(|it| {
+        it.home()
+            .set_voter(args.node, is_voter, args.connect.timeout_ms())
+    }) {
+        // An attempt whose response was lost has succeeded.
+        Err(ClientError::Refused { code, .. }) if is_change && code == unchanged.code() => {}
+        result => result?,
+    }
+    let quorum = cluster.patiently(|it| it.home().describe_quorum())?;
+    if args.json {
+        return print_json(&quorum);
+    }
+    let voters: Vec<String> = quorum.voters.iter().map(i32::to_string).collect();
+    print_line(&format!(
+        "node {} is {role} a voter; the quorum ({}) tolerates {}",
+        args.node,
+        voters.join(", "),
+        counted(voters.len().saturating_sub(1) as u64 / 2, "failure")
+    ))
+}

@@ -1,0 +1,115 @@
+//! The metadata quorum: who votes, and changes of that.
+
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, ApiKey, DescribeQuorumRequest, RemoveRaftVoterRequest, TopicName,
+};
+use serde::Serialize;
+
+use super::connection::Client;
+use super::error::ClientError;
+use crate::protocol::METADATA_TOPIC;
+use crate::protocol::wire::{Reader, WireError};
+
+#[derive(Debug, Serialize)]
+pub(crate) struct QuorumInfo {
+    pub controller: i32,
+    pub voters: Vec<i32>,
+    pub learners: Vec<i32>,
+}
+
+/// An error code and its message.
+type Refusal<'a> = (i16, Option<&'a str>);
+
+impl Client {
+    pub(crate) fn describe_quorum(&mut self) -> Result<QuorumInfo, ClientError> {
+        let api = ApiKey::DescribeQuorum;
+        let topic = TopicData::default()
+            .with_topic_name(TopicName(METADATA_TOPIC.into()))
+            .with_partitions(vec![PartitionData::default()]);
+        let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+        let body = self.call(api, self.version(api, 2, 2)?, &request)?;
+        read_quorum(&body)
+            .map_err(|source| self.unreadable(api, source))?
+            .map_err(|(code, message)| {
+                ClientError::refused("cannot describe the quorum", code, message)
+            })
+    }
+
+    /// Sends no directory id and no address, which Ringmain knows and Kafka requires.
+    pub(crate) fn set_voter(
+        &mut self,
+        node: i32,
+        is_voter: bool,
+        timeout_ms: i32,
+    ) -> Result<(), ClientError> {
+        let (api, verb) = if is_voter {
+            (ApiKey::AddRaftVoter, "add")
+        } else {
+            (ApiKey::RemoveRaftVoter, "remove")
+        };
+        let version = self.version(api, 0, 0)?;
+        let body = if is_voter {
+            let request = AddRaftVoterRequest::default()
+                .with_cluster_id(None)
+                .with_voter_id(node)
+                .with_timeout_ms(timeout_ms);
+            self.call(api, version, &request)?
+        } else {
+            let request = RemoveRaftVoterRequest::default()
+                .with_cluster_id(None)
+                .with_voter_id(node);
+            self.call(api, version, &request)?
+        };
+        let mut reader = Reader::of_response(&body);
+        let refusal = reader
+            .read_i32()
+            .and_then(|_throttle_ms| read_refusal(&mut reader));
+        match refusal.map_err(|source| self.unreadable(api, source))? {
+            Some((code, message)) => Err(ClientError::refused(
+                format!("cannot {verb} voter {node}"),
+                code,
+                message,
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+fn read_quorum(body: &[u8]) -> Result<Result<QuorumInfo, Refusal<'_>>, WireError> {
+    let reader = &mut Reader::of_response(body);
+    if let Some(refusal) = read_refusal(reader)? {
+        return Ok(Err(refusal));
+    }
+    // One topic with one partition.
+    reader.read_count(true, 1)?;
+    reader.read_string(true)?;
+    reader.read_count(true, 1)?;
+    reader.read_i32()?;
+    if let Some(refusal) = read_refusal(reader)? {
+        return Ok(Err(refusal));
+    }
+    let controller = reader.read_i32()?;
+    reader.take(4 + 8)?; // epoch, high watermark
+    Ok(Ok(QuorumInfo {
+        controller,
+        voters: read_members(reader)?,
+        learners: read_members(reader)?,
+    }))
+}
+
+fn read_members(reader: &mut Reader<'_>) -> Result<Vec<i32>, WireError> {
+    (0..reader.read_count(true, 4)?)
+        .map(|_| {
+            let id = reader.read_i32()?;
+            reader.take(16 + 3 * 8)?; // directory id, log end offset, two timestamps
+            reader.skip_tagged_fields(true)?;
+            Ok(id)
+        })
+        .collect()
+}
+
+fn read_refusal<'a>(reader: &mut Reader<'a>) -> Result<Option<Refusal<'a>>, WireError> {
+    let (code, message) = (reader.read_i16()?, reader.read_nullable_string(true)?);
+    Ok((code != 0).then_some((code, message)))
+}
