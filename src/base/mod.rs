@@ -3,6 +3,7 @@
 pub mod ids;
 pub mod limits;
 pub mod time;
+pub(crate) mod versions;
 
 pub use ids::{
     FilePosition, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId,

@@ -97,6 +97,7 @@ mod tests {
             fenced,
         };
         let registration = Box::new(Registration {
+            metadata_levels: Default::default(),
             epoch: BrokerEpoch(1),
             incarnation: Incarnation(1),
             directory_id: String::new(),

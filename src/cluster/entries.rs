@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::image::{OutOfSync, Overrides, PartitionChange, PartitionImage, Registration};
 use super::records::MetadataRecord;
+use crate::base::versions::FIRST_METADATA_LEVEL;
 use crate::base::{NodeId, TopicId};
 use crate::storage::log_manager::PartitionKey;
 
@@ -39,6 +40,11 @@ pub enum MetadataEntry {
     },
     /// A broker has left for good, with its dynamic configs. Replica lists may still name it.
     BrokerUnregistered(NodeId),
+    /// From now on, entries may use the formats up to this level.
+    MetadataLevelSet(u16),
+    /// Stands for a later release's entry, which needs this level.
+    #[cfg(test)]
+    OfLevel(u16),
     /// New replicas, leaders, ISRs or ELRs for partitions of one topic.
     PartitionsChanged {
         id: TopicId,
@@ -49,6 +55,15 @@ pub enum MetadataEntry {
 }
 
 impl MetadataEntry {
+    /// The metadata level from which all nodes can read it. The quorum refuses it below that level.
+    pub(crate) fn level(&self) -> u16 {
+        match self {
+            #[cfg(test)]
+            Self::OfLevel(level) => *level,
+            _ => FIRST_METADATA_LEVEL,
+        }
+    }
+
     pub(crate) fn from_records(records: &[MetadataRecord]) -> Vec<Self> {
         records.iter().cloned().map(Self::Record).collect()
     }

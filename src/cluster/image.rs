@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::versions::FIRST_METADATA_LEVEL;
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
 use crate::storage::log_manager::PartitionKey;
 
@@ -33,6 +34,7 @@ pub type Overrides = BTreeMap<String, String>;
 pub struct MetadataImage {
     version: i64,
     cluster_id: Arc<str>,
+    metadata_level: u16,
     brokers: Arc<BTreeMap<NodeId, BrokerImage>>,
     topics_by_name: Arc<BTreeMap<Arc<str>, Arc<TopicImage>>>,
     topics_by_id: Arc<HashMap<TopicId, Arc<TopicImage>>>,
@@ -173,6 +175,7 @@ impl MetadataImage {
         Self {
             version: 0,
             cluster_id: cluster_id.into(),
+            metadata_level: FIRST_METADATA_LEVEL,
             brokers: Arc::default(),
             topics_by_name: Arc::default(),
             topics_by_id: Arc::default(),
@@ -196,6 +199,11 @@ impl MetadataImage {
     /// The cluster's id in Kafka's base64 form.
     pub fn cluster_id(&self) -> &Arc<str> {
         &self.cluster_id
+    }
+
+    /// Which formats of entries all nodes can read; see [`crate::base::versions`].
+    pub(crate) fn metadata_level(&self) -> u16 {
+        self.metadata_level
     }
 
     /// All brokers, by id.
@@ -323,6 +331,12 @@ impl MetadataImage {
         for entry in entries {
             match entry {
                 MetadataEntry::Record(record) => self.apply(record)?,
+                MetadataEntry::MetadataLevelSet(level) => {
+                    self.metadata_level = *level;
+                    self.version += 1;
+                }
+                #[cfg(test)]
+                MetadataEntry::OfLevel(_) => self.version += 1,
                 MetadataEntry::GroupConfigsReplaced { group, overrides } => {
                     let groups = Arc::make_mut(&mut self.group_overrides);
                     if overrides.is_empty() {
@@ -438,7 +452,11 @@ impl MetadataImage {
             }
         });
         let records = self.to_records().into_iter().map(MetadataEntry::Record);
-        records
+        let level = Some(self.metadata_level).filter(|it| *it != FIRST_METADATA_LEVEL);
+        level
+            .map(MetadataEntry::MetadataLevelSet)
+            .into_iter()
+            .chain(records)
             .chain(groups)
             .chain(self.replication_entries())
             .collect()
@@ -492,6 +510,12 @@ impl MetadataImage {
     /// stands for.
     pub(super) fn at_version(mut self, version: i64) -> Self {
         self.version = version;
+        self
+    }
+
+    /// For a new cluster.
+    pub(super) fn at_metadata_level(mut self, level: u16) -> Self {
+        self.metadata_level = level;
         self
     }
 

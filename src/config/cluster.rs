@@ -10,6 +10,7 @@ use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
 use super::listeners::{client_listeners, controller_listener};
 use crate::base::NodeId;
+use crate::base::versions::{METADATA_LEVELS, VersionRange};
 
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,8 @@ pub(crate) struct ClusterConfig {
     pub controller_listener: Option<ControllerListener>,
     /// An index into `BrokerConfig::client_listeners`.
     pub inter_broker_listener: usize,
+    /// This release's. It is not a setting.
+    pub metadata_levels: VersionRange,
     pub heartbeat_interval: Duration,
     pub session_timeout: Duration,
     pub election_timeout: Duration,
@@ -83,6 +86,7 @@ impl ClusterConfig {
             voters: voters(settings)?,
             controller_listener: None,
             inter_broker_listener: 0,
+            metadata_levels: METADATA_LEVELS,
             heartbeat_interval: millis(HEARTBEAT),
             session_timeout: millis(SESSION),
             election_timeout: millis(ELECTION),

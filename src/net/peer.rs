@@ -2,7 +2,7 @@
 //! would be a negative length in Kafka's protocol.
 //!
 //! ```text
-//! preamble   F2 'R' 'M' version          once, from the side that connects
+//! preamble   F2 'R' 'M' 'P' | lowest and highest version, u16 each     from the side that connects, then from the other
 //! frame      length u32 | message length u32 | CRC-32C of the message u32 | message (postcard) | record batches
 //! ```
 //! Big-endian. Batches have checksums of their own, and are sent as they are to consumers: by reference or spliced.
@@ -18,13 +18,13 @@ use serde::de::DeserializeOwned;
 use super::frame_reader::{FrameError, FrameReader, RequestBudget};
 use super::reply::{self, Reply, SentBytes};
 use super::unsent::ConnectionUnsent;
+use crate::base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
 use crate::config::Endpoint;
 use crate::io::disk::{DiskFile, Extent};
 use crate::io::ring::across_threads;
 use crate::io::socket::Socket;
 
-const VERSION: u8 = 1;
-pub(crate) const PREAMBLE: [u8; 4] = [0xF2, b'R', b'M', VERSION];
+pub(crate) const MAGIC: [u8; 4] = *b"\xF2RMP";
 /// Without it, TCP's backoff would keep a connection silent long after a network partition has healed.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
@@ -36,10 +36,8 @@ pub(crate) enum PeerError {
     Closed,
     #[error("the bytes are not Ringmain's inter-broker protocol ({0})")]
     Malformed(&'static str),
-    #[error(
-        "it speaks version {0} of the inter-broker protocol and this node version {VERSION}; run the same release on all nodes"
-    )]
-    Version(u8),
+    #[error(transparent)]
+    Version(#[from] NoCommonVersion),
     #[error("refused: {0:?}")]
     Refused(String),
     #[error("no response in time")]
@@ -57,7 +55,7 @@ impl From<FrameError> for PeerError {
     }
 }
 
-/// Connects and sends the preamble. The caller bounds the time.
+/// Connects and negotiates the protocol version. The caller bounds the time.
 pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Rc<Socket>, PeerError> {
     let address = match endpoint.host.parse() {
         Ok(ip) => std::net::SocketAddr::new(ip, endpoint.port),
@@ -75,23 +73,37 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Rc<Socket>, PeerError
     };
     let socket = Socket::connect(address).await?;
     socket.detect_dead_peer(UNACKNOWLEDGED_MAX)?;
-    socket.write_all_gathered(&[&PREAMBLE]).await?;
+    write_preamble(&socket).await?;
+    PEER_PROTOCOL.negotiate(read_preamble(&socket).await?)?;
     Ok(Rc::new(socket))
 }
 
-pub(crate) async fn read_preamble(socket: &Socket) -> Result<(), PeerError> {
+/// The other side of [`connect`]; returns the protocol version. Without a common one, both sides learn why.
+pub(crate) async fn accept(socket: &Socket) -> Result<u16, PeerError> {
+    let theirs = read_preamble(socket).await?;
+    write_preamble(socket).await?;
+    Ok(PEER_PROTOCOL.negotiate(theirs)?)
+}
+
+async fn write_preamble(socket: &Socket) -> io::Result<()> {
+    socket
+        .write_all_gathered(&[&MAGIC, &PEER_PROTOCOL.to_bytes()])
+        .await
+}
+
+async fn read_preamble(socket: &Socket) -> Result<VersionRange, PeerError> {
+    const PREAMBLE_BYTES: usize = 8;
     let mut bytes = BytesMut::new();
-    while bytes.len() < PREAMBLE.len() {
-        let missing = PREAMBLE.len() - bytes.len();
+    while bytes.len() < PREAMBLE_BYTES {
+        let missing = PREAMBLE_BYTES - bytes.len();
         if socket.read_into(&mut bytes, missing).await? == 0 {
             return Err(PeerError::Closed);
         }
     }
-    match (bytes[..3] == PREAMBLE[..3], bytes[3]) {
-        (true, VERSION) => Ok(()),
-        (true, version) => Err(PeerError::Version(version)),
-        (false, _) => Err(PeerError::Malformed("wrong preamble")),
+    if bytes.get_u32().to_be_bytes() != MAGIC {
+        return Err(PeerError::Malformed("wrong preamble"));
     }
+    Ok(VersionRange::from_bytes(bytes.get_u32().to_be_bytes()))
 }
 
 /// Reads one frame at a time, outside the clients' memory budget.

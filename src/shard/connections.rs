@@ -147,7 +147,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         _permit: Permit,
     ) {
         let first = executor::timeout(UNDECIDED_TIME_MAX, socket.peek()).await;
-        if matches!(first, Ok(Ok(Some(byte))) if byte == peer::PREAMBLE[0]) {
+        if matches!(first, Ok(Ok(Some(byte))) if byte == peer::MAGIC[0]) {
             return accept_peer(&self.shard, socket).await;
         }
         if executor::timeout(

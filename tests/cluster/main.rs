@@ -18,4 +18,5 @@ mod harness;
 mod reassignments;
 mod replication;
 mod startup;
+mod versions;
 mod voters;

@@ -356,6 +356,7 @@ impl Controller {
         let session = self.sessions.get(&request.node);
         let is_fenced = image.broker(request.node).is_none_or(|it| it.fenced);
         request.replaces == session.map(|it| it.epoch)
+            && request.metadata_levels.contains(image.metadata_level())
             && session.is_none_or(|it| !it.is_alive())
             && (is_fenced || self.is_single_node() || !request.has_new_directory(image))
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::base::NodeId;
+use crate::base::versions::VersionRange;
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{BrokerImage, MetadataImage, Registration};
 use crate::cluster::records::MetadataRecord;
@@ -32,6 +33,7 @@ pub(crate) struct RegistrationRequest {
     pub incarnation: Incarnation,
     pub identity: BrokerIdentity,
     pub controller: Option<Endpoint>,
+    pub metadata_levels: VersionRange,
     /// The registration in the sender's image. No other is replaced, so a late request cannot displace a later process.
     pub replaces: Option<BrokerEpoch>,
     /// The registration whose probe the sender has received.
@@ -93,6 +95,7 @@ impl RegistrationRequest {
             listeners: identity.listeners,
             inter_broker: identity.inter_broker,
             controller: self.controller.clone(),
+            metadata_levels: self.metadata_levels,
         });
         let entries = [
             MetadataEntry::Record(MetadataRecord::BrokerRegistered(broker)),

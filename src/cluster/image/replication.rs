@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ApplyError, MetadataImage, Overrides, PartitionImage, Reassignment, TopicImage};
+use crate::base::versions::VersionRange;
 use crate::base::{NodeId, PartitionIndex, TopicId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::reports::{BrokerEpoch, Incarnation};
@@ -34,6 +35,8 @@ pub(crate) struct Registration {
     pub inter_broker: Endpoint,
     /// `None` for a node that accepts no peers.
     pub controller: Option<Endpoint>,
+    #[serde(default, skip_serializing_if = "VersionRange::is_default")]
+    pub metadata_levels: VersionRange,
 }
 
 /// What is known about a partition's replicas outside its ISR.

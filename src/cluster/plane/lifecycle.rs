@@ -57,6 +57,7 @@ impl Lifecycle {
                     .controller_listener
                     .as_ref()
                     .map(|it| it.advertised.clone()),
+                metadata_levels: cluster.metadata_levels,
                 replaces: None,
                 probed: None,
                 report,

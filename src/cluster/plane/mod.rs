@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::control::Request;
 use super::controller::active::{Changes, Controller, ControllerSettings};
 use super::controller::{ControllerContext, ControllerError, ControllerErrorKind};
+use super::entries::MetadataEntry;
 use super::identity::Identity;
 use super::image::{ELECTION_SETTINGS, MetadataImage};
 use super::quorum::{Outcome, Quorum, QuorumStatus};
@@ -475,7 +476,15 @@ impl<F: MetadataFiles> ControlPlane<F> {
         {
             return false;
         }
-        let Some((entries, changes)) = controller.state.decide(self.quorum.image()) else {
+        let decision = controller.state.decide(self.quorum.image()).or_else(|| {
+            let level = self.quorum.next_metadata_level()?;
+            info!(level, "raising the metadata level, which all nodes support");
+            Some((
+                vec![MetadataEntry::MetadataLevelSet(level)],
+                Changes::default(),
+            ))
+        });
+        let Some((entries, changes)) = decision else {
             return false;
         };
         controller.in_flight = Some(changes);

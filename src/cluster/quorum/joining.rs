@@ -11,10 +11,12 @@ use std::time::Duration;
 use rand::RngExt;
 use tracing::{info, warn};
 
+use super::levels::level_problem;
 use super::log::RaftLog;
 use super::messages::{Body, Refusal, Sender};
 use super::state::{RaftId, State};
 use super::{Peer, Quorum, QuorumError, raw_node};
+use crate::base::versions::VersionRange;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
@@ -148,6 +150,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 address,
                 Body::Join {
                     voters: self.sorted_voters(),
+                    levels: self.settings.cluster.metadata_levels,
                     to,
                 },
             );
@@ -221,11 +224,17 @@ impl<F: MetadataFiles> Quorum<F> {
         from: &Sender,
         voters: &[(NodeId, Endpoint)],
         asked: NodeId,
+        levels: VersionRange,
     ) -> Result<(), QuorumError> {
         let node = self.settings.node;
         let mut reason = self.objection_to(from).or_else(|| {
 (asked != node).then(|| format!("controller.quorum.voters of node {} lists the address of node {node} for node {asked}; correct it", from.node))
 });
+        // A follower's level may be out of date.
+        if self.is_leader() {
+            reason =
+                reason.or_else(|| level_problem(from.node, levels, self.image().metadata_level()));
+        }
         // Once a node is a member, the log decides who votes.
         let is_member = reason.is_none()
             && self.is_formed()
@@ -337,7 +346,8 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     pub(super) fn found_cluster(&mut self) -> Result<(), QuorumError> {
-        let image = MetadataImage::empty(&self.new_uuid());
+        let image = MetadataImage::empty(&self.new_uuid())
+            .at_metadata_level(self.settings.cluster.metadata_levels.min);
         self.raft = raw_node(
             self.id(),
             RaftLog::new(State::founded(self.id(), self.settings.node, image)),

@@ -8,6 +8,7 @@ use super::log::snapshot_of;
 use super::requests::{Call, QuorumResponse};
 use super::state::{COUNTER_MAX, Proposal, RaftId, State};
 use crate::base::NodeId;
+use crate::base::versions::VersionRange;
 use crate::config::Endpoint;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -21,6 +22,7 @@ pub(super) struct Sender {
     pub id: RaftId,
     pub node: NodeId,
     pub address: Endpoint,
+    pub metadata_level: u16,
     /// `None` until it has joined a cluster.
     pub cluster_id: Option<String>,
 }
@@ -32,6 +34,7 @@ pub(super) enum Body {
     Join {
         voters: Vec<(NodeId, Endpoint)>,
         to: NodeId,
+        levels: VersionRange,
     },
     /// `asked` is the node that the sender of the `Join` meant to reach.
     JoinReply {

@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
 //! (first start and migration), this file, [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
-//! [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask).
+//! [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`].
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
@@ -10,6 +10,7 @@ pub(super) mod directory;
 mod early_election;
 pub(super) mod file;
 mod joining;
+mod levels;
 mod log;
 mod membership;
 mod messages;
@@ -85,7 +86,7 @@ pub(crate) enum QuorumError {
     )]
     LostEntries,
     #[error(
-        "a committed metadata entry cannot be applied ({0:?}); run the same release on all nodes"
+        "a committed metadata entry cannot be applied ({0:?}); run the release of the other nodes, or a later one"
     )]
     Unreadable(String),
 }
@@ -167,6 +168,9 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             outbox: Vec::new(),
         };
         quorum.process_ready()?;
+        if quorum.stored.is_some() {
+            quorum.require_level(quorum.image().metadata_level())?;
+        }
         if !quorum.is_clustered() {
             if quorum.stored.is_none() {
                 quorum.found_cluster()?;
@@ -224,7 +228,7 @@ impl<F: MetadataFiles> Quorum<F> {
     /// Follow it with [`Quorum::poll`].
     pub fn handle_message(&mut self, Message { from, body }: Message) -> Result<(), QuorumError> {
         match body {
-            Body::Join { voters, to } => self.handle_join(&from, &voters, to)?,
+            Body::Join { voters, to, levels } => self.handle_join(&from, &voters, to, levels)?,
             Body::JoinReply {
                 to,
                 asked,
@@ -246,6 +250,9 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     fn step(&mut self, from: &Sender, message: RaftMessage) -> Result<(), QuorumError> {
+        if message.to == self.id() && from.metadata_level > self.image().metadata_level() {
+            self.require_level(from.metadata_level)?;
+        }
         let last_index = self.raft.raft.raft_log.last_index();
         let Some(message) = Some(message)
             .filter(|it| it.to == self.id())
@@ -483,6 +490,7 @@ impl<F: MetadataFiles> Quorum<F> {
             id: self.id(),
             node: self.settings.node,
             address: own.advertised.clone(),
+            metadata_level: self.image().metadata_level(),
             cluster_id: self.identity().map(|it| it.cluster_id.clone()),
         };
         self.outbox.push((address, Message { from, body }));

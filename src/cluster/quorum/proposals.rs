@@ -24,7 +24,7 @@ pub(crate) enum Outcome {
     Applied,
     /// Another change came first; decide again.
     Conflict,
-    /// The leader's disk is full.
+    /// The leader's disk is full, or the cluster's metadata level is too low.
     Refused(String),
     /// A snapshot has replaced the entries that would tell.
     Unknown,
@@ -73,6 +73,13 @@ impl<F: MetadataFiles> Quorum<F> {
         self.withdraw();
         if entries.is_empty() && !self.is_clustered() {
             self.proposals.outcome = Some(Outcome::Applied);
+            return;
+        }
+        let needed = entries.iter().map(MetadataEntry::level).max();
+        if let Some(level) = needed.filter(|it| *it > self.image().metadata_level()) {
+            self.proposals.outcome = Some(Outcome::Refused(format!(
+                "the change needs metadata level {level}; upgrade all nodes first"
+            )));
             return;
         }
         let needs_space = |entry: &MetadataEntry| {

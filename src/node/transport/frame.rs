@@ -1,7 +1,7 @@
 //! The bytes on a controller connection. Numbers are big-endian.
 //!
 //! ```text
-//!   preamble, once in each direction:   "RMQUORUM" | protocol version: u16
+//!   preamble, once in each direction:   "RMQUORUM" | lowest and highest protocol version: u16 each
 //!   frames, from the side that dialed:  length: u32 | CRC-32C of the body: u32 | body (postcard)
 //! ```
 
@@ -11,8 +11,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use crate::base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
+
 const MAGIC: [u8; 8] = *b"RMQUORUM";
-const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 8;
 /// The largest message is a metadata snapshot.
 pub(super) const BODY_BYTES_MAX: usize = 256 << 20;
@@ -26,10 +27,8 @@ pub(super) enum FrameError {
     KafkaClient,
     #[error("it does not speak Ringmain's controller protocol")]
     OtherProtocol,
-    #[error(
-        "it speaks version {0} of the controller protocol and this node version {VERSION}; run the same release on both"
-    )]
-    Version(u16),
+    #[error(transparent)]
+    Version(#[from] NoCommonVersion),
     #[error("a message of {0} bytes exceeds the limit of {BODY_BYTES_MAX}")]
     TooLarge(usize),
     #[error("a message has a wrong checksum; check the network between the nodes")]
@@ -42,11 +41,14 @@ pub(super) enum FrameError {
 
 pub(super) async fn write_preamble(stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
     stream
-        .write_all(&[&MAGIC[..], &VERSION.to_be_bytes()].concat())
+        .write_all(&[&MAGIC[..], &PEER_PROTOCOL.to_bytes()].concat())
         .await
 }
 
-pub(super) async fn read_preamble(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), FrameError> {
+/// Returns the connection's protocol version.
+pub(super) async fn read_preamble(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> Result<u16, FrameError> {
     match stream.read_u64().await?.to_be_bytes() {
         MAGIC => {}
         // A short length, then an API key and version.
@@ -55,10 +57,8 @@ pub(super) async fn read_preamble(stream: &mut (impl AsyncRead + Unpin)) -> Resu
         }
         _ => return Err(FrameError::OtherProtocol),
     }
-    match stream.read_u16().await? {
-        VERSION => Ok(()),
-        other => Err(FrameError::Version(other)),
-    }
+    let theirs = VersionRange::from_bytes(stream.read_u32().await?.to_be_bytes());
+    Ok(PEER_PROTOCOL.negotiate(theirs)?)
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Result<Vec<u8>, FrameError> {

@@ -75,10 +75,11 @@ async fn receive<M: DeserializeOwned>(
         .await
         .map_err(io::Error::from)?;
     // A Kafka client would take the preamble for the length of a huge response.
-    if matches!(preamble, Ok(()) | Err(FrameError::Version(_))) {
+    if matches!(preamble, Ok(_) | Err(FrameError::Version(_))) {
         frame::write_preamble(&mut stream).await?;
     }
-    preamble?;
+    let version = preamble?;
+    debug!(version, "accepted a controller connection");
     loop {
         let next = async {
             let length = frame::read_length(&mut stream).await?;

@@ -61,7 +61,8 @@ pub(super) fn address_of(shard: &Shard, node: NodeId) -> String {
 pub(crate) async fn accept_peer(shard: &Shard, socket: Socket) {
     let socket = Rc::new(socket);
     let passed = within_timeout(async {
-        peer::read_preamble(&socket).await?;
+        let version = peer::accept(&socket).await?;
+        debug!(version, "accepted a broker's connection");
         let (hello, _) = PeerReader::new(&socket, HELLO_BYTES_MAX)
             .next::<Hello>()
             .await?;

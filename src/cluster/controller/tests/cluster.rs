@@ -109,6 +109,7 @@ impl Cluster {
             },
             controller: Some(address(node)),
             replaces: self.epoch(node),
+            metadata_levels: Default::default(),
             probed: self.epoch(node),
             report: ReplicaReport::default(),
         }

@@ -6,7 +6,9 @@ use crate::cluster::controller::{NewTopic, TopicSelector};
 use crate::cluster::{Command, Reply};
 use network::{Network, address};
 
+mod levels;
 mod network;
+mod scale;
 mod voters;
 
 fn create(name: &str) -> Command {

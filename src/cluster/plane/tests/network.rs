@@ -1,6 +1,7 @@
 //! Control planes on simulated files, in virtual time. Every message and publication takes one step.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use super::super::*;
 use crate::base::TopicId;
@@ -22,6 +23,16 @@ pub struct Node {
     pub is_stuck: bool,
     pub published: Vec<Arc<MetadataImage>>,
     pub is_publishing: bool,
+    pub work: Work,
+}
+
+/// What a node's events have cost, in real time.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Work {
+    pub total: Duration,
+    pub longest_event: Duration,
+    pub sent_bytes: usize,
+    pub largest_message_bytes: usize,
 }
 
 #[derive(Default)]
@@ -29,6 +40,8 @@ pub struct Network {
     pub nodes: BTreeMap<i32, Node>,
     pub files: BTreeMap<i32, SimFiles>,
     pub clean_stops: BTreeMap<i32, BrokerEpoch>,
+    /// Keeps no old images, to save memory.
+    pub publishes_at_once: bool,
     /// The messages with which processes have ended, where a test expects that.
     failures: Option<BTreeMap<i32, String>>,
     /// Neither run nor refuse connections.
@@ -129,6 +142,7 @@ impl Network {
                 is_stuck: false,
                 published: Vec::new(),
                 is_publishing: false,
+                work: Work::default(),
             },
         );
         self.start_shards(id);
@@ -170,16 +184,31 @@ impl Network {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
-        for action in node.plane.handle(self.now, event) {
+        let started = Instant::now();
+        let actions = node.plane.handle(self.now, event);
+        let work = &mut node.work;
+        for action in &actions {
+            if let Action::Send { to, message } = action {
+                let bytes = postcard::to_extend(message, Vec::new()).unwrap();
+                work.sent_bytes += bytes.len();
+                work.largest_message_bytes = work.largest_message_bytes.max(bytes.len());
+                self.messages.push((id, to.clone(), bytes));
+            }
+        }
+        work.total += started.elapsed();
+        work.longest_event = work.longest_event.max(started.elapsed());
+        for action in actions {
             match action {
-                Action::Send { to, message } => {
-                    self.messages
-                        .push((id, to, postcard::to_extend(&message, Vec::new()).unwrap()))
-                }
+                Action::Send { .. } => {}
                 Action::ClusterIdAdopted => self.start_shards(id),
                 Action::Publish(image) => {
                     assert!(!std::mem::replace(&mut self.node(id).is_publishing, true));
-                    self.node(id).published.push(image);
+                    if self.publishes_at_once {
+                        drop(image);
+                        self.confirm_publication(id);
+                    } else {
+                        self.node(id).published.push(image);
+                    }
                 }
                 Action::Ready => self.node(id).is_ready = true,
                 Action::MayStop { epoch } => {

@@ -1,0 +1,80 @@
+use super::*;
+use crate::base::versions::VersionRange;
+
+impl Network {
+    fn start_release(&mut self, id: i32, min: u16, max: u16) {
+        self.start_with(id, |it| it.metadata_levels = VersionRange { min, max });
+    }
+
+    fn level(&mut self) -> u16 {
+        self.wait_ready();
+        self.pass_ms(500);
+        self.image(1).metadata_level()
+    }
+
+    fn accepts_entry_of_level(&mut self, level: u16) -> bool {
+        let version = self.image(1).version();
+        self.node(1)
+            .plane
+            .quorum
+            .propose(&[MetadataEntry::OfLevel(level)]);
+        self.pass_ms(200);
+        self.image(1).version() > version
+    }
+}
+
+#[test]
+fn the_level_rises_with_the_last_upgraded_node() {
+    let mut network = Network::of_three();
+    network.start(4);
+    network.wait_ready();
+    network.nodes.remove(&4);
+    // Until then a node can go back.
+    for (id, max) in [(1, 3), (2, 3), (2, 1), (2, 2), (3, 3)] {
+        network.start_release(id, 1, max);
+        assert_eq!(network.level(), 1);
+    }
+    assert!(!network.accepts_entry_of_level(2));
+    network.start_release(4, 1, 3);
+    assert_eq!(network.level(), 2);
+    assert!(network.accepts_entry_of_level(2));
+    assert!(!network.accepts_entry_of_level(3));
+    network.start_release(5, 2, 4);
+    network.wait_ready();
+    assert_eq!(network.image(5).metadata_level(), 2);
+}
+
+#[test]
+fn a_new_cluster_of_mixed_releases_takes_the_highest_common_level() {
+    let mut network = Network::new(3);
+    for (id, min, max) in [(1, 2, 4), (2, 2, 4), (3, 1, 3)] {
+        network.start_release(id, min, max);
+    }
+    assert_eq!(network.level(), 3);
+}
+
+#[test]
+fn a_node_that_lacks_the_level_is_refused() {
+    let mut network = Network::of_three();
+    for id in [4, 1, 2, 3] {
+        network.start_release(id, 1, 2);
+        network.level();
+        network.nodes.remove(&4);
+    }
+    // Node 3 has stored the new level, node 4 has missed it, and node 5 is new.
+    for (id, level, advice) in [
+        (3, 1, "newer"),
+        (4, 1, "newer"),
+        (5, 1, "newer"),
+        (5, 3, "in between"),
+    ] {
+        let message = network.expect_failure(id, |it| it.start_release(id, level, level));
+        assert!(
+            message.contains("has metadata level 2") && message.contains(advice),
+            "{message}"
+        );
+    }
+    assert_eq!(network.quorum(1).learners, [NodeId(4)]);
+    network.start_release(4, 1, 2);
+    assert_eq!(network.level(), 2);
+}

@@ -1,0 +1,37 @@
+//! The cluster's metadata level: when it rises, and which nodes it excludes.
+
+use super::{Quorum, QuorumError};
+use crate::base::NodeId;
+use crate::base::versions::VersionRange;
+use crate::cluster::store::MetadataFiles;
+
+impl<F: MetadataFiles> Quorum<F> {
+    /// A higher level that all registered nodes support, stopped ones too. Voters that have yet to register prevent it.
+    pub fn next_metadata_level(&self) -> Option<u16> {
+        let (image, membership) = (self.image(), &self.state().membership);
+        let voters = membership.voters.iter().filter_map(|id| self.node_of(*id));
+        let mut nodes = voters.chain(image.brokers().map(|it| it.id));
+        nodes.try_fold(self.settings.cluster.metadata_levels.max, |level, node| {
+            Some(level.min(image.registration(node)?.metadata_levels.max))
+                .filter(|it| *it > image.metadata_level())
+        })
+    }
+
+    /// Ends this node before it meets entries that it cannot read.
+    pub(super) fn require_level(&self, level: u16) -> Result<(), QuorumError> {
+        let problem = level_problem(
+            self.settings.node,
+            self.settings.cluster.metadata_levels,
+            level,
+        );
+        problem.map_or(Ok(()), |reason| Err(QuorumError::Refused(reason)))
+    }
+}
+
+pub(super) fn level_problem(node: NodeId, supported: VersionRange, level: u16) -> Option<String> {
+    let advice = match level > supported.max {
+        true => "run a newer release on that node",
+        false => "first run a release in between on all nodes",
+    };
+    (!supported.contains(level)).then(|| format!("the cluster has metadata level {level}, but node {node} supports level {supported}; {advice}"))
+}
