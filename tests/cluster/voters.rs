@@ -6,7 +6,8 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{
-    DescribeQuorumRequest, RemoveRaftVoterRequest, describe_quorum_response,
+    DescribeQuorumRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
+    describe_quorum_response,
 };
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use serde_json::json;
@@ -139,4 +140,44 @@ fn every_node_describes_the_quorum_and_refuses_wrong_changes() {
             .with_voter_directory_id(voters[index].replica_directory_id);
         assert_eq!(cluster[2].wire().call(0, &request).error_code, code);
     }
+}
+
+#[test]
+fn the_id_of_a_removed_voter_is_used_again_at_another_address() {
+    let mut cluster = Cluster::start(&[("broker.session.timeout.ms", "3000")]);
+    let unregister = |cluster: &Cluster| {
+        cluster[1].wire().call(
+            0,
+            &UnregisterBrokerRequest::default().with_broker_id(3.into()),
+        )
+    };
+    assert!(
+        unregister(&cluster)
+            .error_message
+            .unwrap()
+            .contains("remove-voter 3")
+    );
+    cluster.run("cluster remove-voter 3");
+    cluster[3].pause();
+    wait_until("node 3 is unregistered", || {
+        unregister(&cluster).error_code == 0
+    });
+
+    let successor = cluster.add_node(2);
+    successor.set("node.id", "3");
+    successor.start();
+    assert_eq!(
+        cluster.json("cluster add-voter 3")["voters"],
+        json!([1, 2, 3])
+    );
+    cluster[3].revive();
+    assert_eq!(cluster[3].wait_exit(), Some(1));
+    // Which it learns first depends on what its sockets had buffered.
+    let log = cluster[3].log();
+    assert!(
+        log.contains("duplicate node id") || log.contains("was unregistered"),
+        "{log}"
+    );
+    cluster[1].kill();
+    cluster.run("topic create t --replicas 2");
 }

@@ -177,7 +177,7 @@ impl Table {
         for api in versions::APIS {
             let (name, served) = served(api.key as i16);
             // These need a second node; tests/cluster has their successes.
-            if name.ends_with("RaftVoter") {
+            if name.ends_with("RaftVoter") || name == "UnregisterBroker" {
                 continue;
             }
             for version in served {

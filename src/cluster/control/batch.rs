@@ -70,6 +70,8 @@ pub(crate) struct Batch {
     /// The image after the entries.
     pub image: MetadataImage,
     pub entries: Vec<MetadataEntry>,
+    /// Of the quorum, which the image does not show.
+    pub voters: Vec<NodeId>,
     bytes: usize,
     answers: Vec<Respond>,
     drafts: Vec<Drafts>,
@@ -80,6 +82,7 @@ impl Batch {
         Self {
             image: image.clone(),
             entries: Vec::new(),
+            voters: Vec::new(),
             bytes: 0,
             answers: Vec::new(),
             drafts: Vec::new(),
@@ -132,6 +135,15 @@ impl Batch {
             Request::Reassign(request, reply) => {
                 let (drafts, errors) = reassign::decide(&self.image, request);
                 respond(reply, self.add_drafts(drafts).map(|()| errors))
+            }
+            Request::Unregister(node, reply) if self.voters.contains(node) => {
+                let message = format!(
+                    "Node {node} is a voter. Run `ringmain cluster remove-voter {node}` first."
+                );
+                respond(
+                    reply,
+                    Err(ControllerErrorKind::InvalidRequest.with(message)),
+                )
             }
             Request::Unregister(node, reply) => {
                 let entries = unregister::decide(&self.image, *node);

@@ -48,8 +48,8 @@ pub(crate) struct Controller {
     pending: Vec<PendingRegistration>,
     isr_changes: BTreeMap<PartitionKey, IsrChange>,
     deadlines: Deadlines,
-    /// The image version in which no partition needed a failover, and until when that holds without news.
-    settled: Option<(i64, Duration)>,
+    /// The image in which no partition needed a failover, and until when that holds without news.
+    settled: Option<(MetadataImage, Duration)>,
     rebalanced_at: Duration,
 }
 
@@ -224,12 +224,16 @@ impl Controller {
                 .ok()?;
             &with_brokers
         };
-        let needs_failover = self.settled.is_none_or(|(version, until)| {
-            !self.is_single_node() && (version != image.version() || self.clock >= until)
+        let needs_failover = self.settled.as_ref().is_none_or(|(settled, until)| {
+            !self.is_single_node() && (settled.version() != image.version() || self.clock >= *until)
         });
         if needs_failover {
+            let settled = self.settled.as_ref().filter(|(settled, until)| {
+                self.clock < *until && image.has_same_brokers_and_defaults(settled)
+            });
             changes.partitions = Failover {
                 image,
+                settled: settled.map(|(image, _)| image),
                 sessions: &self.sessions,
                 restarts: &restarts,
                 deadlines: &mut self.deadlines,
@@ -257,7 +261,7 @@ impl Controller {
                 .copied()
                 .filter(|it| *it > self.clock)
                 .min();
-            self.settled = Some((image.version(), next.unwrap_or(Duration::MAX)));
+            self.settled = Some((image.clone(), next.unwrap_or(Duration::MAX)));
         }
         self.rebalance(image)
     }

@@ -205,16 +205,14 @@ impl Drafts {
 pub(super) fn all_partitions(
     image: &MetadataImage,
 ) -> impl Iterator<Item = (PartitionKey, &TopicImage, &PartitionImage)> {
-    image.topics().flat_map(|topic| {
-        topic.partitions.iter().zip(0..).map(|(state, partition)| {
-            (
-                PartitionKey {
-                    topic_id: topic.id,
-                    partition,
-                },
-                &**topic,
-                state,
-            )
-        })
-    })
+    image.topics().flat_map(|topic| partitions_of(topic))
+}
+
+pub(super) fn partitions_of(
+    topic: &TopicImage,
+) -> impl Iterator<Item = (PartitionKey, &TopicImage, &PartitionImage)> {
+    topic
+        .keys()
+        .zip(&topic.partitions)
+        .map(move |(key, state)| (key, topic, state))
 }

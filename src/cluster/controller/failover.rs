@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::draft::{Drafts, PartitionDraft, all_partitions};
+use super::draft::{Drafts, PartitionDraft, partitions_of};
 use super::registration::Restart;
 use super::sessions::{Session, Sessions};
 use crate::base::{LeaderEpoch, NodeId};
@@ -22,6 +22,8 @@ pub(super) type Deadlines = BTreeMap<(PartitionKey, LeaderEpoch), Duration>;
 pub(super) struct Failover<'a> {
     /// Has the brokers' changes of this decision already, so no broker that fails with another one is elected.
     pub image: &'a MetadataImage,
+    /// An earlier image that needed no change, if only topics have changed since. Only those are looked at.
+    pub settled: Option<&'a MetadataImage>,
     pub sessions: &'a Sessions,
     /// The nodes that register in this decision.
     pub restarts: &'a BTreeMap<NodeId, Restart>,
@@ -40,7 +42,11 @@ impl Failover<'_> {
         let mut drafts = Drafts::default();
         // The leaderships that each node gains, so that those of a failed node spread.
         let mut gained = BTreeMap::<NodeId, usize>::new();
-        for (key, topic, partition) in all_partitions(image) {
+        let topics: Vec<_> = match self.settled {
+            Some(settled) => image.topics_changed_since(settled).collect(),
+            None => image.topics().collect(),
+        };
+        for (key, topic, partition) in topics.into_iter().flat_map(|it| partitions_of(it)) {
             if self.is_healthy(key, partition) {
                 continue;
             }

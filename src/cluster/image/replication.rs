@@ -149,6 +149,15 @@ impl MetadataImage {
         self.election_defaults.as_deref()
     }
 
+    /// Whether nothing outside the topics differs that an election depends on.
+    pub(crate) fn has_same_brokers_and_defaults(&self, other: &Self) -> bool {
+        self.brokers == other.brokers
+            && self.registrations == other.registrations
+            && self.broker_overrides == other.broker_overrides
+            && self.broker_default_overrides == other.broker_default_overrides
+            && self.election_defaults == other.election_defaults
+    }
+
     pub(crate) fn out_of_sync(&self, key: PartitionKey) -> Option<&OutOfSync> {
         self.out_of_sync.get(&key).map(|it| &**it)
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tracing::warn;
 
+use crate::base::NodeId;
 use crate::cluster::control::{Batch, QUEUED_COMMANDS_MAX, Request};
 use crate::cluster::controller::{ControllerContext, ControllerError, ControllerErrorKind};
 use crate::cluster::entries::MetadataEntry;
@@ -47,12 +48,14 @@ impl Commands {
     pub fn decide(
         &mut self,
         image: &MetadataImage,
+        voters: Vec<NodeId>,
         context: &mut ControllerContext,
     ) -> Option<&[MetadataEntry]> {
         if self.queue.is_empty() || self.in_flight.is_some() || self.applied.is_some() {
             return None;
         }
         let (batch, requests) = self.in_flight.insert((Batch::new(image), 0));
+        batch.voters = voters;
         while batch.has_room()
             && let Some(request) = self.queue.get(*requests)
         {

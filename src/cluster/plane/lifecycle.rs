@@ -110,6 +110,12 @@ impl Lifecycle {
                     it.controller.as_ref().unwrap_or(&it.inter_broker),
                 ));
             }
+            None if self.epoch.is_some() => {
+                return Err(format!(
+                    "node {} was unregistered while this process was unreachable; start it again to rejoin the cluster",
+                    self.request.node
+                ));
+            }
             other => self.request.replaces = other.map(|it| it.epoch),
         }
         Ok(())

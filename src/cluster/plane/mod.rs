@@ -510,7 +510,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
         if self.is_decision_in_flight() || self.waiting_for_cluster().is_some() {
             return false;
         }
-        let Some(entries) = self.commands.decide(self.quorum.image(), &mut self.context) else {
+        let (image, voters) = (self.quorum.image(), self.quorum.status().voters);
+        let Some(entries) = self.commands.decide(image, voters, &mut self.context) else {
             return false;
         };
         self.quorum.propose(entries);

@@ -20,17 +20,9 @@ fn size(variable: &str, default: usize) -> usize {
 }
 
 fn partitions(image: &MetadataImage) -> impl Iterator<Item = (PartitionKey, &PartitionImage)> {
-    image.topics().flat_map(|topic| {
-        topic.partitions.iter().zip(0..).map(|(state, partition)| {
-            (
-                PartitionKey {
-                    topic_id: topic.id,
-                    partition,
-                },
-                state,
-            )
-        })
-    })
+    image
+        .topics()
+        .flat_map(|topic| topic.keys().zip(&topic.partitions))
 }
 
 impl Network {

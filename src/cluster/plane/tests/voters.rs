@@ -29,6 +29,14 @@ impl Network {
         assert_eq!(self.quorum(1).voters, before);
     }
 
+    fn unregister(&mut self, node: i32) -> Result<(), ControllerError> {
+        self.within_ms(4000, |it| !it.image(2).is_active(NodeId(node)));
+        let (reply, answer) = flume::bounded(1);
+        self.handle(2, Event::Request(Request::Unregister(NodeId(node), reply)));
+        self.within_ms(1000, |_| !answer.is_empty());
+        answer.recv().unwrap()
+    }
+
     fn start_listing(&mut self, id: i32, listed: &[i32]) {
         self.start_with(id, |it| {
             it.voters = listed
@@ -169,5 +177,33 @@ fn a_change_outlasts_the_death_of_the_controller_at_any_step() {
             assert!(voters.contains(&leader));
             network.call(5, Command::AllocateProducerIds).unwrap();
         }
+    }
+}
+
+#[test]
+fn an_unregistered_process_ends_and_a_new_start_registers_again() {
+    for (pause_ms, learners) in [(0, 1), (6000, 0)] {
+        let mut network = Network::of_three();
+        network.pause(3);
+        assert!(
+            network
+                .unregister(3)
+                .unwrap_err()
+                .message
+                .contains("remove-voter 3")
+        );
+        network.set_voter(2, 3, false).unwrap();
+        network.unregister(3).unwrap();
+        network.pass_ms(pause_ms);
+        assert_eq!(network.quorum(1).learners.len(), learners);
+        assert!(
+            network
+                .expect_failure(3, |it| it.resume(3))
+                .contains("was unregistered")
+        );
+        network.pass_ms(pause_ms);
+        network.start(3);
+        network.wait_ready();
+        network.set_voter(2, 3, true).unwrap();
     }
 }
