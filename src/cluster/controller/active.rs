@@ -244,6 +244,9 @@ impl Controller {
         self.isr_changes
             .retain(|_, change| isr::is_current(image, change));
         for change in self.isr_changes.values() {
+            if changes.partitions.is_full() {
+                break;
+            }
             isr::decide(image, change, &mut changes.partitions);
         }
         entries.extend(changes.partitions.entries());
@@ -275,6 +278,7 @@ impl Controller {
             return None;
         }
         let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None);
+        let partitions = partitions.truncated();
         let entries = partitions.entries();
         if entries.is_empty() {
             self.rebalanced_at = self.clock;

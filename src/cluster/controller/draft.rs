@@ -13,6 +13,9 @@ mod replicas;
 
 /// The partitions of one decision that get a log line each at INFO. The others are counted, and logged at DEBUG.
 const LOGGED_PARTITIONS_MAX: usize = 20;
+/// The controller leaves further partitions to its next decision, so that sending one entry to all nodes does not hold
+/// up the quorum's heartbeats.
+const PARTITIONS_PER_DECISION_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Election {
@@ -147,6 +150,19 @@ impl PartitionDraft {
 pub(crate) struct Drafts(BTreeMap<PartitionKey, PartitionDraft>);
 
 impl Drafts {
+    pub(super) fn is_full(&self) -> bool {
+        self.0.len() >= PARTITIONS_PER_DECISION_MAX
+    }
+
+    pub(super) fn truncated(self) -> Self {
+        Self(
+            self.0
+                .into_iter()
+                .take(PARTITIONS_PER_DECISION_MAX)
+                .collect(),
+        )
+    }
+
     pub(super) fn contains(&self, key: PartitionKey) -> bool {
         self.0.contains_key(&key)
     }

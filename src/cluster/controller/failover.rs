@@ -47,6 +47,11 @@ impl Failover<'_> {
             None => image.topics().collect(),
         };
         for (key, topic, partition) in topics.into_iter().flat_map(|it| partitions_of(it)) {
+            // What a registration reports is not in the image, so it must reach all partitions at once.
+            if drafts.is_full() && self.restarts.is_empty() {
+                break;
+            }
+
             if self.is_healthy(key, partition) {
                 continue;
             }

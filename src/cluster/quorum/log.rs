@@ -1,5 +1,6 @@
 //! Raft's log in memory, as raft-rs reads it. [`super::file`] makes it durable.
 
+use bytes::Bytes;
 use raft::prelude::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -56,9 +57,9 @@ impl RaftLog {
     }
 }
 
-pub(super) fn snapshot_of(state: &State, encoded: Vec<u8>) -> Snapshot {
+pub(super) fn snapshot_of(state: &State, encoded: Bytes) -> Snapshot {
     let mut snapshot = Snapshot {
-        data: encoded.into(),
+        data: encoded,
         ..Snapshot::default()
     };
     let metadata = snapshot.mut_metadata();
@@ -121,6 +122,6 @@ impl Storage for RaftLog {
         if !self.state.membership.nodes.contains_key(&to) {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
-        Ok(snapshot_of(&self.state, self.state.encode()))
+        Ok(snapshot_of(&self.state, self.state.encode().into()))
     }
 }

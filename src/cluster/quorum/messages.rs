@@ -1,6 +1,7 @@
 //! The messages between members of the quorum. Raft's own are copied into serde types, so no protobuf parser reads a
 //! peer's bytes, and are checked first: raft-rs panics on messages that a correct peer never sends.
 
+use bytes::Bytes;
 use raft::prelude::{Entry, EntryType, MessageType};
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +72,8 @@ pub(super) struct StoredEntry {
     pub term: u64,
     pub index: u64,
     pub is_membership_change: bool,
-    pub data: Vec<u8>,
+    #[serde(with = "shared_bytes")]
+    pub data: Bytes,
 }
 
 impl From<&Entry> for StoredEntry {
@@ -86,7 +88,7 @@ impl From<&Entry> for StoredEntry {
             term: entry.term,
             index: entry.index,
             is_membership_change,
-            data: data.to_vec(),
+            data: data.clone(),
         }
     }
 }
@@ -100,9 +102,9 @@ impl From<StoredEntry> for Entry {
         };
         if stored.is_membership_change {
             entry.entry_type = EntryType::EntryConfChangeV2;
-            entry.context = stored.data.into();
+            entry.context = stored.data;
         } else {
-            entry.data = stored.data.into();
+            entry.data = stored.data;
         }
         entry
     }
@@ -135,7 +137,8 @@ pub(super) struct RaftMessage {
     reject_hint: u64,
     context: Vec<u8>,
     entries: Vec<StoredEntry>,
-    snapshot: Vec<u8>,
+    #[serde(with = "shared_bytes")]
+    snapshot: Bytes,
 }
 
 impl RaftMessage {
@@ -152,7 +155,7 @@ impl RaftMessage {
             reject_hint: message.reject_hint,
             context: message.context.to_vec(),
             entries: message.entries.iter().map(StoredEntry::from).collect(),
-            snapshot: message.get_snapshot().data.to_vec(),
+            snapshot: message.get_snapshot().data.clone(),
         })
     }
 
@@ -213,4 +216,18 @@ pub(super) fn are_consecutive(
         && entries.iter().zip(1..).all(|(entry, nth)| {
             previous.checked_add(nth) == Some(entry.index) && terms.contains(&entry.term)
         })
+}
+
+/// Encoded like a `Vec<u8>`, but in one copy instead of byte by byte: the leader encodes each entry for every member.
+mod shared_bytes {
+    use bytes::Bytes;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(bytes)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(Bytes::copy_from_slice)
+    }
 }

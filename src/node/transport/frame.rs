@@ -62,7 +62,7 @@ pub(super) async fn read_preamble(
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Result<Vec<u8>, FrameError> {
-    let mut frame = postcard::to_extend(message, vec![0; HEADER_BYTES])?;
+    let mut frame = postcard::to_io(message, vec![0; HEADER_BYTES])?;
     let (header, body) = frame.split_at_mut(HEADER_BYTES);
     if body.len() > BODY_BYTES_MAX {
         return Err(FrameError::TooLarge(body.len()));

@@ -189,7 +189,7 @@ impl Network {
         let work = &mut node.work;
         for action in &actions {
             if let Action::Send { to, message } = action {
-                let bytes = postcard::to_extend(message, Vec::new()).unwrap();
+                let bytes = postcard::to_io(message, Vec::new()).unwrap();
                 work.sent_bytes += bytes.len();
                 work.largest_message_bytes = work.largest_message_bytes.max(bytes.len());
                 self.messages.push((id, to.clone(), bytes));

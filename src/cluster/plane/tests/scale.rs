@@ -79,23 +79,13 @@ impl Network {
 
     fn fail_over(&mut self, ids: &[i32]) {
         self.nodes.retain(|id, _| !ids.contains(id));
-        self.within_ms(1000, |it| {
-            ids.iter()
-                .all(|id| !it.image(OBSERVER).is_active(NodeId(*id)))
+        let has_failed_over = |it: &PartitionImage| {
+            let live = it.replicas.iter().filter(|node| !ids.contains(&node.0));
+            live.eq(&it.isr) && (it.isr.is_empty() || it.isr.contains(&it.leader))
+        };
+        self.within_ms(2000, |it| {
+            partitions(it.image(OBSERVER)).all(|(_, it)| has_failed_over(it))
         });
-        let image = self.image(OBSERVER);
-        for (key, it) in partitions(image) {
-            let live = Vec::from_iter(
-                it.replicas
-                    .iter()
-                    .copied()
-                    .filter(|node| !ids.contains(&node.0)),
-            );
-            assert!(
-                it.isr == live && (live.is_empty() || live.contains(&it.leader)),
-                "{key:?}: {it:?}"
-            );
-        }
     }
 
     /// The leaders take the node back one after the other, which is the worst case for batching.
@@ -160,10 +150,34 @@ fn a_large_cluster_fails_over() {
     assert!(snapshot.largest_message_bytes < 1000 * nodes as usize + 40 * count);
     let third = Vec::from_iter(nodes - nodes / 3 + 1..=nodes);
     network.measure("a third of the nodes die", |it| it.fail_over(&third));
+    network.measure("all nodes crash and start", |it| {
+        it.nodes.clear();
+        it.start_all(1..=nodes + 1);
+    });
     assert!(
         network
             .nodes
             .keys()
             .all(|id| network.image(*id) == network.image(OBSERVER))
+    );
+}
+
+#[test]
+fn a_large_failover_is_split_into_several_entries() {
+    let mut network = Network::new(VOTERS);
+    network.start_all(1..=OBSERVER);
+    network.create_partitions(24_000);
+    network.pass_ms(100);
+    network.node(OBSERVER).published.clear();
+    network.fail_over(&[2]);
+    network.pass_ms(100);
+    let changed = |image: &Arc<MetadataImage>| {
+        partitions(image)
+            .filter(|(_, it)| it.isr != it.replicas)
+            .count()
+    };
+    assert_eq!(
+        Vec::from_iter(network.node(OBSERVER).published.iter().map(changed)),
+        [10_000, 12_000]
     );
 }
