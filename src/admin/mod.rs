@@ -7,10 +7,12 @@
 //! | `/readyz` | 200 when clients are served, else 503 with the reasons, one a line |
 //! | `/metrics` | Prometheus text |
 //! | `/v1/status` | JSON: who this is, what it holds, what is wrong |
+//! | `/v1/status?stop_checks` | the same, and which nodes can be stopped safely now |
 //!
 //! Deliberately absent: anything over HTTP that changes the broker.
 
 pub mod balancer;
+pub(crate) mod can_stop;
 pub(crate) mod cluster;
 mod server;
 mod state;

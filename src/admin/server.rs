@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -11,6 +11,7 @@ use axum::{Json, Router};
 use serde::Serialize;
 use tokio::sync::watch;
 
+use super::can_stop::{self, StopCheck};
 use super::cluster::ClusterStatus;
 use super::state::AdminState;
 use super::status::Status;
@@ -100,12 +101,20 @@ struct StatusBody {
     node: Status,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stop_checks: Option<Vec<StopCheck>>,
 }
 
-async fn status(State(state): State<AdminState>) -> Json<StatusBody> {
+async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> Json<StatusBody> {
+    // Only on request: the checks cost a round of the quorum, and wait for hung nodes.
+    let stop_checks = match query.as_deref() {
+        Some("stop_checks" | "stop_checks=true") => Some(can_stop::check(&state).await),
+        _ => None,
+    };
     Json(StatusBody {
         node: Status::of(&state),
         cluster: state.cluster(),
+        stop_checks,
     })
 }
 

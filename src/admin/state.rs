@@ -1,7 +1,7 @@
 //! What the answers are made from.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::cluster::{ClusterStatus, QuorumSummary};
 use crate::base::{NodeId, ShardId, TimestampMs};
-use crate::cluster::{MetadataImage, shard_of};
+use crate::cluster::{ControlHandle, MetadataImage, shard_of};
 use crate::config::BrokerConfig;
 use crate::observability::{Health, MetricsRegistry};
 use crate::shard::ReplicaLag;
@@ -36,6 +36,8 @@ struct Inner {
     moves: Mutex<Moves>,
     /// `None` on a single node.
     quorum: Mutex<Option<QuorumSummary>>,
+    quorum_reported: Notify,
+    control: OnceLock<ControlHandle>,
     replica_lag: Mutex<Vec<ReplicaLag>>,
 }
 
@@ -96,6 +98,8 @@ impl AdminState {
             changed: Notify::new(),
             moves: Mutex::default(),
             quorum: Mutex::default(),
+            quorum_reported: Notify::new(),
+            control: OnceLock::new(),
             replica_lag: Mutex::default(),
         }))
     }
@@ -133,6 +137,29 @@ impl AdminState {
 
     pub(crate) fn set_quorum(&self, quorum: QuorumSummary) {
         *lock(&self.0.quorum) = Some(quorum);
+        self.0.quorum_reported.notify_waiters();
+    }
+
+    pub(crate) fn set_control(&self, control: ControlHandle) {
+        self.0.control.get_or_init(|| control);
+    }
+
+    /// `None` on a single node.
+    pub(super) fn quorum(&self) -> Option<QuorumSummary> {
+        lock(&self.0.quorum).clone()
+    }
+
+    /// Resolves when the result and [`AdminState::image`] have every change that was committed before the call.
+    pub(super) async fn confirmed_quorum(&self) -> Option<QuorumSummary> {
+        // A command without changes still goes through the quorum.
+        self.0
+            .control
+            .get()?
+            .alter_configs(Vec::new(), true)
+            .await
+            .ok()?;
+        self.0.quorum_reported.notified().await;
+        self.quorum()
     }
 
     pub(crate) fn set_replica_lag(&self, lag: Vec<ReplicaLag>) {
@@ -141,7 +168,7 @@ impl AdminState {
 
     /// `None` on a single node.
     pub(super) fn cluster(&self) -> Option<ClusterStatus> {
-        let quorum = lock(&self.0.quorum).clone()?;
+        let quorum = self.quorum()?;
         Some(ClusterStatus::new(
             self.node_id(),
             &self.image(),

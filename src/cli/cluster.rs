@@ -10,9 +10,10 @@ use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_line, printable};
 use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
-use cores::{AdminOffline, AdminStatus, Node, fetch_status};
+use cores::{AdminOffline, AdminStatus, Node, fetch_status, fetch_status_with_stop_checks};
 use replication::Replication;
 
+mod can_stop;
 mod cores;
 mod dev;
 mod replication;
@@ -50,6 +51,7 @@ Examples:
   ringmain cluster status --bootstrap 10.0.0.5:9092 --admin 10.0.0.5:9644
   ringmain cluster status --cores                         # add a CPU time breakdown per core
   ringmain cluster status --json | jq -e .is_healthy      # exit code 0 if healthy
+  ringmain cluster status --admin 10.0.0.5:9644 --can-stop 2 && ssh node2 reboot
 
 Core statistics and damaged partitions come from Ringmain's admin HTTP server, by default on port
 9644 of the broker's host. If it is unreachable, is_healthy is null, or false if the cluster
@@ -61,6 +63,9 @@ struct StatusArgs {
     /// Show each core's CPU time, queues, batching, fetch sources and partition moves
     #[arg(long)]
     cores: bool,
+    /// Only check whether this node can be stopped safely now; the exit code is 0 if it can
+    #[arg(long, value_name = "NODE", conflicts_with = "cores")]
+    can_stop: Option<i32>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -113,15 +118,23 @@ struct Trouble {
 }
 
 fn status(args: &StatusArgs) -> Result<(), Failure> {
+    if let Some(node) = args.can_stop {
+        return can_stop::run(args, node);
+    }
     let mut cluster = args.connect.connect()?;
     let info = cluster.info()?;
     let home = cluster.home().address().to_owned();
     let (node, offline, replication) = match find_node(args, &info, &home)? {
         Some((admin, first)) => {
             std::thread::sleep(WATCHED);
-            let mut second = fetch_status(&admin, args.connect.timeout).map_err(Failure::run)?;
+            let second = fetch_status(&admin, args.connect.timeout).map_err(Failure::run)?;
             let offline = second.offline_partitions.clone();
-            let replication = second.cluster.take().map(Replication::new);
+            // Apart from the two samples, because the checks can take seconds.
+            let checked = fetch_status_with_stop_checks(&admin, args.connect.timeout)
+                .map_err(Failure::run)?;
+            let replication = checked
+                .cluster
+                .map(|it| Replication::new(it, checked.stop_checks));
             (Some(Node::new(admin, &first, second)), offline, replication)
         }
         None if args.cores => {

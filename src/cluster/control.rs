@@ -46,7 +46,7 @@ impl ControlReceiver {
 }
 
 /// Sends commands to the control loop, from any executor or thread.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct ControlHandle(flume::Sender<Request>);
 
 /// A handle and its receiver. The loop ends when all handles are gone.

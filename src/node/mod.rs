@@ -130,6 +130,7 @@ impl Node {
         let (quorum, quorum_thread) = quorum_thread
             .spawn(self.controller)
             .map_err(NodeError::run)?;
+        state.set_control(quorum.control.clone());
         runtime.spawn(admin::serve(self.admin, state.clone()));
         let lifecycle = Lifecycle {
             config,

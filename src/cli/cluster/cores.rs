@@ -5,6 +5,7 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
+use crate::admin::can_stop::StopCheck;
 use crate::admin::cluster::ClusterStatus;
 use crate::base::TimestampMs;
 use crate::cli::output::{Column, Listing, grouped, printable};
@@ -82,6 +83,8 @@ pub struct AdminStatus {
     pub offline_partitions: Vec<AdminOffline>,
     /// Absent on a single node.
     pub cluster: Option<ClusterStatus>,
+    #[serde(default)]
+    pub stop_checks: Vec<StopCheck>,
     moves: Vec<Moved>,
 }
 
@@ -123,6 +126,17 @@ pub struct AdminOffline {
 
 /// Asks a broker's admin HTTP. The error is one line that says what to do.
 pub fn fetch_status(admin: &str, patience: Duration) -> Result<AdminStatus, String> {
+    get_status(admin, "", patience)
+}
+
+pub fn fetch_status_with_stop_checks(
+    admin: &str,
+    patience: Duration,
+) -> Result<AdminStatus, String> {
+    get_status(admin, "?stop_checks", patience)
+}
+
+fn get_status(admin: &str, query: &str, patience: Duration) -> Result<AdminStatus, String> {
     const BODY_BYTES_MAX: u64 = 64 << 20;
     let agent = ureq::Agent::config_builder()
         .timeout_global(Some(patience))
@@ -132,7 +146,7 @@ pub fn fetch_status(admin: &str, patience: Duration) -> Result<AdminStatus, Stri
         format!("no status from {admin}: {error}; give the broker's --admin address")
     };
     let mut response = agent
-        .get(format!("http://{admin}/v1/status"))
+        .get(format!("http://{admin}/v1/status{query}"))
         .call()
         .map_err(wrong)?;
     let body = response

@@ -2,6 +2,8 @@
 
 use serde::Serialize;
 
+use super::can_stop;
+use crate::admin::can_stop::StopCheck;
 use crate::admin::cluster::{BrokerState, BrokerStatus, ClusterStatus, FollowerLag, QuorumSummary};
 use crate::cli::output::{counted, printable};
 
@@ -15,16 +17,18 @@ pub(super) struct Replication {
     under_min_isr_partitions: Vec<String>,
     single_copy_topics: Vec<String>,
     replica_lag: Vec<FollowerLag>,
+    stop_checks: Vec<StopCheck>,
 }
 
 impl Replication {
-    pub fn new(status: ClusterStatus) -> Self {
+    pub fn new(status: ClusterStatus, stop_checks: Vec<StopCheck>) -> Self {
         Self {
             fenced_brokers: status.brokers_in(BrokerState::Fenced).cloned().collect(),
             quorum: status.quorum,
             under_min_isr_partitions: status.under_min_isr_partitions,
             single_copy_topics: status.single_copy_topics,
             replica_lag: status.replica_lag,
+            stop_checks,
         }
     }
 
@@ -54,6 +58,10 @@ impl Replication {
         if controller.is_none() {
             text +=
                 "\n  this report may be out of date; start or reconnect a majority of the voters";
+        }
+        text.push('\n');
+        for check in &self.stop_checks {
+            text += &format!("\n{}", can_stop::line(check));
         }
         let fenced = self
             .fenced_brokers

@@ -1,0 +1,159 @@
+//! Whether each node can be stopped now without losing the quorum, a leader or `min.insync.replicas`.
+//!
+//! This node's image may be stale, and even a current one shows a hung node as in sync until it is fenced. So every
+//! check probes the brokers and then has the quorum confirm the image.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::cluster::QuorumSummary;
+use super::state::AdminState;
+use crate::base::NodeId;
+use crate::cluster::MetadataImage;
+use crate::config::Endpoint;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Partitions that a reason names.
+const EXAMPLES_MAX: usize = 3;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StopCheck {
+    pub node: i32,
+    pub can_stop: bool,
+    pub reasons: Vec<String>,
+}
+
+impl StopCheck {
+    fn new(node: NodeId, reasons: Vec<String>) -> Self {
+        Self {
+            node: node.0,
+            can_stop: reasons.is_empty(),
+            reasons,
+        }
+    }
+}
+
+/// One result for each registered node.
+pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
+    let refuse_all = |reason: &str| {
+        state
+            .image()
+            .brokers()
+            .map(|it| StopCheck::new(it.id, vec![reason.to_owned()]))
+            .collect()
+    };
+    if state.quorum().is_none() {
+        return refuse_all("it is the only node");
+    }
+    // In this order, a node that restarts in between has left its ISRs in the image.
+    let responsive = responsive_brokers(&state.image()).await;
+    match timeout(CONFIRMATION_TIMEOUT, state.confirmed_quorum()).await {
+        Ok(Some(quorum)) => evaluate(&state.image(), &quorum, &responsive),
+        _ => refuse_all(&format!(
+            "node {} cannot confirm its metadata with a majority of the voters",
+            state.node_id()
+        )),
+    }
+}
+
+async fn responsive_brokers(image: &MetadataImage) -> BTreeSet<NodeId> {
+    let mut probes = JoinSet::new();
+    for node in image
+        .brokers()
+        .map(|it| it.id)
+        .filter(|it| image.is_active(*it))
+    {
+        if let Some(registration) = image.registration(node) {
+            let probe = timeout(PROBE_TIMEOUT, probe(registration.inter_broker.clone()));
+            probes.spawn(async move { matches!(probe.await, Ok(Ok(()))).then_some(node) });
+        }
+    }
+    probes.join_all().await.into_iter().flatten().collect()
+}
+
+/// The kernel accepts connections for a paused process too, so only a response counts.
+async fn probe(address: Endpoint) -> io::Result<()> {
+    /// Length, API key 18, version 0, correlation id, empty client id.
+    const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 0, 0];
+    let mut stream = TcpStream::connect((address.host, address.port)).await?;
+    stream.write_all(&API_VERSIONS).await?;
+    let length = stream.read_u32().await?;
+    tokio::io::copy(&mut stream.take(length.into()), &mut tokio::io::sink())
+        .await
+        .map(drop)
+}
+
+fn evaluate(
+    image: &MetadataImage,
+    quorum: &QuorumSummary,
+    responsive: &BTreeSet<NodeId>,
+) -> Vec<StopCheck> {
+    let is_up = |node: NodeId| responsive.contains(&node) && image.is_active(node);
+    let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<(&str, usize)>>> = BTreeMap::new();
+    for topic in image.topics() {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            let required = image.min_in_sync(topic, partition);
+            for &node in &partition.replicas {
+                let risk = match partition
+                    .isr
+                    .iter()
+                    .filter(|it| **it != node && is_up(**it))
+                    .count()
+                {
+                    0 if partition.replicas.len() == 1 => "it has the only copy of",
+                    0 => "no other replica is up and in sync for",
+                    left if left < required => {
+                        "fewer than min.insync.replicas would be up and in sync for"
+                    }
+                    _ => continue,
+                };
+                risks
+                    .entry(node)
+                    .or_default()
+                    .entry(risk)
+                    .or_default()
+                    .push((&topic.name, index));
+            }
+        }
+    }
+    // A voter that is also a learner has a new disk, and has not replaced its old vote yet.
+    let votes = |id: &&i32| is_up(NodeId(**id)) && !quorum.learners.contains(id);
+    let check = |node: NodeId| {
+        let (voters, mut reasons) = (quorum.voters.len(), Vec::new());
+        let left = quorum
+            .voters
+            .iter()
+            .filter(votes)
+            .filter(|id| **id != node.0)
+            .count();
+        if 2 * left <= voters {
+            reasons.push(format!(
+                "the quorum would lose its majority, with {left} of {voters} voters up"
+            ));
+        }
+        let risks = risks.get(&node).into_iter().flatten();
+        reasons.extend(risks.map(|(risk, partitions)| format!("{risk} {}", examples(partitions))));
+        StopCheck::new(node, reasons)
+    };
+    image.brokers().map(|it| check(it.id)).collect()
+}
+
+fn examples(partitions: &[(&str, usize)]) -> String {
+    let names: Vec<String> = partitions
+        .iter()
+        .take(EXAMPLES_MAX)
+        .map(|(topic, index)| format!("{topic}-{index}"))
+        .collect();
+    match partitions.len() - names.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}

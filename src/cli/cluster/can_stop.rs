@@ -1,0 +1,52 @@
+//! The part of `ringmain cluster status` that says which nodes can be stopped safely.
+
+use super::cores::fetch_status_with_stop_checks;
+use super::{StatusArgs, find_node};
+use crate::admin::can_stop::StopCheck;
+use crate::cli::Failure;
+use crate::cli::output::{print_json, print_line, printable};
+
+/// `--can-stop NODE`. It succeeds only on a yes, also when nobody reads the output.
+pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
+    let admin = match &args.admin {
+        Some(admin) => admin.clone(),
+        None => {
+            let mut cluster = args.connect.connect()?;
+            let found = find_node(args, &cluster.info()?, cluster.home().address())?;
+            found
+                .ok_or_else(|| {
+                    Failure::usage(
+                        "--can-stop needs a node's admin HTTP server; give --admin HOST:PORT",
+                    )
+                })?
+                .0
+        }
+    };
+    let status =
+        fetch_status_with_stop_checks(&admin, args.connect.timeout).map_err(Failure::run)?;
+    let check = status
+        .stop_checks
+        .iter()
+        .find(|it| it.node == node)
+        .ok_or_else(|| {
+            Failure::usage(format!(
+                "{admin} knows no node {node}; `ringmain cluster status` lists the nodes"
+            ))
+        })?;
+    let printed = args.json.then(|| print_json(check));
+    if !check.can_stop {
+        return Err(Failure::run(line(check)));
+    }
+    printed.unwrap_or_else(|| print_line(&line(check)))
+}
+
+pub(super) fn line(check: &StopCheck) -> String {
+    match check.can_stop {
+        true => format!("node {} can be stopped safely", check.node),
+        false => format!(
+            "node {} cannot be stopped safely: {}",
+            check.node,
+            printable(&check.reasons.join("; "))
+        ),
+    }
+}
