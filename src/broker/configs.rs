@@ -1,5 +1,6 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
 
+mod cordon;
 mod group;
 
 use std::sync::Arc;
@@ -95,6 +96,9 @@ fn describe_resource(
     broker: &Broker,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedSetting>, Refusal> {
+    if let Some(described) = cordon::describe(broker, resource) {
+        return Ok(described);
+    }
     let wanted: Option<Vec<String>> = resource
         .configuration_keys
         .as_ref()
@@ -180,6 +184,9 @@ impl Alteration {
         let change = match kind {
             GROUP => {
                 group::check_id(name).map(|()| Edit::Group(group::edit(broker.config(), wish)))
+            }
+            BROKER if let Some(change) = cordon::alter(broker, name, &wish) => {
+                Ok(Edit::TopicOrBroker(change))
             }
             _ => resource_of(broker, kind, name).map(|resource| {
                 Edit::TopicOrBroker(ConfigChange {

@@ -16,6 +16,9 @@ use crate::base::versions::{METADATA_LEVELS, VersionRange};
 mod tests;
 
 pub(super) const VOTERS: &str = "controller.quorum.voters";
+pub(crate) const CORDONED: &str = "ringmain.cordoned";
+const SELECTOR: &str = "replica.selector.class";
+const RACK_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const ROLES: &str = "process.roles";
 const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
 const SESSION: &str = "broker.session.timeout.ms";
@@ -46,6 +49,8 @@ pub(crate) struct ClusterConfig {
     /// `None` does not move leadership back to preferred replicas.
     pub leader_rebalance_interval: Option<Duration>,
     pub controlled_shutdown: bool,
+    /// Whether leaders send consumers to a follower in their rack.
+    pub has_rack_selector: bool,
     pub replica_lag_max: Duration,
     pub replica_socket_timeout: Duration,
     pub replica_fetch_backoff: Duration,
@@ -82,6 +87,16 @@ impl ClusterConfig {
         };
         let rebalance =
             Duration::from_secs(reader.unsigned("leader.imbalance.check.interval.seconds"));
+        if settings
+            .static_entries
+            .get(CORDONED)
+            .is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        {
+            return Err(Problem::unusable(
+                CORDONED,
+                "is kept in the cluster's metadata; remove the key and use `ringmain cluster decommission`",
+            ));
+        }
         let mut config = Self {
             voters: voters(settings)?,
             controller_listener: None,
@@ -94,6 +109,7 @@ impl ClusterConfig {
                 .boolean("auto.leader.rebalance.enable")
                 .then_some(rebalance.min(TIMER_MAX)),
             controlled_shutdown: reader.boolean("controlled.shutdown.enable"),
+            has_rack_selector: has_rack_selector(settings)?,
             replica_lag_max: millis(LAG),
             replica_socket_timeout: millis(SOCKET),
             replica_fetch_backoff: millis("replica.fetch.backoff.ms"),
@@ -191,6 +207,20 @@ fn check_role(settings: &BrokerSettings, node: NodeId, is_listed: bool) -> Resul
         "names this node ({node}), but `{ROLES}` has no `controller`; add that role, or choose another `node.id`"
     );
     Err(Problem::unusable(VOTERS, sentence))
+}
+
+fn has_rack_selector(settings: &BrokerSettings) -> Result<bool, Problem> {
+    match Reader(|name: &str| settings.value(name))
+        .text(SELECTOR)
+        .as_deref()
+    {
+        None | Some("") => Ok(false),
+        Some(RACK_SELECTOR) => Ok(true),
+        Some(_) => Err(Problem::unusable(
+            SELECTOR,
+            format!("can only be `{RACK_SELECTOR}`: Java classes cannot be loaded"),
+        )),
+    }
 }
 
 fn check_timers(settings: &BrokerSettings) -> Result<(), Problem> {

@@ -8,10 +8,14 @@ use super::super::image::{MetadataImage, PartitionImage};
 use super::error::{ControllerError, ControllerErrorKind};
 
 /// Places the partitions of one request. Each topic is even by itself; the partitions that do not divide evenly go to
-/// the brokers with the fewest. Inactive brokers get replicas only where the active ones are too few.
+/// the brokers with the fewest. Inactive brokers get replicas only where the active ones are too few, and cordoned ones
+/// get none. Spreading a partition over the racks comes before evenness.
 pub(super) struct Placer {
     active: Vec<NodeId>,
     inactive: Vec<NodeId>,
+    /// Racks by number; brokers without one share a number. Empty if there is only one.
+    racks: BTreeMap<NodeId, usize>,
+    cordoned_count: usize,
     cluster: Load,
 }
 
@@ -48,6 +52,7 @@ impl Placer {
         let (active, inactive) = image
             .brokers()
             .map(|it| it.id)
+            .filter(|id| !image.is_cordoned(*id))
             .partition(|id| image.is_active(*id));
         let mut cluster = Load::default();
         if image.brokers().len() > 1 {
@@ -58,6 +63,11 @@ impl Placer {
         Self {
             active,
             inactive,
+            racks: number_racks(image),
+            cordoned_count: image
+                .brokers()
+                .filter(|it| image.is_cordoned(it.id))
+                .count(),
             cluster,
         }
     }
@@ -77,7 +87,7 @@ impl Placer {
         let mut placed = Vec::with_capacity(count);
         for index in 0..count {
             let replicas = if index < striped {
-                self.stripe(index, in_sync)
+                self.stripe(index, if self.racks.is_empty() { in_sync } else { 1 })
             } else {
                 Vec::from_iter(self.next_leader(&topic))
             };
@@ -116,7 +126,12 @@ impl Placer {
 
     fn check(&self, replication_factor: usize) -> Result<(), ControllerError> {
         let registered = self.active.len() + self.inactive.len();
-        let reason = if self.active.is_empty() {
+        let reason = if replication_factor > registered && self.cordoned_count > 0 {
+            format!(
+                "Only {registered} broker(s) take new replicas; {} more are decommissioned.",
+                self.cordoned_count
+            )
+        } else if self.active.is_empty() {
             "All brokers are currently fenced.".to_owned()
         } else if replication_factor > registered {
             format!(
@@ -166,15 +181,30 @@ impl Placer {
         } else {
             &self.inactive
         };
+        let used: Vec<_> = replicas
+            .iter()
+            .filter_map(|it| self.racks.get(it))
+            .collect();
         pool.iter()
             .copied()
             .filter(|it| !replicas.contains(it))
             .min_by_key(|it| {
                 let shared = self.cluster.pairs.get(&(replicas[0], *it)).unwrap_or(&0);
                 let held = self.cluster.replicas.get(it).unwrap_or(&0);
-                (topic.replicas.get(it), held + shared, held)
+                let rack = self.racks.get(it);
+                let in_rack = used.iter().filter(|used| Some(**used) == rack).count();
+                (in_rack, topic.replicas.get(it), held + shared, held)
             })
     }
+}
+
+fn number_racks(image: &MetadataImage) -> BTreeMap<NodeId, usize> {
+    let numbers: BTreeMap<_, _> = image.brokers().map(|it| &it.rack).zip(0..).collect();
+    image
+        .brokers()
+        .filter(|_| numbers.len() > 1)
+        .map(|it| (it.id, numbers[&it.rack]))
+        .collect()
 }
 
 /// Whether these brokers may be the replicas of a partition.

@@ -11,6 +11,7 @@ use crate::base::{NodeId, PartitionIndex, TopicId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::reports::{BrokerEpoch, Incarnation};
 use crate::config::Endpoint;
+use crate::config::cluster::CORDONED;
 use crate::storage::log_manager::PartitionKey;
 
 pub(crate) const NO_LEADER: NodeId = NodeId(-1);
@@ -94,6 +95,13 @@ impl MetadataImage {
             && self
                 .registration(node)
                 .is_none_or(|it| !it.is_shutting_down)
+    }
+
+    /// Whether placement must give the broker no new replicas.
+    pub(crate) fn is_cordoned(&self, node: NodeId) -> bool {
+        self.broker_overrides(node)
+            .get(CORDONED)
+            .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
     }
 
     pub(crate) fn partition(&self, key: PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {

@@ -78,6 +78,8 @@ fn each_mistake_is_named() {
         ),
         ("broker.session.timeout.ms = 500", "would be fenced"),
         ("replica.lag.time.max.ms = -1", "10 or more"),
+        ("replica.selector.class = 'my.Selector'", "can only be"),
+        ("ringmain.cordoned = true", "cluster decommission"),
     ] {
         let message = load(changes).expect_err(changes).to_string();
         assert!(message.contains(expected), "{changes}: {message}");

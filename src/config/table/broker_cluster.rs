@@ -11,7 +11,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["broker.id", Int, "-1", Any, High, ReadOnly, Effective,
       "An older name of `node.id`; `node.id` overrides it."],
     ["broker.rack", String, null, Any, Medium, ReadOnly, Effective,
-      "The rack or zone of this broker, as told to clients."],
+      "The rack or zone of this broker. A partition's replicas are spread over the racks."],
     ["broker.session.timeout.ms", Int, "3000", Any, Medium, ReadOnly, Effective,
       "How long the controller hears nothing from a broker before it is fenced, in \
        milliseconds."],
@@ -106,8 +106,9 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How often high watermarks are written, in milliseconds."],
     ["replica.lag.time.max.ms", Long, "30000", Any, High, ReadOnly, Effective,
       "How long a follower may lag before it leaves the in-sync replicas, in milliseconds."],
-    ["replica.selector.class", String, null, Any, Medium, ReadOnly, Refused(JAVA),
-      "A Java class that chooses the replica a consumer reads from."],
+    ["replica.selector.class", String, null, Any, Medium, ReadOnly, Effective,
+      "With `org.apache.kafka.common.replica.RackAwareReplicaSelector`, consumers read from an \
+       in-sync replica whose `broker.rack` is their `client.rack`. Other classes are refused."],
     ["replica.socket.receive.buffer.bytes", Int, "65536", Any, High, ReadOnly, Inert(AUTOTUNING),
       "The receive buffer of a follower's sockets, in bytes."],
     ["replica.socket.timeout.ms", Int, "30000", Any, High, ReadOnly, Effective,

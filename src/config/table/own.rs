@@ -12,6 +12,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.coordinator.bytes", Long, "268435456", AtLeast(1048576), Medium, ReadOnly, Effective,
       "Memory limit per core for groups, members and committed offsets, in bytes. Above it, new \
        members and offsets get COORDINATOR_NOT_AVAILABLE."],
+    ["ringmain.cordoned", Boolean, "false", Any, Medium, PerBroker, Effective,
+      "Whether placement and rebalancing give this broker no new replicas. `ringmain cluster \
+       decommission` sets it; it cannot be set in the file."],
     ["ringmain.cores", String, "all", NonEmpty, High, ReadOnly, Effective,
       "The cores that Ringmain runs on, one executor each: `all` the process may use, or a list \
        such as `0-3` or `0,2`."],

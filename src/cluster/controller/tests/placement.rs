@@ -70,3 +70,63 @@ fn a_fenced_broker_completes_the_replicas_outside_the_isr() {
         assert_eq!(partition.isr, partition.replicas[..3]);
     }
 }
+
+#[test]
+fn replicas_spread_over_racks_and_evenly_within_each() {
+    for racks in ["aabbcc", "abcabc", "aaab", "aabb", "aaabc", "abcd"].map(str::as_bytes) {
+        let rack_of = |node: &NodeId| racks[node.0 as usize - 1];
+        let nodes = || (1..=racks.len() as i32).map(NodeId);
+        let register = |id| {
+            MetadataRecord::BrokerRegistered(BrokerImage {
+                id,
+                host: "host".to_owned(),
+                port: 1,
+                rack: Some(rack_of(&id).to_string()),
+                fenced: false,
+            })
+        };
+        let image = MetadataImage::empty("cluster")
+            .with(&nodes().map(register).collect::<Vec<_>>())
+            .unwrap();
+        let rack_count = BTreeSet::from_iter(racks).len();
+        for (topics, count, replicas) in [(1, 60, 3), (60, 1, 3), (9, 7, 2)] {
+            let placed = place(&image, topics, count, replicas);
+            for partition in &placed {
+                let used: BTreeSet<u8> = partition.replicas.iter().map(rack_of).collect();
+                assert_eq!(
+                    used.len(),
+                    rack_count.min(replicas as usize),
+                    "{racks:?}: {partition:?}"
+                );
+            }
+            let held = |node| {
+                placed
+                    .iter()
+                    .filter(|it| it.replicas.contains(&node))
+                    .count()
+            };
+            for (a, b) in nodes().flat_map(|a| nodes().map(move |b| (a, b))) {
+                assert!(
+                    rack_of(&a) != rack_of(&b) || held(a) <= held(b) + 3,
+                    "{racks:?}, {topics} topics: {} and {}",
+                    held(a),
+                    held(b)
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_cordoned_broker_gets_no_replicas() {
+    let cordon = MetadataRecord::BrokerConfigsReplaced {
+        broker: Some(NodeId(3)),
+        overrides: [("ringmain.cordoned".to_owned(), "true".to_owned())].into(),
+    };
+    for partition in place(&image_of_four().with([&cordon]).unwrap(), 2, 5, 3) {
+        assert_eq!(
+            BTreeSet::from_iter(partition.replicas),
+            [1, 2, 4].map(NodeId).into()
+        );
+    }
+}

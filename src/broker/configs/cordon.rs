@@ -1,0 +1,57 @@
+//! `ringmain.cordoned` of other brokers. Unlike other per-broker settings, any broker describes and alters it, because
+//! the one that it is about may be down.
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+
+use super::{BROKER, Wish, alter_broker, refused};
+use crate::base::NodeId;
+use crate::broker::Broker;
+use crate::cluster::ConfigResource;
+use crate::cluster::controller::{ConfigChange, ConfigEdit};
+use crate::config::Entries;
+use crate::config::alter::BrokerScope;
+use crate::config::cluster::CORDONED;
+use crate::config::describe::{DescribedSetting, describe_broker};
+
+/// `None` unless only this setting of a registered broker is asked for.
+pub(super) fn describe(
+    broker: &Broker,
+    resource: &DescribeConfigsResource,
+) -> Option<Vec<DescribedSetting>> {
+    let is_cordon =
+        matches!(resource.configuration_keys.as_deref(), Some([key]) if key.as_str() == CORDONED);
+    if resource.resource_type != BROKER || !is_cordon {
+        return None;
+    }
+    let image = broker.image();
+    let node = image
+        .broker(NodeId(resource.resource_name.parse().ok()?))?
+        .id;
+    let mut settings = broker.config().settings.clone();
+    settings
+        .dynamic_broker_entries
+        .clone_from(image.broker_overrides(node));
+    Some(describe_broker(&settings, Some(&[CORDONED.to_owned()])))
+}
+
+/// `None` unless only this setting of one broker changes.
+pub(super) fn alter(broker: &Broker, name: &str, wish: &Wish) -> Option<ConfigChange> {
+    if !matches!(wish, Wish::Change(changes) if matches!(&changes[..], [it] if it.name == CORDONED))
+    {
+        return None;
+    }
+    let resource = ConfigResource::Broker(NodeId(name.parse().ok()?));
+    let altered = alter_broker(
+        &broker.config(),
+        BrokerScope::ThisBroker,
+        &Entries::new(),
+        wish,
+    );
+    let edit = ConfigEdit::from_fn(move |present| {
+        let mut entries = present.clone();
+        entries.remove(CORDONED);
+        entries.extend(altered.clone().map_err(refused)?.entries);
+        Ok(entries)
+    });
+    Some(ConfigChange { resource, edit })
+}
