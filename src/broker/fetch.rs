@@ -3,6 +3,7 @@
 //! A fetch that finds less than `min_bytes` parks: it registers with the partitions' owners, is
 //! woken by the next commit to any of them, and reads again; `max_wait_ms` ends the wait.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use super::fetch_session::{
     SessionError,
 };
 use super::redirects::Redirects;
+use super::replica_selector::{self, PreferredReplicas};
 use super::{Broker, find_topic, key_of};
 use crate::base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_RESPONSE_BYTES_MAX};
 use crate::base::{Offset, TimestampMs, TopicId};
@@ -45,6 +47,7 @@ struct Terms {
     bytes_max: usize,
     deadline: Instant,
     isolation: Isolation,
+    allows_followers: bool,
 }
 
 /// What came of one partition: what was read, or a code.
@@ -71,7 +74,9 @@ pub async fn fetch(
     request: FetchRequest,
     bytes_max: usize,
 ) -> BrokerOutcome {
+    let rack = replica_selector::client_rack(&broker, &request, header.api_version);
     let terms = Terms {
+        allows_followers: rack.is_some(),
         bytes_min: u64::try_from(request.min_bytes)
             .unwrap_or(0)
             .min(bytes_max as u64),
@@ -93,10 +98,15 @@ pub async fn fetch(
         Ok(context) => context,
         Err(error) => return refused(&header, error),
     };
-    let found = find_records(&broker, &context.partitions, terms).await;
+    let places = resolve(&broker.image(), &context.partitions, terms);
+    let preferred = replica_selector::select(&broker, &rack.unwrap_or_default(), &places).await;
+    let found = match preferred.is_empty() {
+        true => find_records(&broker, &places, terms).await,
+        false => read_unless_redirected(&broker, places, terms, &preferred).await,
+    };
     let partitions = context.partitions.clone();
-    match finish_session(&broker, context, &found) {
-        Ok(answer) => respond(&broker, &header, partitions, found, answer),
+    match finish_session(&broker, context, &found, &preferred) {
+        Ok(answer) => respond(&broker, &header, partitions, found, answer, &preferred),
         Err(error) => refused(&header, error),
     }
 }
@@ -199,22 +209,44 @@ fn resolve(
     partitions.iter().map(place).collect()
 }
 
+/// Does not wait, so that the consumer goes to its preferred replicas at once. Those partitions get no records.
+async fn read_unless_redirected(
+    broker: &Broker,
+    mut places: Vec<Result<ReadItem, ResponseError>>,
+    terms: Terms,
+    preferred: &PreferredReplicas,
+) -> Vec<Found> {
+    for position in preferred.keys() {
+        places[*position] = Err(ResponseError::NotLeaderOrFollower);
+    }
+    let mut found = read_once(broker, &places, terms, None).await;
+    for (&position, &(_, info)) in preferred {
+        found[position] = Ok(PartitionRead {
+            extents: Vec::new(),
+            bytes: 0,
+            has_more: false,
+            info,
+            aborted: None,
+        });
+    }
+    found
+}
+
 /// Reads until there is enough, something is wrong, or the time is over.
 async fn find_records(
     broker: &Rc<Broker>,
-    partitions: &[FetchPartition],
+    places: &[Result<ReadItem, ResponseError>],
     terms: Terms,
 ) -> Vec<Found> {
-    let places = resolve(&broker.image(), partitions, terms);
-    let mut found = read_once(broker, &places, terms, None).await;
+    let mut found = read_once(broker, places, terms, None).await;
     if is_enough(&found, terms) {
         return found;
     }
-    let parked = Parked::new(broker, &places);
+    let parked = Parked::new(broker, places);
     loop {
         // Only now is it worth to be registered: this read finds what came in between.
         parked.gate.close();
-        found = read_once(broker, &places, terms, Some(parked.watcher)).await;
+        found = read_once(broker, places, terms, Some(parked.watcher)).await;
         if is_enough(&found, terms) {
             return found;
         }
@@ -278,11 +310,27 @@ async fn read_once(
     let mut answers = answers.into_iter();
     let mut room = terms.bytes_max as u64;
     let mut is_first = true;
+    let (image, node) = (broker.image(), broker.node_id());
+    let needs_leader = !terms.allows_followers && image.brokers().len() > 1;
     places
         .iter()
         .map(|place| {
             let item = (*place)?;
             let answer = answers.next().unwrap_or(Err(PartitionError::Stopping));
+            let is_from_log = matches!(
+                answer,
+                Ok(_)
+                    | Err(PartitionError::OffsetOutOfRange { .. }
+                        | PartitionError::OffsetNotAvailable { .. })
+            );
+            if needs_leader
+                && is_from_log
+                && image
+                    .partition(item.key)
+                    .is_some_and(|(_, it)| it.leader != node)
+            {
+                return Err(ResponseError::NotLeaderOrFollower);
+            }
             let mut read = answer.map_err(|error| partition_code(&error))?;
             // Each owner read with the whole limit: what is too much together is left for the
             // next fetch. Only the very first batch may be larger than the limits (KIP-74).
@@ -349,12 +397,14 @@ fn finish_session(
     broker: &Broker,
     context: FetchContext,
     found: &[Found],
+    preferred: &PreferredReplicas,
 ) -> Result<FetchAnswer, SessionError> {
-    let outcome = |found: &Found| match found {
+    let outcome = |(position, found): (usize, &Found)| match found {
         Ok(read) => FetchOutcome {
             high_watermark: read.info.high_watermark,
             log_start_offset: read.info.log_start_offset,
             has_records: read.bytes > 0,
+            has_preferred_replica: preferred.contains_key(&position),
             ..FetchOutcome::default()
         },
         Err(_) => FetchOutcome {
@@ -364,7 +414,7 @@ fn finish_session(
             ..FetchOutcome::default()
         },
     };
-    let outcomes: Vec<FetchOutcome> = found.iter().map(outcome).collect();
+    let outcomes: Vec<FetchOutcome> = found.iter().enumerate().map(outcome).collect();
     broker
         .fetch_sessions
         .borrow_mut()
@@ -378,13 +428,18 @@ fn respond(
     partitions: Vec<FetchPartition>,
     found: Vec<Found>,
     answer: FetchAnswer,
+    preferred: &PreferredReplicas,
 ) -> BrokerOutcome {
     let mut topics: Vec<FetchTopicResponse<Vec<SharedExtent>>> = Vec::new();
     let mut memory_bytes = 0;
-    for ((partition, found), included) in partitions.iter().zip(found).zip(answer.included) {
-        if !included {
-            continue;
-        }
+    let mut read_replicas = BTreeMap::new();
+    let included = partitions
+        .iter()
+        .zip(found)
+        .enumerate()
+        .filter(|(position, _)| answer.included[*position]);
+    for (place, (position, (partition, found))) in included.enumerate() {
+        read_replicas.extend(preferred.get(&position).map(|(node, _)| (place, *node)));
         let found = found.map_err(|code| code_for(header.api_version, code));
         let response = partition_response(partition, found);
         for extent in &response.records {
@@ -418,7 +473,11 @@ fn respond(
         session_id: answer.session_id,
         topics,
     };
-    outcome_of(header, response, &hints.unwrap_or_default())
+    let hints = LeaderHints {
+        read_replicas,
+        ..hints.unwrap_or_default()
+    };
+    outcome_of(header, response, &hints)
 }
 
 fn partition_response(

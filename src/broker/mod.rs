@@ -29,6 +29,7 @@ mod quorum;
 pub mod quotas;
 mod reassignments;
 mod redirects;
+mod replica_selector;
 pub mod replicas;
 pub mod topics;
 pub mod transactional_offsets;
@@ -57,6 +58,7 @@ pub struct Broker {
     control: ControlHandle,
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
+    has_rack_selector: bool,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: early_batches::EarlyBatches,
@@ -70,6 +72,7 @@ impl Broker {
         let slots = shard.partitions().config().fetch_session_slots;
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count());
         Self {
+            has_rack_selector: shard.partitions().config().cluster().has_rack_selector,
             shard,
             control,
             listener: None,
@@ -86,6 +89,7 @@ impl Broker {
             shard: Rc::clone(&self.shard),
             control: self.control.clone(),
             listener: Some(name.into()),
+            has_rack_selector: self.has_rack_selector,
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),

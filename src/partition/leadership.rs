@@ -13,6 +13,8 @@ use crate::storage::log_manager::PartitionKey;
 /// The high watermark waits for a follower outside the ISR that lags by less. Under steady load it could never reach
 /// the high watermark otherwise.
 const JOINING_LAG_MAX: Duration = Duration::from_secs(1);
+/// Consumers are not sent to a follower that lags by more.
+const READABLE_LAG_MAX: Duration = Duration::from_secs(3);
 /// An ISR change is sent again after this time without a newer image.
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -237,6 +239,21 @@ impl Leadership {
         self.followers
             .iter()
             .map(|follower| (follower.node, follower.flushed()))
+    }
+
+    /// The followers that keep up and can serve a consumer at `offset`, with how far each has flushed.
+    pub fn readable_followers(
+        &self,
+        offset: Offset,
+        now: Duration,
+    ) -> impl Iterator<Item = (NodeId, Offset)> {
+        let has_offset = move |it: Progress| (it.saved_log_start..=it.flushed).contains(&offset);
+        self.followers
+            .iter()
+            .filter(move |it| {
+                it.lag(now) <= READABLE_LAG_MAX && it.progress.is_some_and(has_offset)
+            })
+            .map(|it| (it.node, it.flushed()))
     }
 
     /// Whether every follower in the ISR has saved a log start of at least `start`.

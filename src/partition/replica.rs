@@ -5,6 +5,7 @@ pub(crate) mod copying;
 mod cost;
 mod epoch_history;
 pub(crate) mod follower;
+mod follower_reads;
 mod leader;
 mod moving;
 mod role;
@@ -27,7 +28,7 @@ use super::error::PartitionError;
 use super::list_offsets::{self, ListedOffset, Plan};
 use super::producers::ActiveProducer;
 use super::replayed::Replayed;
-use super::state::{Assignment, Isolation, LogRange, PartitionState};
+use super::state::{Assignment, FetchRange, Isolation, LogRange, PartitionState};
 use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
 use crate::config::TopicConfig;
 use crate::io::disk::{Disk, DiskFile, Extent};
@@ -87,6 +88,16 @@ pub struct ReadInfo {
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     pub log_start_offset: Offset,
+}
+
+impl ReadInfo {
+    fn of(range: &FetchRange) -> Self {
+        Self {
+            high_watermark: range.high_watermark,
+            last_stable_offset: range.last_stable_offset,
+            log_start_offset: range.log_start,
+        }
+    }
 }
 
 /// What a read found.
@@ -325,11 +336,21 @@ impl<D: Disk> Partition<D> {
             .state
             .borrow()
             .fetch_range(leader_epoch, offset, isolation)?;
-        let info = ReadInfo {
-            high_watermark: range.high_watermark,
-            last_stable_offset: range.last_stable_offset,
-            log_start_offset: range.log_start,
-        };
+        let recheck = || self.check_leadership(leader_epoch);
+        self.read_range(range, isolation, bytes_max, at_least_one, recheck)
+            .await
+    }
+
+    /// `recheck` says whether the replica may still serve what was read.
+    async fn read_range(
+        &self,
+        range: FetchRange,
+        isolation: Isolation,
+        bytes_max: usize,
+        at_least_one: bool,
+        recheck: impl Fn() -> Result<(), PartitionError>,
+    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
+        let info = ReadInfo::of(&range);
         let lists_aborted = isolation == Isolation::Committed;
         if range.from >= range.until {
             return Ok(PartitionRead {
@@ -345,7 +366,7 @@ impl<D: Disk> Partition<D> {
             .read_records(range.from, bytes_max as u64, range.until, at_least_one)
             .await;
         // A former leader may have truncated meanwhile, and a move takes the aborted transactions along.
-        self.check_leadership(leader_epoch)?;
+        recheck()?;
         if self.replication.has_moved.get() {
             return Err(PartitionError::NotLeader);
         }

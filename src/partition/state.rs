@@ -158,6 +158,10 @@ impl PartitionState {
         self.assignment.leader == Some(self.node)
     }
 
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.assignment.in_sync.contains(&self.node)
+    }
+
     pub fn log_start(&self) -> Offset {
         self.log_start
     }
@@ -327,10 +331,11 @@ impl PartitionState {
         self.advance_high_watermark()
     }
 
-    /// The leader, whose log matches this one, has committed everything below `high_watermark`.
-    pub(crate) fn leader_committed(&mut self, high_watermark: Offset) {
+    /// The leader, whose log matches this one, has committed everything below `high_watermark`. The new high
+    /// watermark, if it moved.
+    pub(crate) fn leader_committed(&mut self, high_watermark: Offset) -> Option<Offset> {
         self.leader_high_watermark = high_watermark.min(self.log_end);
-        self.advance_high_watermark();
+        self.advance_high_watermark()
     }
 
     /// What is known to be committed and is flushed here.
@@ -436,6 +441,15 @@ impl PartitionState {
         isolation: Isolation,
     ) -> Result<FetchRange, PartitionError> {
         self.check_leadership(claimed)?;
+        self.local_range(offset, isolation)
+    }
+
+    /// [`fetch_range`](Self::fetch_range) in any role.
+    pub(crate) fn local_range(
+        &self,
+        offset: Offset,
+        isolation: Isolation,
+    ) -> Result<FetchRange, PartitionError> {
         if offset < self.log_start || offset > self.log_end {
             return Err(PartitionError::OffsetOutOfRange {
                 asked: offset,

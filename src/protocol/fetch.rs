@@ -206,7 +206,8 @@ pub(crate) fn encode_with_hints<Records>(
         topic.topic.write(&mut buffer, flexible);
         buffer.put_count(topic.partitions.len(), flexible);
         for (partition, place) in topic.partitions.into_iter().zip(&mut places) {
-            put_partition(&mut buffer, &partition, version);
+            let read_replica = hints.read_replicas.get(&place).map_or(-1, |node| node.0);
+            put_partition(&mut buffer, &partition, read_replica, version);
             if partition.record_bytes > 0 {
                 record_bytes += partition.record_bytes;
                 cuts.push((buffer.len(), partition.records));
@@ -232,6 +233,7 @@ pub(crate) fn encode_with_hints<Records>(
 fn put_partition<Records>(
     buffer: &mut BytesMut,
     partition: &FetchPartitionResponse<Records>,
+    read_replica: i32,
     version: i16,
 ) {
     let flexible = version >= FLEXIBLE_FROM;
@@ -254,8 +256,7 @@ fn put_partition<Records>(
         None => buffer.put_no_array(flexible),
     }
     if version >= 11 {
-        // Preferred read replica: this one.
-        buffer.put_i32(-1);
+        buffer.put_i32(read_replica);
     }
     buffer.put_count(partition.record_bytes, flexible);
 }

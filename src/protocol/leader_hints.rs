@@ -17,6 +17,8 @@ pub(crate) struct LeaderHints {
     /// By the partition's place in the response, counted through all topics.
     pub leaders: BTreeMap<usize, (NodeId, LeaderEpoch)>,
     pub endpoints: BTreeMap<NodeId, NodeEndpoint>,
+    /// Of a Fetch response: the preferred read replicas (KIP-392), by place.
+    pub read_replicas: BTreeMap<usize, NodeId>,
 }
 
 #[derive(Debug)]

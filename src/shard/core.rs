@@ -293,9 +293,8 @@ impl Shard {
                 if let Some(watcher) = read.watcher {
                     partitions.watch(watcher, read.partitions.iter().map(|item| item.key));
                 }
-                StartedCall::local(
-                    async move { CallReply::Read(read_all(&partitions, read).await) },
-                )
+                let shard = self.strong();
+                StartedCall::local(async move { CallReply::Read(read_all(&shard, read).await) })
             }
             Call::Unwatch { watch, keys } => {
                 partitions.unwatch(watch, &keys);
@@ -398,31 +397,15 @@ impl Shard {
 const ROOM_WORTH_A_READ_DIVISOR: usize = 8;
 
 /// Reads the partitions in order within the call's budget.
-async fn read_all(
-    partitions: &Partitions,
-    call: ReadCall,
-) -> Vec<Result<PartitionRead, PartitionError>> {
+async fn read_all(shard: &Shard, call: ReadCall) -> Vec<Result<PartitionRead, PartitionError>> {
     let mut room = call.bytes_max;
     let mut found_bytes = 0_u64;
     let mut answers = Vec::with_capacity(call.partitions.len());
     for item in &call.partitions {
-        let answer = match partitions.get(item.key) {
-            Ok(partition) => {
-                let is_first = found_bytes == 0;
-                let is_full = !is_first && room < call.bytes_max / ROOM_WORTH_A_READ_DIVISOR;
-                let bytes_max = if is_full { 0 } else { item.bytes_max.min(room) };
-                partition
-                    .read(
-                        item.offset,
-                        item.leader_epoch,
-                        item.isolation,
-                        bytes_max,
-                        is_first,
-                    )
-                    .await
-            }
-            Err(error) => Err(error),
-        };
+        let is_first = found_bytes == 0;
+        let is_full = !is_first && room < call.bytes_max / ROOM_WORTH_A_READ_DIVISOR;
+        let bytes_max = if is_full { 0 } else { item.bytes_max.min(room) };
+        let answer = shard.read_replica(item, bytes_max, is_first).await;
         match (&answer, call.watcher) {
             (Ok(read), _) => {
                 found_bytes += read.bytes;
@@ -430,7 +413,7 @@ async fn read_all(
             }
             // A commit there does not mend what cannot be read.
             (Err(PartitionError::Storage(_)), Some(watcher)) => {
-                partitions.unwatch(watcher, &[item.key]);
+                shard.partitions().unwatch(watcher, &[item.key]);
             }
             (Err(_), _) => {}
         }

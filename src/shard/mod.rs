@@ -22,6 +22,7 @@ pub mod compaction;
 pub mod connections;
 pub mod coordinators;
 pub mod core;
+pub(crate) mod follower_reads;
 pub mod mailbox;
 pub mod markers;
 pub mod messages;

@@ -77,3 +77,15 @@ fn wiping_each_node_in_turn_loses_nothing() {
     assert_eq!(cluster.read("t").len(), 9);
     cluster.stop_and_compare(&[]);
 }
+
+#[test]
+fn leadership_returns_to_the_preferred_replica_by_itself() {
+    let mut cluster = Cluster::start(&[("leader.imbalance.check.interval.seconds", "1")]);
+    cluster.create("t", &[1, 2, 3], &[]);
+    cluster[1].kill();
+    cluster.wait_state("t", 2, &[2, 3]);
+    cluster.write("t", "meanwhile");
+    cluster.revive();
+    cluster.wait_state("t", 1, &[1, 2, 3]);
+    assert_eq!(cluster.read("t"), ["meanwhile"]);
+}

@@ -9,6 +9,7 @@ mod support;
 
 mod admin;
 mod bad_input;
+mod can_stop;
 mod cleanup;
 mod commands;
 mod controller;
@@ -16,6 +17,7 @@ mod elections;
 mod faults;
 mod harness;
 mod reassignments;
+mod racks;
 mod replication;
 mod startup;
 mod versions;

@@ -18,6 +18,8 @@ pub(super) struct Following {
     /// Coordinators rely on their records being fsynced, whatever `flush.messages` says.
     is_internal: bool,
     watermarks: Option<Watermarks>,
+    /// The leader's, if the last fetch succeeded. Unlike `watermarks`, it stays while the next batches are appended.
+    pub matched_high_watermark: Option<Offset>,
     /// A higher log start, with the high watermark to reach first: a coordinator moves its log start because later records replace the earlier ones.
     next_log_start: Option<Watermarks>,
     /// Known even if no append succeeds, so that a full disk gets room.
@@ -30,6 +32,7 @@ impl Following {
         Self {
             is_internal: matches!(topic, "__consumer_offsets" | "__transaction_state"),
             watermarks: None,
+            matched_high_watermark: None,
             next_log_start: None,
             leader_log_start: Offset::ZERO,
             copy_began_at: None,
@@ -96,16 +99,34 @@ impl<D: Disk> Partition<D> {
             .ok_or(FetchError::Stale)?;
         // After a failure below, this has the leader answer the next fetch at once.
         self.with_following(|following| following.watermarks = None);
-        match response.outcome {
+        if !matches!(response.outcome, FetchOutcome::Matched { .. }) {
+            self.with_following(|following| following.matched_high_watermark = None);
+        }
+        let applied = self.apply_outcome(response.outcome, batches, now).await;
+        self.with_following(|it| {
+            it.matched_high_watermark = it.watermarks.map(|it| it.high_watermark)
+        });
+        applied
+    }
+
+    async fn apply_outcome(
+        &self,
+        outcome: FetchOutcome,
+        batches: Bytes,
+        now: TimestampMs,
+    ) -> Result<(), FetchError> {
+        match outcome {
             FetchOutcome::Matched { watermarks, source } => {
                 self.with_following(|following| following.leader_log_start = watermarks.log_start);
                 if let Some(source) = source {
                     self.append_fetched(batches, &source, now).await?;
                 }
                 self.fsync_if_due().await?;
-                self.state
+                let moved = self
+                    .state
                     .borrow_mut()
                     .leader_committed(watermarks.high_watermark);
+                self.replication.committed(moved);
                 self.with_following(|following| following.watermarks = Some(watermarks));
                 Ok(())
             }

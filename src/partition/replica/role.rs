@@ -31,6 +31,7 @@ pub(super) struct Replication {
     /// Held while a follower changes the log and while the replica moves. The role does not change meanwhile.
     pub edit_lock: Semaphore,
     pub has_moved: Cell<bool>,
+    pub announces_commits: Cell<bool>,
     pub on_commit: Box<dyn Fn()>,
 }
 
@@ -66,6 +67,7 @@ impl Replication {
             watchers: RefCell::default(),
             edit_lock: Semaphore::new(1),
             has_moved: Cell::new(false),
+            announces_commits: Cell::new(false),
             on_commit,
         }
     }
@@ -75,6 +77,9 @@ impl Replication {
         if let Some(high_watermark) = high_watermark {
             self.waiters.wake_through(high_watermark.0);
             (self.on_commit)();
+            if self.announces_commits.get() {
+                self.wake_watchers();
+            }
         }
     }
 

@@ -157,6 +157,9 @@ impl Load {
                 .clients
                 .spawn(Rc::clone(&load).produce_without_retries(key));
             world.clients.spawn(Rc::clone(&load).consume(key));
+            world
+                .clients
+                .spawn(Rc::clone(&load).consume_from_any_replica(key));
         }
         for _ in 0..world.below(3) {
             world.clients.spawn(Rc::clone(&load).transact());
@@ -289,6 +292,19 @@ impl Load {
             self.pause(600).await;
         }
         false
+    }
+
+    /// A consumer may come to a follower in any state, since it keeps its preferred replica for minutes.
+    async fn consume_from_any_replica(self: Rc<Self>, key: PartitionKey) {
+        let (world, mut position) = (&self.world, Offset::ZERO);
+        while self.pause(600).await {
+            let node = world.pick(&world.partition(key).replicas);
+            let from = position.plus(-world.pick(&[0, 0, 5, 50]));
+            position = world
+                .call(CLIENTS, node, key, Request::ConsumeNearby(from))
+                .await
+                .unwrap_or(position);
+        }
     }
 
     /// Reads on, goes back now and then, and deletes some of what it has read.

@@ -25,6 +25,8 @@ pub enum Request {
     Marker(EndMarker, MarkerStamp),
     /// With read_committed, from the offset or the log start.
     Consume(Offset),
+    /// The same, from a leader or a follower.
+    ConsumeNearby(Offset),
     DeleteRecords(Offset),
     /// From a leader to the coordinator: is the partition in this producer's transaction?
     Verify(ProducerSession),
@@ -41,11 +43,18 @@ pub type Response = Result<Offset, CommitError>;
 
 impl Broker {
     pub async fn serve(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
-        let replica = self.leading(key, LeaderEpoch::UNKNOWN).await?;
+        let replica = match request {
+            Request::ConsumeNearby(_) => self.route(key).await.ok_or(PartitionError::NotHere)?,
+            _ => self.leading(key, LeaderEpoch::UNKNOWN).await?,
+        };
         match request {
             Request::Produce(batch, acks) => self.produce(replica, &batch, acks).await,
             Request::Marker(marker, stamp) => self.write_marker(replica, marker, stamp).await,
             Request::Consume(from) => self.consume(&replica, from.max(replica.log_start())).await,
+            Request::ConsumeNearby(from) => {
+                replica.set_announces_commits(true);
+                self.consume(&replica, from.max(replica.log_start())).await
+            }
             Request::DeleteRecords(before) => {
                 replica.check_deletable()?;
                 self.world.observe(self);
@@ -140,15 +149,18 @@ impl Broker {
     }
 
     async fn consume(&self, replica: &Replica, from: Offset) -> Response {
-        let read = replica
-            .read(
-                from,
-                replica.leader_epoch(),
-                Isolation::Committed,
-                2_000,
-                true,
-            )
-            .await?;
+        let (epoch, isolation) = (replica.leader_epoch(), Isolation::Committed);
+        let read = match replica.is_leader() {
+            true => replica.read(from, epoch, isolation, 2_000, true).await?,
+            false => {
+                replica
+                    .read_on_follower(from, epoch, isolation, 2_000, true)
+                    .await?
+            }
+        };
+        if read.bytes > 0 && !replica.is_leader() {
+            self.world.trace.count(self.node, "follower read");
+        }
         let batches = bytes_of(read.extents)
             .await
             .map_err(|error| PartitionError::Storage(error.to_string()))?;

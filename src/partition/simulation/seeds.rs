@@ -23,6 +23,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "transaction committed",
     "transaction aborted",
     "stale marker refused",
+    "follower read",
     "DeleteRecords",
     "retention",
     "compaction",

@@ -234,6 +234,7 @@ impl Fetcher {
                 self.unless_stopped(reader.next::<Vec<Fetched>>()),
             );
             let (responses, mut batches) = next.await.map_err(|_| PeerError::TimedOut)??;
+            self.shard.peers().leader_contacts.record(self.leader);
             for fetched in responses {
                 let length = usize::try_from(fetched.batch_bytes)
                     .ok()

@@ -21,6 +21,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::core::Shard;
+use super::follower_reads::Contacts;
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
@@ -49,6 +50,8 @@ pub(crate) struct ClusterLink {
 pub(super) struct Peers {
     /// Opens when requests see an image with this process's registration. Older images may be of any age.
     pub registered: Gate,
+    pub leader_contacts: Contacts,
+    pub follower_contacts: Contacts,
     /// Opens when the shard stops, which ends the connections.
     stopping: Gate,
     image_changed: Notify,
@@ -63,6 +66,8 @@ impl Peers {
     pub fn new() -> Self {
         Self {
             registered: Gate::closed(),
+            leader_contacts: Contacts::default(),
+            follower_contacts: Contacts::default(),
             stopping: Gate::closed(),
             image_changed: Notify::new(),
             places: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),

@@ -23,7 +23,8 @@ const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs until the task is dropped, which stops the fetchers.
 pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
-    let lag_max = shard.partitions().config().cluster().replica_lag_max;
+    let config = shard.partitions().config().cluster();
+    let lag_max = config.replica_lag_max;
     let partitions = shard.partitions().clone();
     let _saving =
         executor::spawn_local(async move { partitions.keep_saving_high_watermarks().await });
@@ -38,6 +39,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             if partition.is_sole_replica() {
                 continue;
             }
+            partition.set_announces_commits(config.has_rack_selector);
             isr_changes.extend(partition.tick(&image, lag_max, monotonic_now()));
             if let Some(leader) = partition.leader().filter(|_| !partition.is_leader()) {
                 // A leader that has restarted gets a new connection at once.

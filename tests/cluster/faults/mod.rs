@@ -51,6 +51,7 @@ fn clients_lose_nothing_while_nodes_fail() {
     let unsupported = |reason: &String| skip::unsupported("the fault run's network faults", reason);
     let network = Network::enter(nodes).inspect_err(unsupported).ok();
     let mut cluster = Cluster::configure(nodes, network.as_ref(), SETTINGS);
+    cluster.set_racks();
     cluster.revive();
     cluster.wait_healthy();
     let (mut writers, mut readers) = start_clients(&cluster, seed);
@@ -86,8 +87,8 @@ fn start_clients(cluster: &Cluster, seed: u64) -> (Workers, Workers) {
             .state()
             .committed
             .insert(group.to_owned(), offsets);
-        readers.spawn(group, readers::member);
-        readers.spawn(group, readers::member);
+        readers.spawn(group, |it| readers::member(it, ""));
+        readers.spawn(group, |it| readers::member(it, "rack-2"));
     }
     writers.spawn("idempotent", |it| writers::idempotent(it, 0));
     writers.spawn("compacted", writers::compacted);

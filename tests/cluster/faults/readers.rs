@@ -28,12 +28,13 @@ fn config(worker: &Worker) -> ClientConfig {
     config
 }
 
-/// A member of the group that is named after its protocol.
-pub fn member(worker: &Worker) {
+/// A member of the group that is named after its protocol. With a rack, it reads from followers.
+pub fn member(worker: &Worker, rack: &str) {
     let group = &worker.name;
     let mut config = config(worker);
     config
         .set("group.protocol", group)
+        .set("client.rack", rack)
         .set("coordinator.query.interval.ms", "1000");
     if group == "classic" {
         config

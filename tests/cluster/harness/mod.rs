@@ -104,6 +104,17 @@ impl Cluster {
         voters.collect::<Vec<_>>().join(",")
     }
 
+    /// Puts the nodes into `rack-1` to `rack-3` in turn and lets consumers read from followers, from their next start.
+    pub fn set_racks(&mut self) {
+        for node in &mut self.nodes {
+            node.set("broker.rack", &format!("rack-{}", (node.id - 1) % 3 + 1));
+            node.set(
+                "replica.selector.class",
+                "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+            );
+        }
+    }
+
     pub fn bootstrap(&self) -> String {
         let addresses = self
             .nodes

@@ -1,0 +1,77 @@
+//! Consumers that read from a follower (KIP-392): where the leader sends them, and when a follower serves them.
+
+use super::role::Role;
+use super::{Partition, PartitionRead, ReadInfo, SharedFile};
+use crate::base::{LeaderEpoch, NodeId, Offset};
+use crate::io::disk::Disk;
+use crate::partition::PartitionError;
+use crate::partition::state::Isolation;
+
+impl<D: Disk> Partition<D> {
+    /// Whether a leader sends each new high watermark at once, and not with the next records or tick.
+    pub(crate) fn set_announces_commits(&self, is_enabled: bool) {
+        self.replication
+            .announces_commits
+            .set(is_enabled && self.is_leader());
+    }
+
+    /// On the leader: the in-sync follower among `candidates` that has `offset` and is furthest ahead.
+    pub(crate) fn preferred_read_replica(
+        &self,
+        offset: Offset,
+        leader_epoch: LeaderEpoch,
+        candidates: &[NodeId],
+    ) -> Option<(NodeId, ReadInfo)> {
+        let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
+        let range = state
+            .fetch_range(leader_epoch, offset, Isolation::HighWatermark)
+            .ok()?;
+        let Role::Leader(leadership) = &replication.role else {
+            return None;
+        };
+        let (node, _) = leadership
+            .readable_followers(offset, replication.now)
+            .filter(|(node, _)| {
+                candidates.contains(node) && state.assignment().in_sync.contains(node)
+            })
+            .max_by_key(|(_, flushed)| *flushed)?;
+        Some((node, ReadInfo::of(&range)))
+    }
+
+    /// [`Partition::read`] on a follower, up to its own high watermark.
+    pub(crate) async fn read_on_follower(
+        &self,
+        offset: Offset,
+        leader_epoch: LeaderEpoch,
+        isolation: Isolation,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
+        let committed = self.check_serving(leader_epoch)?;
+        let current = self.leader_epoch();
+        if self.log_end() < offset && offset <= committed {
+            return Err(PartitionError::OffsetNotAvailable { current });
+        }
+        let range = self.state.borrow().local_range(offset, isolation)?;
+        let recheck = || {
+            self.check_serving(current)?;
+            // A reset takes the aborted transactions along.
+            let is_intact =
+                self.log_start() <= offset && range.high_watermark <= self.high_watermark();
+            is_intact.then_some(()).ok_or(PartitionError::NotLeader)
+        };
+        self.read_range(range, isolation, bytes_max, at_least_one, recheck)
+            .await
+    }
+
+    /// Returns the leader's high watermark if this follower is in the ISR and its last fetch succeeded.
+    fn check_serving(&self, claimed: LeaderEpoch) -> Result<Offset, PartitionError> {
+        let state = self.state.borrow();
+        state.check_leader_epoch(claimed)?;
+        match &self.replication.state.borrow().role {
+            Role::Follower(following) if state.is_in_sync() => following.matched_high_watermark,
+            _ => None,
+        }
+        .ok_or(PartitionError::NotLeader)
+    }
+}
