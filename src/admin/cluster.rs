@@ -24,6 +24,8 @@ pub(crate) struct ClusterStatus {
     pub under_min_isr_partitions: Vec<String>,
     pub leaderless_partitions: Vec<String>,
     pub single_copy_topics: Vec<String>,
+    #[serde(default)]
+    pub cordoned_brokers: Vec<i32>,
     /// The followers that are behind in partitions that this node leads, the furthest first.
     pub replica_lag: Vec<FollowerLag>,
     #[serde(skip)]
@@ -92,6 +94,11 @@ impl ClusterStatus {
         let mut status = Self {
             quorum,
             brokers: brokers.collect(),
+            cordoned_brokers: image
+                .brokers()
+                .filter(|it| image.is_cordoned(it.id))
+                .map(|it| it.id.0)
+                .collect(),
             ..Self::default()
         };
         status.own.is_controller = status.quorum.controller == Some(node.0);

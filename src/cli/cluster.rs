@@ -9,6 +9,8 @@ use serde::Serialize;
 use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_line, printable};
+use super::reassign::report::{Move, running_text};
+use super::reassign::watch;
 use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
 use cores::{AdminOffline, AdminStatus, Node, fetch_status, fetch_status_with_stop_checks};
 use replication::Replication;
@@ -16,7 +18,9 @@ use replication::Replication;
 mod can_stop;
 mod cores;
 mod dev;
+mod reassignments;
 mod replication;
+mod scaling;
 mod voters;
 
 /// Where a broker of ours has its admin HTTP unless told otherwise.
@@ -26,7 +30,7 @@ const GUESS_PATIENCE: Duration = Duration::from_millis(500);
 /// How long the cores are watched to tell what they do in a second.
 const WATCHED: Duration = Duration::from_secs(1);
 
-/// Inspect a cluster, or run one on this machine.
+/// Inspect, balance or shrink a cluster, or run one on this machine.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
@@ -36,6 +40,17 @@ pub struct ClusterArgs {
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
     Status(StatusArgs),
+    /// Even out replicas and leaders over the nodes and racks.
+    Rebalance(scaling::RebalanceArgs),
+    /// Move all replicas off a live or dead node, and give it no new ones.
+    Decommission(scaling::DecommissionArgs),
+    /// Let a decommissioned node take replicas again.
+    #[command(after_help = "Examples:\n  ringmain cluster recommission 4")]
+    Recommission(scaling::NodeArgs),
+    /// Remove an empty, stopped node from the cluster's metadata.
+    #[command(after_help = "Examples:\n  ringmain cluster unregister 4")]
+    Unregister(scaling::NodeArgs),
+    Reassignments(reassignments::ReassignmentsArgs),
     Dev(dev::DevArgs),
     /// Make a running node a voter of the metadata quorum.
     AddVoter(voters::VoterArgs),
@@ -76,6 +91,11 @@ struct StatusArgs {
 pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.command {
         ClusterCommand::Status(args) => status(&args),
+        ClusterCommand::Rebalance(args) => scaling::rebalance(&args),
+        ClusterCommand::Decommission(args) => scaling::decommission(&args),
+        ClusterCommand::Recommission(args) => scaling::recommission(&args),
+        ClusterCommand::Unregister(args) => scaling::unregister(&args),
+        ClusterCommand::Reassignments(args) => reassignments::run(&args),
         ClusterCommand::Dev(args) => dev::run(&args),
         ClusterCommand::AddVoter(args) => voters::set_voter(&args, true),
         ClusterCommand::RemoveVoter(args) => voters::set_voter(&args, false),
@@ -94,6 +114,8 @@ struct Report {
     partition_count: usize,
     offline_partitions: Vec<Trouble>,
     under_replicated_partitions: Vec<Trouble>,
+    /// None if the broker cannot list them.
+    reassignments: Option<Vec<Move>>,
     /// None where no admin HTTP was found.
     node: Option<Node>,
     #[serde(flatten)]
@@ -123,6 +145,8 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     }
     let mut cluster = args.connect.connect()?;
     let info = cluster.info()?;
+    // The rest of the report matters most when this fails.
+    let running = cluster.home().reassignments().ok();
     let home = cluster.home().address().to_owned();
     let (node, offline, replication) = match find_node(args, &info, &home)? {
         Some((admin, first)) => {
@@ -146,6 +170,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         None => (None, Vec::new(), None),
     };
     let mut report = report(&info, node, offline);
+    report.reassignments = running.map(|it| watch::progress(&info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
     }
@@ -232,6 +257,7 @@ fn report(info: &ClusterInfo, node: Option<Node>, told: Vec<AdminOffline>) -> Re
             .map(|(partition, reason)| Trouble { partition, reason })
             .collect(),
         under_replicated_partitions: under_replicated,
+        reassignments: None,
         node,
         replication: None,
     }
@@ -326,6 +352,9 @@ impl Report {
                 let reason = printable(&trouble.reason);
                 text.push_str(&format!("\n  {}: {reason}", trouble.partition));
             }
+        }
+        if let Some(moves) = self.reassignments.as_ref().filter(|it| !it.is_empty()) {
+            text.push_str(&format!("\n\n{}", running_text(moves)));
         }
         if self.is_healthy == Some(true) {
             text.push_str("\n\nall partitions are served");

@@ -3,7 +3,7 @@
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
 //! [`cluster`], [`log`], [`bench`], [`tune`]), then what they share: [`options`], [`output`] (tables, JSON,
 //! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
-//! JSON lines), [`units`].
+//! JSON lines), [`units`], [`reassign`] (moving replicas).
 
 pub mod bench;
 pub mod cluster;
@@ -19,6 +19,7 @@ pub mod txn;
 mod interrupt;
 mod options;
 mod output;
+mod reassign;
 mod record_json;
 mod units;
 mod when;

@@ -7,12 +7,15 @@ use serde_json::{Map, Value, json};
 use super::Failure;
 use super::options::{ConnectArgs, parse_pair};
 use super::output::{Column, Listing, confirm, counted, print_json, print_line, printable};
+use super::reassign::MoveArgs;
 use super::units::show_bytes;
 use super::when::ranges;
 use crate::base::TopicId;
 use crate::client::configs::{ConfigChange, ConfigEntry};
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, PartitionInfo, TopicInfo};
+
+mod replication_factor;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
@@ -113,13 +116,14 @@ struct DescribeArgs {
     connect: ConnectArgs,
 }
 
-/// Change a topic's settings or add partitions.
+/// Change a topic's settings or replication factor, or add partitions.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain topic alter orders --config retention.ms=86400000
   ringmain topic alter orders --unset retention.ms      # back to the default
   ringmain topic alter orders --partitions 24
+  ringmain topic alter orders --replication-factor 3 --throttle 50MB
 
 The partition count can only increase. Adding partitions can change which partition a key maps
 to.")]
@@ -135,6 +139,11 @@ struct AlterArgs {
     /// Setting to reset to its default; can be repeated
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
+    /// New number of replicas of each partition; waits until they are copied
+    #[arg(long, short, alias = "replicas", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..), conflicts_with_all = ["partitions", "config", "unset"])]
+    replication_factor: Option<u16>,
+    #[command(flatten)]
+    moves: MoveArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -395,7 +404,7 @@ fn describe_text(
     text
 }
 
-fn joined(brokers: &[i32]) -> String {
+pub(super) fn joined(brokers: &[i32]) -> String {
     let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
     match brokers.is_empty() {
         true => "-".to_owned(),
@@ -404,13 +413,26 @@ fn joined(brokers: &[i32]) -> String {
 }
 
 fn alter(args: &AlterArgs) -> Result<(), Failure> {
+    if let Some(factor) = args.replication_factor {
+        return replication_factor::change(
+            &mut args.connect.connect()?,
+            &args.topic,
+            factor.into(),
+            &args.moves,
+        );
+    }
+    if args.moves.dry_run || args.moves.json || args.moves.throttle.is_some() {
+        return Err(Failure::usage(
+            "--dry-run, --throttle and --json need --replication-factor",
+        ));
+    }
     let set = args.config.iter().cloned();
     let set = set.map(|(name, value)| ConfigChange::Set(name, value));
     let unset = args.unset.iter().cloned().map(ConfigChange::Unset);
     let changes: Vec<ConfigChange> = set.chain(unset).collect();
     if changes.is_empty() && args.partitions.is_none() {
         return Err(Failure::usage(
-            "nothing to change; give --config NAME=VALUE, --unset NAME or --partitions COUNT",
+            "nothing to change; give --config NAME=VALUE, --unset NAME, --partitions COUNT or --replication-factor COUNT",
         ));
     }
     let mut cluster = args.connect.connect()?;

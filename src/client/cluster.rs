@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
+use super::configs::{ConfigEntry, Resource};
 use super::connection::{Client, ConnectOptions};
 use super::error::{ClientError, is_retriable};
-use super::metadata::{ClusterInfo, TopicInfo};
+use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::topics::{PartitionSizes, PerPartition};
 
 /// How long to wait between two looks at metadata that is about to change.
@@ -120,6 +121,40 @@ impl Cluster {
             }
             std::thread::sleep(LOOK_AGAIN);
         }
+    }
+
+    /// [`Cluster::patiently`] for what needs the quorum: it also leaves a `home` that cannot reach the controller.
+    pub(crate) fn with_failover<T>(
+        &mut self,
+        mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let not_controller = kafka_protocol::ResponseError::NotController.code();
+        self.patiently(|cluster| {
+            cluster.discover()?;
+            let answer = ask(cluster);
+            if matches!(answer, Err(ClientError::Refused { code, .. }) if code == not_controller) {
+                cluster.reconnect()?;
+            }
+            answer
+        })
+    }
+
+    pub(crate) fn live_brokers(&mut self) -> Result<Vec<BrokerInfo>, ClientError> {
+        Ok(self.metadata(Some(&[]))?.brokers)
+    }
+
+    /// A setting of any one broker; `None` if it knows no such setting.
+    pub(crate) fn broker_setting(
+        &mut self,
+        name: &str,
+    ) -> Result<Option<ConfigEntry>, ClientError> {
+        self.with_failover(|cluster| match cluster.live_brokers()?.first() {
+            Some(it) => Ok(cluster
+                .broker(&it.address)?
+                .configs(Resource::Broker(it.id), Some(&[name]))?
+                .pop()),
+            None => Ok(None),
+        })
     }
 
     /// Tries the present `home` last: it may hang, or be cut off and have stale metadata.

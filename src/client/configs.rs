@@ -1,5 +1,7 @@
 //! Settings of topics and brokers: read, and changed one by one.
 
+use std::fmt;
+
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -11,8 +13,42 @@ use super::connection::Client;
 use super::error::ClientError;
 use crate::protocol::wire::{Reader, WireError};
 
-/// Topics among the kinds of what has settings.
-const TOPIC_RESOURCE: i8 = 2;
+/// What has settings.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Resource<'a> {
+    Topic(&'a str),
+    Broker(i32),
+    BrokerDefault,
+}
+
+impl Resource<'_> {
+    fn kind(self) -> i8 {
+        const TOPIC: i8 = 2;
+        const BROKER: i8 = 4;
+        match self {
+            Self::Topic(_) => TOPIC,
+            Self::Broker(_) | Self::BrokerDefault => BROKER,
+        }
+    }
+
+    fn name(self) -> StrBytes {
+        match self {
+            Self::Topic(name) => text(name),
+            Self::Broker(id) => text(&id.to_string()),
+            Self::BrokerDefault => text(""),
+        }
+    }
+}
+
+impl fmt::Display for Resource<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(name) => write!(f, "topic `{name}`"),
+            Self::Broker(id) => write!(f, "node {id}"),
+            Self::BrokerDefault => f.write_str("the cluster"),
+        }
+    }
+}
 
 /// A setting as the broker describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,21 +75,29 @@ impl Client {
         topic: &str,
         names: Option<&[&str]>,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
+        self.configs(Resource::Topic(topic), names)
+    }
+
+    pub(super) fn configs(
+        &mut self,
+        owner: Resource<'_>,
+        names: Option<&[&str]>,
+    ) -> Result<Vec<ConfigEntry>, ClientError> {
         let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
         let names = names.map(|names| {
             let names = names.iter().map(|name| text(name));
             names.collect()
         });
         let resource = DescribeConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(topic))
+            .with_resource_type(owner.kind())
+            .with_resource_name(owner.name())
             .with_configuration_keys(names);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
         let described = read_configs(&body, version)
             .map_err(|source| self.unreadable(ApiKey::DescribeConfigs, source))?;
         described.map_err(|(code, message)| {
-            let what = format!("no settings of topic `{topic}`");
+            let what = format!("no settings of {owner}");
             ClientError::refused(what, code, message.as_deref())
         })
     }
@@ -63,6 +107,20 @@ impl Client {
         &mut self,
         topic: &str,
         changes: &[ConfigChange],
+    ) -> Result<(), ClientError> {
+        self.alter_configs(
+            Resource::Topic(topic),
+            changes,
+            &format!("cannot change settings of topic `{topic}`"),
+        )
+    }
+
+    /// An error begins with `what`.
+    pub(super) fn alter_configs(
+        &mut self,
+        owner: Resource<'_>,
+        changes: &[ConfigChange],
+        what: &str,
     ) -> Result<(), ClientError> {
         const SET: i8 = 0;
         const DELETE: i8 = 1;
@@ -78,15 +136,14 @@ impl Client {
                 .with_value(None),
         });
         let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(topic))
+            .with_resource_type(owner.kind())
+            .with_resource_name(owner.name())
             .with_configs(configs.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let body = self.call(ApiKey::IncrementalAlterConfigs, version, &request)?;
         let (code, message) = read_altered(&body, version)
             .map_err(|source| self.unreadable(ApiKey::IncrementalAlterConfigs, source))?;
         if code != 0 {
-            let what = format!("cannot change settings of topic `{topic}`");
             return Err(ClientError::refused(what, code, message.as_deref()));
         }
         Ok(())

@@ -167,6 +167,22 @@ impl Client {
         answer
     }
 
+    /// [`Client::call`] in exactly this version. `read` gets what follows the response's throttle time.
+    pub(super) fn call_and_read<T>(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        request: &impl Encodable,
+        read: impl FnOnce(&mut Reader<'_>) -> Result<T, WireError>,
+    ) -> Result<T, ClientError> {
+        let body = self.call(api, self.version(api, version, version)?, request)?;
+        let mut reader = Reader::of_response(&body);
+        reader
+            .read_i32()
+            .and_then(|_| read(&mut reader))
+            .map_err(|source| self.unreadable(api, source))
+    }
+
     fn set_read_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
         self.options.timeout = timeout;
         self.stream

@@ -166,7 +166,7 @@ fn read_partition(
     })
 }
 
-fn read_brokers(reader: &mut Reader<'_>, flexible: bool) -> Result<Vec<i32>, WireError> {
+pub(super) fn read_brokers(reader: &mut Reader<'_>, flexible: bool) -> Result<Vec<i32>, WireError> {
     let count = reader.read_count(flexible, 4)?;
     (0..count).map(|_| reader.read_i32()).collect()
 }

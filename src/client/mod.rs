@@ -12,6 +12,7 @@
 //!
 //! Deliberately absent: an asynchronous runtime, and transactions of our own.
 
+mod brokers;
 pub mod cluster;
 pub mod configs;
 pub mod connection;
@@ -25,6 +26,7 @@ pub mod partitioner;
 pub mod produced;
 pub mod producer;
 pub(crate) mod quorum;
+pub(crate) mod reassignments;
 pub mod topics;
 pub mod transactions;
 

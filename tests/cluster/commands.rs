@@ -1,66 +1,11 @@
 //! The command line, the status and the metrics through failovers.
 
-use std::io::{Read, Write};
-use std::process::{Child, Stdio};
-
 use serde_json::{Value, json};
 
-use crate::harness::node::{ADMIN_PORT, CLIENT_PORT};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::background::Background;
+use crate::harness::node::ADMIN_PORT;
+use crate::harness::{Cluster, wait_equal, wait_until};
 use crate::support::calls::LATEST;
-use crate::support::wait;
-
-/// A command that runs beside the test. Its output must fit into a pipe.
-struct Background(Child);
-
-impl Background {
-    /// Tells it of only one node: it has to find the others itself.
-    fn start(cluster: &Cluster, node: i32, line: &str) -> Self {
-        let mut command = cluster.command(&format!(
-            "{line} --bootstrap {}",
-            cluster[node].address(CLIENT_PORT)
-        ));
-        Self(
-            command
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .spawn()
-                .unwrap(),
-        )
-    }
-
-    fn input(&mut self, text: &str) {
-        self.0
-            .stdin
-            .as_mut()
-            .unwrap()
-            .write_all(text.as_bytes())
-            .unwrap();
-    }
-
-    fn finish(mut self) -> String {
-        self.0.stdin = None;
-        assert_eq!(
-            wait(&mut self.0, PATIENCE).and_then(|it| it.code()),
-            Some(0)
-        );
-        let mut output = String::new();
-        self.0
-            .stdout
-            .take()
-            .unwrap()
-            .read_to_string(&mut output)
-            .unwrap();
-        output
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 #[test]
 fn produce_and_consume_outlive_their_bootstrap_broker() {

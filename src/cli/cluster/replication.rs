@@ -14,6 +14,7 @@ const LINES_MAX: usize = 20;
 pub(super) struct Replication {
     pub quorum: QuorumSummary,
     fenced_brokers: Vec<BrokerStatus>,
+    cordoned_brokers: Vec<i32>,
     under_min_isr_partitions: Vec<String>,
     single_copy_topics: Vec<String>,
     replica_lag: Vec<FollowerLag>,
@@ -25,6 +26,7 @@ impl Replication {
         Self {
             fenced_brokers: status.brokers_in(BrokerState::Fenced).cloned().collect(),
             quorum: status.quorum,
+            cordoned_brokers: status.cordoned_brokers,
             under_min_isr_partitions: status.under_min_isr_partitions,
             single_copy_topics: status.single_copy_topics,
             replica_lag: status.replica_lag,
@@ -58,6 +60,12 @@ impl Replication {
         if controller.is_none() {
             text +=
                 "\n  this report may be out of date; start or reconnect a majority of the voters";
+        }
+        if !self.cordoned_brokers.is_empty() {
+            text += &format!(
+                "\ncordoned (no new replicas): {}",
+                ids(&self.cordoned_brokers)
+            );
         }
         text.push('\n');
         for check in &self.stop_checks {

@@ -8,6 +8,7 @@
 mod history;
 mod injection;
 mod readers;
+mod scaling;
 mod workload;
 mod writers;
 
@@ -54,11 +55,15 @@ fn clients_lose_nothing_while_nodes_fail() {
     cluster.set_racks();
     cluster.revive();
     cluster.wait_healthy();
-    let (mut writers, mut readers) = start_clients(&cluster, seed);
+    let (writers, readers) = start_clients(&cluster, seed);
     inject_faults(&mut cluster, network.as_ref(), &readers.shared, seed);
+    check_end_state(&mut cluster, writers, readers);
+}
+
+fn check_end_state(cluster: &mut Cluster, mut writers: Workers, mut readers: Workers) {
     cluster.wait_healthy();
     writers.stop();
-    wait_for_transactions(&cluster, &readers.shared);
+    wait_for_transactions(cluster, &readers.shared);
     check_history(&mut readers);
     let keys = latest_values(&cluster.batches(COMPACTED));
     assert_eq!(keys, readers.shared.state().keys, "the compacted topic");

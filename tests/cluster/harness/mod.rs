@@ -1,5 +1,6 @@
 //! A cluster under test. Each node has an address of its own, so all use the same ports.
 
+pub mod background;
 pub mod network;
 pub mod node;
 pub mod reassigning;
@@ -172,6 +173,12 @@ impl Cluster {
             self.nodes.iter().try_for_each(check)
         });
         self.wait_reassigned();
+    }
+
+    pub fn wait_moving(&self) {
+        wait_until("a running reassignment", || {
+            self.json("cluster reassignments")["moves"] != json!([])
+        });
     }
 
     /// A `ringmain` command against this cluster; `line` is split at spaces.

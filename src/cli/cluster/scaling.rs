@@ -1,0 +1,115 @@
+//! `ringmain cluster rebalance`, `decommission`, `recommission` and `unregister`.
+
+use clap::Args;
+
+use crate::cli::Failure;
+use crate::cli::options::ConnectArgs;
+use crate::cli::output::{counted, print_line};
+use crate::cli::reassign::snapshot::Snapshot;
+use crate::cli::reassign::{MoveArgs, execute, planner};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain cluster rebalance --dry-run
+  ringmain cluster rebalance --throttle 50MB
+
+The moves go on if this command ends; see `ringmain cluster reassignments`.")]
+pub(super) struct RebalanceArgs {
+    #[command(flatten)]
+    moves: MoveArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain cluster decommission 4 --dry-run
+  ringmain cluster decommission 4 --throttle 50MB
+
+The moves go on if this command ends; see `ringmain cluster reassignments`.")]
+pub(super) struct DecommissionArgs {
+    #[command(flatten)]
+    moves: MoveArgs,
+    #[command(flatten)]
+    target: NodeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct NodeArgs {
+    /// The node's id
+    node: i32,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub(super) fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
+    let mut cluster = args.connect.connect()?;
+    let snapshot = Snapshot::take(&mut cluster)?;
+    let plan = planner::rebalance(&snapshot.layout)
+        .map_err(|reason| Failure::run(format!("cannot rebalance: {reason}")))?;
+    execute(&mut cluster, &snapshot, &plan, &args.moves, |_| true)?.print(args.moves.json)
+}
+
+pub(super) fn decommission(
+    DecommissionArgs { moves, target }: &DecommissionArgs,
+) -> Result<(), Failure> {
+    let (mut cluster, id) = (target.connect.connect()?, target.node);
+    let plan_for = |snapshot: &Snapshot| {
+        planner::decommission(&snapshot.layout, id)
+            .map_err(|reason| Failure::run(format!("cannot decommission node {id}: {reason}")))
+    };
+    let mut snapshot = Snapshot::take(&mut cluster)?;
+    let is_up = snapshot.node(id)?.is_up;
+    let mut plan = plan_for(&snapshot)?;
+    if !moves.dry_run {
+        cluster.with_failover(|it| it.home().set_cordoned(id, true))?;
+        // Until now the node could get replicas of new topics.
+        snapshot = Snapshot::take(&mut cluster)?;
+        plan = plan_for(&snapshot)?;
+    }
+    let mut report = execute(&mut cluster, &snapshot, &plan, moves, |it| {
+        snapshot.has_replica(it, id)
+    })?;
+    if !moves.dry_run {
+        let steps = &mut report.next_steps;
+        steps.push(format!(
+            "if node {id} is a voter: ringmain cluster remove-voter {id}"
+        ));
+        steps.extend(is_up.then(|| format!("stop node {id}")));
+        steps.push(format!("ringmain cluster unregister {id}"));
+    }
+    report.print(moves.json)
+}
+
+pub(super) fn recommission(args: &NodeArgs) -> Result<(), Failure> {
+    let (mut cluster, id) = (args.connect.connect()?, args.node);
+    Snapshot::take(&mut cluster)?.node(id)?;
+    cluster.with_failover(|it| it.home().set_cordoned(id, false))?;
+    print_line(&format!(
+        "node {id} takes new replicas; `ringmain cluster rebalance` gives it its share"
+    ))
+}
+
+pub(super) fn unregister(args: &NodeArgs) -> Result<(), Failure> {
+    let (mut cluster, id) = (args.connect.connect()?, args.node);
+    let snapshot = Snapshot::take(&mut cluster)?;
+    let held = snapshot
+        .layout
+        .partitions
+        .iter()
+        .filter(|it| snapshot.has_replica(it, id))
+        .count();
+    if held > 0 {
+        return Err(Failure::run(format!(
+            "node {id} still has {}; run `ringmain cluster decommission {id}` first",
+            counted(held as u64, "replica")
+        )));
+    }
+    if snapshot.node(id)?.is_up {
+        return Err(Failure::run(format!("node {id} is running; stop it first")));
+    }
+    cluster.with_failover(|it| it.home().unregister_broker(id))?;
+    print_line(&format!("unregistered node {id}"))
+}

@@ -1,0 +1,114 @@
+//! What the commands that move replicas share. The cluster gets the whole plan at once, and finishes it without them.
+//!
+//! Reading order: [`snapshot`], [`planner`], this file, [`throttle`], [`watch`], [`report`].
+
+pub(super) mod planner;
+pub(super) mod report;
+pub(super) mod snapshot;
+pub(super) mod throttle;
+pub(super) mod watch;
+
+use clap::Args;
+
+use super::Failure;
+use super::output::{counted, tell};
+use crate::client::Cluster;
+use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition};
+use planner::{Partition, Plan};
+use report::Report;
+use snapshot::Snapshot;
+use throttle::Rate;
+
+#[derive(Debug, Args)]
+pub(super) struct MoveArgs {
+    /// Show the moves without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Bytes per second that each node sends and receives for new replicas, such as 50MB
+    #[arg(long, value_name = "RATE", value_parser = throttle::parse)]
+    pub throttle: Option<Rate>,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Carries out a plan. For the partitions `in_scope` it also waits for earlier moves, and elects the preferred leaders.
+pub(super) fn execute(
+    cluster: &mut Cluster,
+    snapshot: &Snapshot,
+    plan: &Plan,
+    args: &MoveArgs,
+    in_scope: impl Fn(&Partition) -> bool,
+) -> Result<Report, Failure> {
+    let mut report = Report::new(snapshot, plan, args.dry_run);
+    let scope: Vec<&Partition> = snapshot
+        .layout
+        .partitions
+        .iter()
+        .filter(|it| in_scope(it))
+        .collect();
+    let mut awaited: Reassignments = scope
+        .iter()
+        .filter_map(|it| Some((it.name.clone(), snapshot.running.get(&it.name)?.clone())))
+        .collect();
+    report.already_running = awaited.len();
+    if args.dry_run {
+        return Ok(report);
+    }
+    awaited.extend(plan.clone());
+    if !awaited.is_empty() {
+        let former = throttle::get(cluster)?;
+        if let Some(rate) = args.throttle {
+            throttle::set(cluster, rate)?;
+        }
+        if !args.json {
+            tell(&format!(
+                "moving {}; throttle: {}",
+                counted(awaited.len() as u64, "partition"),
+                args.throttle.unwrap_or(former)
+            ));
+        }
+        let targets: Vec<_> = plan
+            .iter()
+            .map(|(name, it)| (name, Some(&it.target[..])))
+            .collect();
+        submit(cluster, &targets)
+            .and_then(|()| watch::wait(cluster, &awaited))
+            .inspect_err(|_| tell(watch::DETACHED))?;
+        if args.throttle.is_some() {
+            throttle::set(cluster, former)?;
+        }
+        throttle::mention(former);
+        watch::verify(cluster, &awaited)?;
+    }
+    let misled = scope
+        .iter()
+        .filter(|it| awaited.contains_key(&it.name) || it.leader != it.replicas.first().copied());
+    report.leaders_elected = elect(
+        cluster,
+        &misled.map(|it| it.name.clone()).collect::<Vec<_>>(),
+    )?;
+    Ok(report)
+}
+
+/// A target of `None` cancels.
+pub(super) fn submit(
+    cluster: &mut Cluster,
+    targets: &[(&TopicPartition, Option<&[i32]>)],
+) -> Result<(), Failure> {
+    for chunk in targets.chunks(PARTITIONS_PER_REQUEST_MAX) {
+        cluster.with_failover(|it| it.home().reassign(chunk))?;
+    }
+    Ok(())
+}
+
+/// Returns how many leaders changed.
+pub(super) fn elect(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+) -> Result<usize, Failure> {
+    partitions
+        .chunks(PARTITIONS_PER_REQUEST_MAX)
+        .map(|chunk| Ok(cluster.with_failover(|it| it.home().elect_preferred_leaders(chunk))?))
+        .sum()
+}

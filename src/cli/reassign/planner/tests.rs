@@ -1,0 +1,213 @@
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+
+const MB: u64 = 1 << 20;
+
+/// Replicas lie at random on the first `used` nodes, whatever their racks.
+fn layout(nodes: i32, racks: i32, used: usize, factor: usize, sizes: &[u64]) -> Layout {
+    let mut random = StdRng::seed_from_u64(sizes.iter().sum::<u64>() + sizes.len() as u64);
+    let node = |id| {
+        (
+            id,
+            Node {
+                rack: Some(format!("r{}", id % racks)),
+                is_up: true,
+                is_cordoned: false,
+            },
+        )
+    };
+    let partitions = sizes.iter().zip(0..).map(|(size, index)| {
+        let replicas: Vec<i32> = rand::seq::index::sample(&mut random, used, factor.min(used))
+            .iter()
+            .map(|it| it as i32)
+            .collect();
+        Partition {
+            name: ("t".to_owned(), index),
+            in_sync: replicas.clone(),
+            leader: Some(replicas[0]),
+            replicas,
+            size_bytes: *size,
+            is_moving: false,
+        }
+    });
+    Layout {
+        nodes: (0..nodes).map(node).collect(),
+        partitions: partitions.collect(),
+    }
+}
+
+fn layouts() -> impl Strategy<Value = Layout> {
+    let sizes = prop::collection::vec(prop_oneof![Just(0), 0..MB, 0..900 * MB], 0..80);
+    (1..7, 0..4, 1..5, 1..5_usize, sizes).prop_map(|(used, added, racks, factor, sizes)| {
+        layout(used + added, racks, used as usize, factor, &sizes)
+    })
+}
+
+fn apply(layout: &Layout, plan: &Plan) -> Layout {
+    let mut after = layout.clone();
+    for partition in &mut after.partitions {
+        if let Some(change) = plan.get(&partition.name) {
+            assert_eq!(
+                BTreeSet::from_iter(&change.target).len(),
+                change.target.len()
+            );
+            assert!(change.adding().all(|it| layout.nodes[&it].takes_replicas()));
+            partition.replicas.clone_from(&change.target);
+        }
+    }
+    after
+}
+
+fn rack_count<'a>(layout: &Layout, nodes: impl IntoIterator<Item = &'a i32>) -> usize {
+    BTreeSet::from_iter(nodes.into_iter().map(|it| &layout.nodes[it].rack)).len()
+}
+
+/// Ascending, of the first `replicas` of each partition.
+fn loads(layout: &Layout, replicas: usize) -> Vec<u64> {
+    let mut loads = vec![0; layout.nodes.len()];
+    for partition in &layout.partitions {
+        for node in partition.replicas.iter().take(replicas) {
+            loads[*node as usize] += partition.size_bytes.max(1);
+        }
+    }
+    loads.sort_unstable();
+    loads
+}
+
+fn spread(loads: &[u64]) -> u64 {
+    loads[loads.len() - 1] - loads[0]
+}
+
+fn copied(layout: &Layout, plan: &Plan) -> u64 {
+    plan.iter()
+        .map(|((_, index), it)| {
+            it.adding().count() as u64 * layout.partitions[*index as usize].size_bytes.max(1)
+        })
+        .sum()
+}
+
+proptest! {
+    #[test]
+    fn a_rebalance_spreads_over_racks_and_a_second_one_moves_nothing(before in layouts()) {
+        let after = apply(&before, &rebalance(&before).unwrap());
+        let racks = rack_count(&after, after.nodes.keys());
+        for (old, new) in before.partitions.iter().zip(&after.partitions) {
+            prop_assert_eq!(old.replicas.len(), new.replicas.len());
+            prop_assert_eq!(rack_count(&after, &new.replicas), racks.min(new.replicas.len()));
+        }
+        prop_assert_eq!(rebalance(&after), Ok(Plan::new()));
+    }
+
+    #[test]
+    fn counts_become_even_with_few_moves(used in 1..7, added in 0..4, factor in 1..4_usize, count in 0..200_usize) {
+        let before = layout(used + added, 1, used as usize, factor, &vec![0; count]);
+        let plan = rebalance(&before).unwrap();
+        let (old, new) = (loads(&before, factor), loads(&apply(&before, &plan), factor));
+        prop_assert!(spread(&new) <= 1);
+        let needed: u64 = old.iter().zip(new).map(|(old, new)| old.saturating_sub(new)).sum();
+        prop_assert!(copied(&before, &plan) <= needed + old.len() as u64);
+    }
+
+    #[test]
+    fn bytes_become_even(added in 0..4, sizes in prop::collection::vec(5 * MB..100 * MB, 0..200)) {
+        let before = layout(4 + added, 1, 4, 3, &sizes);
+        let after = loads(&apply(&before, &rebalance(&before).unwrap()), 3);
+        prop_assert!(spread(&after) <= 100 * MB + after[after.len() - 1] / 10);
+    }
+
+    #[test]
+    fn a_rebalance_skips_cordoned_nodes_and_moving_partitions(mut before in layouts(), node in 0..9) {
+        before.nodes.entry(node).and_modify(|it| it.is_cordoned = true);
+        before.partitions.iter_mut().step_by(3).for_each(|it| it.is_moving = true);
+        let plan = rebalance(&before).unwrap();
+        prop_assert!(plan.keys().all(|(_, index)| index % 3 != 0));
+        prop_assert_eq!(rebalance(&apply(&before, &plan)), Ok(Plan::new()));
+    }
+
+    #[test]
+    fn a_decommission_replaces_only_that_node(before in layouts()) {
+        let plan = decommission(&before, 0);
+        let needs_all = before.partitions.iter().any(|it| it.replicas.len() == before.nodes.len());
+        prop_assert_eq!(plan.is_err(), needs_all);
+        let Ok(plan) = plan else { return Ok(()) };
+        let racks = rack_count(&before, before.nodes.keys().skip(1));
+        for (old, new) in before.partitions.iter().zip(apply(&before, &plan).partitions) {
+            prop_assert_eq!(old.replicas.len(), new.replicas.len());
+            prop_assert!(old.replicas.iter().all(|it| new.replicas.contains(it) == (*it != 0)));
+            prop_assert!(rack_count(&before, &new.replicas) >= racks.min(rack_count(&before, &old.replicas)));
+        }
+    }
+
+    #[test]
+    fn a_new_factor_keeps_an_in_sync_replica(mut before in layouts(), factor in 1..6_usize) {
+        for partition in &mut before.partitions {
+            partition.leader = partition.replicas.last().copied();
+            partition.in_sync = Vec::from_iter(partition.leader);
+        }
+        let plan = set_replication_factor(&before, "t", factor);
+        prop_assert_eq!(plan.is_err(), factor > before.nodes.len() && !before.partitions.is_empty());
+        let Ok(plan) = plan else { return Ok(()) };
+        for partition in apply(&before, &plan).partitions {
+            prop_assert_eq!(partition.replicas.len(), factor);
+            prop_assert!(partition.replicas.contains(&partition.in_sync[0]));
+        }
+        prop_assert!(plan.values().all(|it| it.adding().count() == factor.saturating_sub(it.original.len())));
+    }
+}
+
+#[test]
+fn leaders_become_even_without_copying() {
+    for size in [0, MB] {
+        let mut before = layout(3, 1, 3, 3, &[size; 12]);
+        before
+            .partitions
+            .iter_mut()
+            .for_each(|it| it.replicas.sort_unstable());
+        let plan = rebalance(&before).unwrap();
+        assert_eq!((plan.len(), copied(&before, &plan)), (8, 0));
+        assert_eq!(spread(&loads(&apply(&before, &plan), 1)), 0);
+    }
+}
+
+#[test]
+fn slight_growth_starts_no_second_rebalance() {
+    let before = layout(5, 1, 3, 3, &[100 * MB; 12]);
+    let mut after = apply(&before, &rebalance(&before).unwrap());
+    after
+        .partitions
+        .iter_mut()
+        .step_by(2)
+        .for_each(|it| it.size_bytes += 3 * MB);
+    assert_eq!(rebalance(&after), Ok(Plan::new()));
+}
+
+#[test]
+fn twenty_nodes_join_eighty_with_200_000_partitions() {
+    let mut random = StdRng::seed_from_u64(1);
+    let sizes: Vec<u64> = (0..200_000)
+        .map(|_| random.random_range(0..1000_u64).pow(3))
+        .collect();
+    let mut before = layout(100, 4, 80, 3, &sizes);
+    for partition in &mut before.partitions {
+        let first = partition.replicas[0];
+        partition
+            .replicas
+            .iter_mut()
+            .zip(first..)
+            .for_each(|(node, rack)| *node = *node / 4 * 4 + rack % 4);
+    }
+    let plan = rebalance(&before).unwrap();
+    let after = apply(&before, &plan);
+    for loads in [loads(&after, 3), loads(&after, 1)] {
+        assert!(spread(&loads) < loads[0] / 8, "{loads:?}");
+    }
+    // The new nodes' share is 20 %.
+    let percent = 100 * copied(&before, &plan) / (3 * sizes.iter().sum::<u64>());
+    assert!(percent <= 22, "{percent}");
+    assert!(rebalance(&after).unwrap().is_empty());
+}

@@ -1,0 +1,228 @@
+//! Plans and running moves as text and JSON.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::planner::Plan;
+use super::snapshot::Snapshot;
+use crate::cli::Failure;
+use crate::cli::output::{Column, Listing, counted, print_json, print_line};
+use crate::cli::topic::joined;
+use crate::cli::units::show_bytes;
+use crate::client::reassignments::{Reassignment, TopicPartition};
+
+/// Moves in the text; JSON has all.
+const ROWS_MAX: usize = 40;
+
+#[derive(Debug, Serialize)]
+pub struct Move {
+    pub topic: String,
+    pub partition: i32,
+    pub from: Vec<i32>,
+    pub to: Vec<i32>,
+    /// For all new replicas together.
+    pub copy_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copied_bytes: Option<u64>,
+}
+
+impl Move {
+    pub fn new(
+        (topic, partition): &TopicPartition,
+        change: &Reassignment,
+        size_bytes: u64,
+    ) -> Self {
+        Self {
+            topic: topic.clone(),
+            partition: *partition,
+            from: change.original.clone(),
+            to: change.target.clone(),
+            copy_bytes: size_bytes.saturating_mul(change.adding().count() as u64),
+            copied_bytes: None,
+        }
+    }
+}
+
+pub fn moves_text(moves: &[Move]) -> String {
+    let mut listing = Listing::new(&[
+        Column::Text("PARTITION"),
+        Column::Text("FROM"),
+        Column::Text("TO"),
+        Column::Number("COPY"),
+    ]);
+    for it in moves.iter().take(ROWS_MAX) {
+        let copied = it
+            .copied_bytes
+            .map(|bytes| format!("{} of ", show_bytes(bytes)));
+        listing.row([
+            format!("{}-{}", it.topic, it.partition),
+            joined(&it.from),
+            joined(&it.to),
+            copied.unwrap_or_default() + &show_bytes(it.copy_bytes),
+        ]);
+    }
+    match moves.len().saturating_sub(ROWS_MAX) {
+        0 => listing.text(),
+        more => format!("{}\nand {more} more; --json lists all", listing.text()),
+    }
+}
+
+pub fn running_text(moves: &[Move]) -> String {
+    match moves.len() {
+        0 => "no partition is being moved".to_owned(),
+        count => format!(
+            "{} being moved:\n{}",
+            counted(count as u64, "partition"),
+            moves_text(moves)
+        ),
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    dry_run: bool,
+    moves: Vec<Move>,
+    copy_bytes: u64,
+    nodes: Vec<NodeChange>,
+    pub already_running: usize,
+    pub leaders_elected: usize,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub next_steps: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeChange {
+    id: i32,
+    rack: Option<String>,
+    is_up: bool,
+    is_cordoned: bool,
+    before: Load,
+    after: Load,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Load {
+    replicas: usize,
+    /// Partitions whose preferred leader it is.
+    leaders: usize,
+    size_bytes: u64,
+}
+
+fn add_load(loads: &mut BTreeMap<i32, Load>, replicas: &[i32], size_bytes: u64) {
+    for (position, node) in replicas.iter().enumerate() {
+        let load = loads.entry(*node).or_default();
+        load.replicas += 1;
+        load.leaders += usize::from(position == 0);
+        load.size_bytes = load.size_bytes.saturating_add(size_bytes);
+    }
+}
+
+impl Report {
+    pub fn new(Snapshot { layout, .. }: &Snapshot, plan: &Plan, dry_run: bool) -> Self {
+        let (mut before, mut after, mut moves) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for partition in &layout.partitions {
+            let (change, size) = (plan.get(&partition.name), partition.size_bytes);
+            add_load(&mut before, &partition.replicas, size);
+            add_load(
+                &mut after,
+                change.map_or(&partition.replicas, |it| &it.target),
+                size,
+            );
+            moves.extend(change.map(|it| Move::new(&partition.name, it, size)));
+        }
+        moves.sort_by_key(|it| std::cmp::Reverse(it.copy_bytes));
+        let nodes = layout.nodes.iter().map(|(id, node)| NodeChange {
+            id: *id,
+            rack: node.rack.clone(),
+            is_up: node.is_up,
+            is_cordoned: node.is_cordoned,
+            before: before.remove(id).unwrap_or_default(),
+            after: after.remove(id).unwrap_or_default(),
+        });
+        Self {
+            dry_run,
+            copy_bytes: moves
+                .iter()
+                .map(|it| it.copy_bytes)
+                .fold(0, u64::saturating_add),
+            moves,
+            nodes: nodes.collect(),
+            ..Self::default()
+        }
+    }
+
+    pub fn print(&self, as_json: bool) -> Result<(), Failure> {
+        if as_json {
+            return print_json(self);
+        }
+        let mut parts = vec![self.nodes_text(), self.summary()];
+        if self.dry_run && !self.moves.is_empty() {
+            parts.insert(0, moves_text(&self.moves));
+        }
+        if !self.next_steps.is_empty() {
+            parts.push(format!("next:\n  {}", self.next_steps.join("\n  ")));
+        }
+        print_line(&parts.join("\n\n"))
+    }
+
+    fn nodes_text(&self) -> String {
+        let mut listing = Listing::new(&[
+            Column::Number("NODE"),
+            Column::Text("RACK"),
+            Column::Number("REPLICAS"),
+            Column::Number("LEADERS"),
+            Column::Number("SIZE"),
+            Column::Text("STATE"),
+        ]);
+        for node in &self.nodes {
+            let change = |show: fn(&Load) -> String| match (show(&node.before), show(&node.after)) {
+                (before, after) if before == after => after,
+                (before, after) => format!("{before} -> {after}"),
+            };
+            let state = if node.is_up { "up" } else { "down" };
+            listing.row([
+                node.id.to_string(),
+                node.rack.clone().unwrap_or_else(|| "-".to_owned()),
+                change(|it| it.replicas.to_string()),
+                change(|it| it.leaders.to_string()),
+                change(|it| show_bytes(it.size_bytes)),
+                format!(
+                    "{state}{}",
+                    if node.is_cordoned { ", cordoned" } else { "" }
+                ),
+            ]);
+        }
+        listing.text()
+    }
+
+    fn summary(&self) -> String {
+        let (partitions, bytes) = (
+            counted(self.moves.len() as u64, "partition"),
+            show_bytes(self.copy_bytes),
+        );
+        let mut text = match (self.moves.is_empty(), self.dry_run) {
+            (true, _) => "nothing to move".to_owned(),
+            (false, true) => format!("would reassign {partitions} and copy {bytes}"),
+            (false, false) => format!("reassigned {partitions} and copied {bytes}"),
+        };
+        if self.already_running > 0 {
+            let state = if self.dry_run {
+                "still running"
+            } else {
+                "finished"
+            };
+            text += &format!(
+                "; {} {state}",
+                counted(self.already_running as u64, "earlier move")
+            );
+        }
+        if self.leaders_elected > 0 {
+            text += &format!(
+                "; elected {}",
+                counted(self.leaders_elected as u64, "preferred leader")
+            );
+        }
+        text
+    }
+}

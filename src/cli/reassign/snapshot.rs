@@ -1,0 +1,90 @@
+//! Reads what a plan is made from.
+
+use super::planner::{Layout, Node, Partition};
+use crate::cli::Failure;
+use crate::client::reassignments::Reassignments;
+use crate::client::topics::PartitionSizes;
+use crate::client::{ClientError, Cluster};
+
+pub struct Snapshot {
+    /// As it will be after the running moves.
+    pub layout: Layout,
+    pub running: Reassignments,
+}
+
+impl Snapshot {
+    pub fn take(cluster: &mut Cluster) -> Result<Self, Failure> {
+        Ok(cluster.with_failover(Self::read)?)
+    }
+
+    pub fn node(&self, id: i32) -> Result<&Node, Failure> {
+        let nodes = &self.layout.nodes;
+        nodes.get(&id).ok_or_else(|| {
+            let ids: Vec<String> = nodes.keys().map(i32::to_string).collect();
+            Failure::run(format!(
+                "there is no node {id}; the cluster has {}",
+                ids.join(", ")
+            ))
+        })
+    }
+
+    /// Includes a replica that is still being removed.
+    pub fn has_replica(&self, partition: &Partition, node: i32) -> bool {
+        partition.replicas.contains(&node)
+            || self
+                .running
+                .get(&partition.name)
+                .is_some_and(|it| it.original.contains(&node))
+    }
+
+    fn read(cluster: &mut Cluster) -> Result<Self, ClientError> {
+        cluster.home().sync_metadata()?;
+        // Listed on both sides of Metadata, whose replicas are the old and the new ones together during a move.
+        let mut running = cluster.home().reassignments()?;
+        let info = cluster.info()?;
+        running.extend(cluster.home().reassignments()?);
+        let mut layout = Layout::default();
+        for broker in cluster.home().registered_brokers()? {
+            let is_cordoned = cluster.home().is_cordoned(broker.id)?;
+            layout.nodes.insert(
+                broker.id,
+                Node {
+                    rack: broker.rack,
+                    is_up: !broker.is_fenced,
+                    is_cordoned,
+                },
+            );
+        }
+        let mut sizes = PartitionSizes::new();
+        for broker in &info.brokers {
+            for (name, size) in cluster
+                .broker(&broker.address)?
+                .log_dirs()?
+                .unwrap_or_default()
+                .sizes
+            {
+                let largest = sizes.entry(name).or_default();
+                *largest = size.max(*largest);
+            }
+        }
+        for topic in info.topics {
+            for partition in topic.partitions {
+                let name = (topic.name.clone(), partition.index);
+                let moving = running.get(&name);
+                for id in &partition.replicas {
+                    // An unregistered node can still have replicas.
+                    layout.nodes.entry(*id).or_default();
+                }
+                layout.partitions.push(Partition {
+                    replicas: moving.map_or(partition.replicas, |it| it.target.clone()),
+                    in_sync: partition.in_sync,
+                    leader: partition.leader.map(|_| partition.leader_id),
+                    size_bytes: sizes.get(&name).copied().unwrap_or(0),
+                    is_moving: moving.is_some(),
+                    name,
+                });
+            }
+        }
+        Ok(Self { layout, running })
+    }
+}

@@ -1,0 +1,65 @@
+//! The cluster-wide limit on copying new replicas.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::cli::Failure;
+use crate::cli::output::tell;
+use crate::cli::units::{parse_bytes, show_bytes};
+use crate::client::Cluster;
+use crate::client::configs::Resource;
+
+const SETTING: &str = "ringmain.reassignment.throttled.rate";
+
+/// In bytes per second; `None` if the cluster has no dynamic default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Rate(Option<u64>);
+
+impl fmt::Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(bytes) => write!(f, "{}/s", show_bytes(bytes)),
+            None => f.write_str("off"),
+        }
+    }
+}
+
+pub fn parse(text: &str) -> Result<Rate, String> {
+    if text == "off" {
+        return Ok(Rate(None));
+    }
+    match parse_bytes(text.trim_end_matches("/s"))? {
+        0 => Err("nothing would move; give a rate such as 50MB, or `off`".to_owned()),
+        bytes => Ok(Rate(Some(bytes.min(i64::MAX as u64)))),
+    }
+}
+
+pub fn get(cluster: &mut Cluster) -> Result<Rate, Failure> {
+    let value =
+        cluster.with_failover(|it| it.home().config_value(Resource::BrokerDefault, SETTING))?;
+    Ok(Rate(value.and_then(|it| it.parse().ok())))
+}
+
+pub fn set(cluster: &mut Cluster, rate: Rate) -> Result<(), Failure> {
+    // Kafka would store a setting that it does not know, and copy at full speed.
+    if cluster.broker_setting(SETTING)?.is_none() {
+        return Err(Failure::run(format!(
+            "these brokers have no `{SETTING}`; leave out --throttle"
+        )));
+    }
+    let value = rate.0.map(|it| it.to_string());
+    Ok(cluster.with_failover(|it| {
+        it.home()
+            .set_config(Resource::BrokerDefault, SETTING, value.as_deref())
+    })?)
+}
+
+/// A throttle that outlasts the moves may have been left by a command that was killed.
+pub fn mention(rate: Rate) {
+    if rate.0.is_some() {
+        tell(&format!(
+            "the throttle of {rate} stays; `ringmain cluster reassignments --throttle off` removes it"
+        ));
+    }
+}

@@ -1,0 +1,159 @@
+//! Follows running moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::report::Move;
+use crate::cli::output::{counted, is_watched, tell};
+use crate::cli::{Failure, interrupt};
+use crate::client::reassignments::{Reassignments, TopicPartition};
+use crate::client::topics::PartitionSizes;
+use crate::client::{BrokerInfo, Client, ClientError, Cluster, ConnectOptions};
+
+pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A broker that is cut off would list the same moves forever.
+const SYNC_INTERVAL: Duration = Duration::from_secs(5);
+/// Sizes only show progress, so a broker that is slow to tell them is skipped.
+const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns when none of these partitions is moving.
+pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failure> {
+    let bar = progress_bar();
+    let interrupted = bar.clone();
+    interrupt::on_signal(move |signal| {
+        interrupted.finish_and_clear();
+        tell(DETACHED);
+        interrupt::die_of(signal)
+    })?;
+    let (mut synced_at, mut reported_down) = (Instant::now(), BTreeSet::new());
+    loop {
+        let started = Instant::now();
+        let (running, brokers) = cluster.with_failover(|it| {
+            let mut running = still_running(it.home(), awaited)?;
+            if running.is_empty() || synced_at.elapsed() >= SYNC_INTERVAL {
+                it.home().sync_metadata()?;
+                (running, synced_at) = (still_running(it.home(), awaited)?, Instant::now());
+            }
+            Ok((running, it.live_brokers()?))
+        })?;
+        if running.is_empty() {
+            bar.finish_and_clear();
+            return Ok(());
+        }
+        let live: BTreeSet<i32> = brokers.iter().map(|it| it.id).collect();
+        for node in running
+            .values()
+            .flat_map(|it| it.original.iter().chain(&it.target))
+        {
+            if !live.contains(node) && reported_down.insert(*node) {
+                bar.suspend(|| {
+                    tell(&format!(
+                        "node {node} is down; any move that needs it waits for it"
+                    ))
+                });
+            }
+        }
+        if !bar.is_hidden() {
+            let moves = progress(&brokers, awaited);
+            bar.set_length(moves.iter().map(|it| it.copy_bytes).sum());
+            bar.set_position(moves.iter().filter_map(|it| it.copied_bytes).sum());
+            bar.set_message(counted(running.len() as u64, "partition"));
+        }
+        // A large cluster is asked less often.
+        std::thread::sleep(started.elapsed().clamp(POLL_INTERVAL, SYNC_INTERVAL));
+    }
+}
+
+fn still_running(
+    client: &mut Client,
+    awaited: &Reassignments,
+) -> Result<Reassignments, ClientError> {
+    let mut running = client.reassignments()?;
+    running.retain(|name, _| awaited.contains_key(name));
+    Ok(running)
+}
+
+fn progress_bar() -> ProgressBar {
+    match ProgressStyle::with_template(
+        "{bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {msg} and {eta} left",
+    ) {
+        Ok(style) if is_watched() => ProgressBar::new(0).with_style(style),
+        _ => ProgressBar::hidden(),
+    }
+}
+
+/// Compares the size of each new replica with that of the partition's largest.
+pub fn progress(brokers: &[BrokerInfo], moves: &Reassignments) -> Vec<Move> {
+    let involved: BTreeSet<&i32> = moves
+        .values()
+        .flat_map(|it| it.original.iter().chain(&it.target))
+        .collect();
+    let options = ConnectOptions {
+        timeout: SIZES_TIMEOUT,
+        ..ConnectOptions::default()
+    };
+    let sizes: BTreeMap<i32, PartitionSizes> = brokers
+        .iter()
+        .filter(|it| involved.contains(&it.id))
+        .filter_map(|it| {
+            Some((
+                it.id,
+                Client::connect(&it.address, &options)
+                    .ok()?
+                    .log_dirs()
+                    .ok()??
+                    .sizes,
+            ))
+        })
+        .collect();
+    let size = |node: i32, name: &TopicPartition| sizes.get(&node)?.get(name).copied();
+    let described = moves.iter().map(|(name, it)| {
+        let largest = it
+            .original
+            .iter()
+            .chain(&it.target)
+            .filter_map(|node| size(*node, name))
+            .max();
+        Move {
+            copied_bytes: Some(it.adding().filter_map(|node| size(node, name)).sum()),
+            ..Move::new(name, it, largest.unwrap_or(0))
+        }
+    });
+    described.collect()
+}
+
+/// Fails if a move has ended somewhere else than at its target.
+pub fn verify(cluster: &mut Cluster, ended: &Reassignments) -> Result<(), Failure> {
+    let info = cluster.with_failover(|it| it.home().sync_metadata().and_then(|()| it.info()))?;
+    let mut missed = Vec::new();
+    for topic in &info.topics {
+        for partition in &topic.partitions {
+            let Some(planned) = ended.get(&(topic.name.clone(), partition.index)) else {
+                continue;
+            };
+            // The controller adds replicas to the internal topics by itself.
+            let is_allowed = |node| {
+                planned.target.contains(node)
+                    || (topic.is_internal && !planned.original.contains(node))
+            };
+            if !planned
+                .target
+                .iter()
+                .all(|it| partition.replicas.contains(it))
+                || !partition.replicas.iter().all(is_allowed)
+            {
+                missed.push(format!("{}-{}", topic.name, partition.index));
+            }
+        }
+    }
+    missed.first().map_or(Ok(()), |first| {
+        Err(Failure::run(format!(
+            "another client cancelled or replaced {}, such as that of {first}",
+            counted(missed.len() as u64, "move")
+        )))
+    })
+}

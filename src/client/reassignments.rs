@@ -1,0 +1,181 @@
+//! Partition reassignments (KIP-455) and preferred leader elections.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError::{
+    self, ElectionNotNeeded, NoReassignmentInProgress, PreferredLeaderNotAvailable,
+    UnknownTopicOrPartition,
+};
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, ApiKey, BrokerId, ElectLeadersRequest,
+    ListPartitionReassignmentsRequest,
+};
+
+use super::connection::Client;
+use super::error::ClientError;
+use super::metadata::read_brokers;
+use super::topics::topic_name;
+use crate::protocol::wire::{Reader, WireError};
+
+/// Keeps a request and its metadata entry well below the brokers' limits.
+pub(crate) const PARTITIONS_PER_REQUEST_MAX: usize = 5_000;
+
+pub(crate) type TopicPartition = (String, i32);
+pub(crate) type Reassignments = BTreeMap<TopicPartition, Reassignment>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Reassignment {
+    pub original: Vec<i32>,
+    pub target: Vec<i32>,
+}
+
+impl Reassignment {
+    pub fn adding(&self) -> impl Iterator<Item = i32> {
+        self.target
+            .iter()
+            .copied()
+            .filter(|it| !self.original.contains(it))
+    }
+}
+
+/// An error code, which may be 0, and the broker's message.
+pub(super) struct Status(i16, Option<String>);
+
+impl Status {
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(Self(
+            reader.read_i16()?,
+            reader.read_nullable_string(true)?.map(str::to_owned),
+        ))
+    }
+
+    pub fn check(&self, what: &str, harmless: &[ResponseError]) -> Result<(), ClientError> {
+        match self.0 == 0 || harmless.iter().any(|it| it.code() == self.0) {
+            true => Ok(()),
+            false => Err(ClientError::refused(what, self.0, self.1.as_deref())),
+        }
+    }
+}
+
+impl Client {
+    pub(crate) fn reassignments(&mut self) -> Result<Reassignments, ClientError> {
+        let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+        let (status, running) =
+            self.call_and_read(ApiKey::ListPartitionReassignments, 0, &request, |reader| {
+                Ok((
+                    Status::read(reader)?,
+                    read_partitions(reader, read_reassignment)?,
+                ))
+            })?;
+        status.check("cannot list reassignments", &[])?;
+        Ok(running)
+    }
+
+    /// Sets each partition's target replicas; `None` cancels. Partitions that no longer exist are skipped.
+    pub(crate) fn reassign(
+        &mut self,
+        targets: &[(&TopicPartition, Option<&[i32]>)],
+    ) -> Result<(), ClientError> {
+        let topics = targets.chunk_by(|a, b| a.0.0 == b.0.0).map(|topic| {
+            let partitions = topic.iter().map(|((_, index), target)| {
+                ReassignablePartition::default()
+                    .with_partition_index(*index)
+                    .with_replicas(target.map(|it| it.iter().copied().map(BrokerId).collect()))
+            });
+            ReassignableTopic::default()
+                .with_name(topic_name(&topic[0].0.0))
+                .with_partitions(partitions.collect())
+        });
+        let request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
+        let (status, results) =
+            self.call_and_read(ApiKey::AlterPartitionReassignments, 0, &request, |reader| {
+                Ok((
+                    Status::read(reader)?,
+                    read_partitions(reader, Status::read)?,
+                ))
+            })?;
+        status.check("cannot change reassignments", &[])?;
+        results.iter().try_for_each(|((topic, index), status)| {
+            status.check(
+                &format!("cannot change the reassignment of {topic}-{index}"),
+                &[UnknownTopicOrPartition, NoReassignmentInProgress],
+            )
+        })
+    }
+
+    /// Returns how many leaders changed. A preferred replica that is not in sync is skipped.
+    pub(crate) fn elect_preferred_leaders(
+        &mut self,
+        partitions: &[TopicPartition],
+    ) -> Result<usize, ClientError> {
+        let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|topic| {
+            TopicPartitions::default()
+                .with_topic(topic_name(&topic[0].0))
+                .with_partitions(topic.iter().map(|it| it.1).collect())
+        });
+        let request = ElectLeadersRequest::default().with_topic_partitions(Some(topics.collect()));
+        let (code, results) = self.call_and_read(ApiKey::ElectLeaders, 2, &request, |reader| {
+            Ok((reader.read_i16()?, read_partitions(reader, Status::read)?))
+        })?;
+        for status in results.values().chain([&Status(code, None)]) {
+            status.check(
+                "cannot elect the preferred leaders",
+                &[
+                    UnknownTopicOrPartition,
+                    ElectionNotNeeded,
+                    PreferredLeaderNotAvailable,
+                ],
+            )?;
+        }
+        Ok(results.values().filter(|it| it.0 == 0).count())
+    }
+}
+
+fn read_partitions<T>(
+    reader: &mut Reader<'_>,
+    read: fn(&mut Reader<'_>) -> Result<T, WireError>,
+) -> Result<BTreeMap<TopicPartition, T>, WireError> {
+    let mut partitions = BTreeMap::new();
+    for _ in 0..reader.read_count(true, 3)? {
+        let topic = reader.read_string(true)?;
+        for _ in 0..reader.read_count(true, 8)? {
+            partitions.insert((topic.to_owned(), reader.read_i32()?), read(reader)?);
+            reader.skip_tagged_fields(true)?;
+        }
+        reader.skip_tagged_fields(true)?;
+    }
+    Ok(partitions)
+}
+
+fn read_reassignment(reader: &mut Reader<'_>) -> Result<Reassignment, WireError> {
+    let replicas = read_brokers(reader, true)?;
+    let (adding, removing) = (read_brokers(reader, true)?, read_brokers(reader, true)?);
+    let without = |others: &[i32]| {
+        replicas
+            .iter()
+            .copied()
+            .filter(|it| !others.contains(it))
+            .collect()
+    };
+    Ok(Reassignment {
+        original: without(&adding),
+        target: without(&removing),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn no_bytes_make_a_reader_panic(body: Vec<u8>) {
+            let _ = read_partitions(&mut Reader::of_response(&body), read_reassignment);
+            let _ = read_partitions(&mut Reader::of_response(&body), Status::read);
+        }
+    }
+}
