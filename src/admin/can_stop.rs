@@ -97,10 +97,10 @@ fn evaluate(
     responsive: &BTreeSet<NodeId>,
 ) -> Vec<StopCheck> {
     let is_up = |node: NodeId| responsive.contains(&node) && image.is_active(node);
-    let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<(&str, usize)>>> = BTreeMap::new();
+    let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<(&str, i32)>>> = BTreeMap::new();
     for topic in image.topics() {
-        for (index, partition) in topic.partitions.iter().enumerate() {
-            let required = image.min_in_sync(topic, partition);
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            let required = image.min_in_sync(topic.key(index));
             for &node in &partition.replicas {
                 let risk = match partition
                     .isr
@@ -146,7 +146,7 @@ fn evaluate(
     image.brokers().map(|it| check(it.id)).collect()
 }
 
-fn examples(partitions: &[(&str, usize)]) -> String {
+fn examples(partitions: &[(&str, i32)]) -> String {
     let names: Vec<String> = partitions
         .iter()
         .take(EXAMPLES_MAX)

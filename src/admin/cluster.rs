@@ -26,6 +26,8 @@ pub(crate) struct ClusterStatus {
     pub single_copy_topics: Vec<String>,
     #[serde(default)]
     pub cordoned_brokers: Vec<i32>,
+    #[serde(default)]
+    pub reassigning_partitions: Vec<String>,
     /// The followers that are behind in partitions that this node leads, the furthest first.
     pub replica_lag: Vec<FollowerLag>,
     #[serde(skip)]
@@ -133,6 +135,9 @@ impl ClusterStatus {
             }
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let name = || format!("{}-{index}", topic.name);
+                if image.reassignment(topic.key(index)).is_some() {
+                    self.reassigning_partitions.push(name());
+                }
                 let own = usize::from(partition.leader == node);
                 if partition.leader == NO_LEADER {
                     self.leaderless_partitions.push(name());

@@ -116,7 +116,7 @@ impl Broker {
     /// Fewer replicas are better than no groups and transactions; Kafka refuses that. The controller adds the
     /// rest when brokers join.
     fn possible_replicas(&self, wanted: i16) -> i16 {
-        let broker_count = self.image().brokers().len();
+        let broker_count = self.image().uncordoned_broker_count();
         wanted.min(i16::try_from(broker_count).unwrap_or(i16::MAX))
     }
 }

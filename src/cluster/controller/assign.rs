@@ -64,10 +64,7 @@ impl Placer {
             active,
             inactive,
             racks: number_racks(image),
-            cordoned_count: image
-                .brokers()
-                .filter(|it| image.is_cordoned(it.id))
-                .count(),
+            cordoned_count: image.brokers().len() - image.uncordoned_broker_count(),
             cluster,
         }
     }

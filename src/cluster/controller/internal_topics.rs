@@ -40,7 +40,7 @@ fn add_replicas(
     wanted: usize,
     drafts: &mut Drafts,
 ) -> usize {
-    let wanted = wanted.min(image.brokers().len());
+    let wanted = wanted.min(image.uncordoned_broker_count());
     let (mut placer, mut largest) = (None, 0);
     for (key, partition) in topic.keys().zip(&topic.partitions) {
         if partition.replicas.len() >= wanted

@@ -104,6 +104,10 @@ impl MetadataImage {
             .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
     }
 
+    pub(crate) fn uncordoned_broker_count(&self) -> usize {
+        self.brokers().filter(|it| !self.is_cordoned(it.id)).count()
+    }
+
     pub(crate) fn partition(&self, key: PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
         let topic = self.topic_by_id(key.topic_id)?;
         Some((topic, topic.partition(key.partition)?))
