@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use rustix::io::Errno;
+
 use crate::base::Offset;
 
 /// A log could not be opened: its partition is offline until a person acted.
@@ -73,4 +75,12 @@ pub enum ReadError {
     Io { file: PathBuf, source: io::Error },
     #[error("the log is closed")]
     Closed,
+}
+
+/// Whether a read failed because of the medium or the file system, and not for lack of a resource or a permission.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN | Errno::NODATA)
+    )
 }

@@ -160,7 +160,7 @@ impl<F: MetadataFiles> Quorum<F> {
     /// Why nothing from this sender counts.
     pub(super) fn objection_to(&self, from: &Sender) -> Option<String> {
         let (node, address) = (from.node, &from.address);
-        if let (Some(theirs), Some(ours)) = (&from.cluster_id, self.identity())
+        if let (Some(theirs), Some(ours)) = (&from.cluster_id, self.known_identity())
             && *theirs != ours.cluster_id
         {
             return Some(format!(
@@ -321,7 +321,7 @@ impl<F: MetadataFiles> Quorum<F> {
         if let Some(refusal) = final_refusal(asked) {
             // One stranger at a voter's address must not stop a node that has data.
             let is_ours = self
-                .identity()
+                .known_identity()
                 .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
             let refusals = self
                 .other_voters()
@@ -338,7 +338,8 @@ impl<F: MetadataFiles> Quorum<F> {
             self.reply_of(node)
                 .is_some_and(|it| it.is_empty && it.refusal.is_none())
         });
-        if is_first && all_are_empty && self.stored.is_none() && self.raft.raft.term == 0 {
+        if is_first && all_are_empty && self.known_identity().is_none() && self.raft.raft.term == 0
+        {
             self.found_cluster()?;
             info!(cluster_id = %self.image().cluster_id(), "all voters are empty; founded a new cluster");
         }

@@ -6,6 +6,7 @@
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
+mod damage;
 pub(super) mod directory;
 mod early_election;
 pub(super) mod file;
@@ -115,6 +116,8 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     raft: RawNode<RaftLog>,
     /// `None` until an empty node has founded a cluster or received a snapshot.
     stored: Option<Stored<F>>,
+    /// Of a node that waits for a snapshot to replace its [damaged](damage) file.
+    rejoining: Option<Identity>,
     now: Duration,
     next_tick: Duration,
     election_ticks: usize,
@@ -141,7 +144,14 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
     pub fn open(files: F, settings: QuorumSettings, now: Duration) -> Result<Self, QuorumError> {
         let mut random = StdRng::seed_from_u64(settings.seed);
         let new_id = random.random_range(1..=RaftId::MAX);
-        let (stored, raft) = match directory::open(&files, &settings, new_id)? {
+        let (opened, rejoining) = match directory::open(&files, &settings, new_id) {
+            Ok(opened) => (opened, None),
+            Err(error) => (
+                None,
+                Some(damage::identity_to_rejoin(&files, &settings, error)?),
+            ),
+        };
+        let (stored, raft) = match opened {
             Some((stored, contents)) => (Some(stored), raw_node(contents.id, contents.log)?),
             None => (None, raw_node(new_id, RaftLog::new(State::empty()))?),
         };
@@ -152,6 +162,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             random,
             raft,
             stored,
+            rejoining,
             now,
             next_tick: now,
             election_ticks: TICKS_PER_ELECTION,
@@ -386,6 +397,11 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter(|id| *id != 0 && raft.election_elapsed <= 2 * TICKS_PER_ELECTION)
     }
 
+    /// Also while the metadata is damaged.
+    fn known_identity(&self) -> Option<&Identity> {
+        self.identity().or(self.rejoining.as_ref())
+    }
+
     fn id(&self) -> RaftId {
         self.raft.raft.id
     }
@@ -491,7 +507,7 @@ impl<F: MetadataFiles> Quorum<F> {
             node: self.settings.node,
             address: own.advertised.clone(),
             metadata_level: self.image().metadata_level(),
-            cluster_id: self.identity().map(|it| it.cluster_id.clone()),
+            cluster_id: self.known_identity().map(|it| it.cluster_id.clone()),
         };
         self.outbox.push((address, Message { from, body }));
     }

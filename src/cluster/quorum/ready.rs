@@ -10,7 +10,7 @@ use super::file::{QuorumFile, path_in};
 use super::log::RaftLog;
 use super::messages::{Body, RaftMessage};
 use super::state::{MembershipChange, State};
-use super::{Outcome, Quorum, QuorumError, directory};
+use super::{Outcome, Quorum, QuorumError, damage, directory};
 use crate::cluster::identity::Identity;
 use crate::cluster::store::MetadataFiles;
 
@@ -98,11 +98,15 @@ impl<F: MetadataFiles> Quorum<F> {
                 self.settings.policy,
             )?;
         } else {
-            let identity = Identity {
+            let known = self
+                .rejoining
+                .take()
+                .inspect(|_| damage::keep_copy(&self.files, &self.settings.data_dir));
+            let identity = known.unwrap_or_else(|| Identity {
                 node_id: self.settings.node,
                 cluster_id: self.image().cluster_id().to_string(),
                 directory_id: self.new_uuid(),
-            };
+            });
             self.stored = Some(directory::create(
                 &self.files,
                 &self.settings,

@@ -1,0 +1,59 @@
+//! A node of a cluster whose `quorum.log` is damaged. It has forgotten its votes, so it joins like an empty node, under
+//! a new Raft id, but keeps its cluster id, directory id and partitions.
+//!
+//! The file stays until the leader's snapshot replaces it, so an interrupted repair starts again. That snapshot has the
+//! new Raft id, so it is newer than any image that the partitions have seen.
+
+use std::path::Path;
+
+use tracing::{error, info, warn};
+
+use super::file::path_in;
+use super::{QuorumError, QuorumSettings};
+use crate::cluster::identity::{DATA_FORMAT_VERSION, Identity, read_identity_on};
+use crate::cluster::store::files::publish_file;
+use crate::cluster::store::{MetadataFiles, StoreError};
+use crate::storage::error::is_unreadable;
+
+/// The identity to rejoin with, if other nodes can repair what `error` reports.
+pub(super) fn identity_to_rejoin(
+    files: &impl MetadataFiles,
+    settings: &QuorumSettings,
+    error: QuorumError,
+) -> Result<Identity, QuorumError> {
+    let reason = match &error {
+        _ if !settings.cluster.is_clustered() => return Err(error),
+        QuorumError::Store(StoreError::Damaged {
+            position, damage, ..
+        }) => format!("at byte {position}: {damage}"),
+        QuorumError::Store(StoreError::Io {
+            action: "read",
+            error,
+            ..
+        }) if is_unreadable(error) => error.to_string(),
+        _ => return Err(error),
+    };
+    let Some((identity, DATA_FORMAT_VERSION)) = read_identity_on(files, &settings.data_dir)? else {
+        return Err(error);
+    };
+    error!(file = %path_in(&settings.data_dir).display(), reason,
+        "the metadata is damaged; it will be copied from the controller, which needs a majority of the voters without this node");
+    Ok(identity)
+}
+
+/// Copies the file that is about to be replaced.
+pub(super) fn keep_copy(files: &impl MetadataFiles, data_dir: &Path) {
+    let path = path_in(data_dir);
+    let copy = path.with_added_extension("damaged");
+    match files
+        .read(&path)
+        .and_then(|bytes| publish_file(files, &copy, &bytes))
+    {
+        Ok(_) => {
+            info!(copy = %copy.display(), "replacing the damaged metadata with the controller's")
+        }
+        Err(error) => {
+            warn!(%error, "replacing the damaged metadata with the controller's; no copy of it could be kept")
+        }
+    }
+}
