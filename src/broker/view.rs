@@ -102,6 +102,7 @@ mod tests {
             incarnation: Incarnation(1),
             directory_id: String::new(),
             is_shutting_down: false,
+            is_disk_full: false,
             listeners: [(listener.to_owned(), "named:2".parse().unwrap())].into(),
             inter_broker: "first:1".parse().unwrap(),
             controller: None,

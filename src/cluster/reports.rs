@@ -38,6 +38,9 @@ pub(crate) struct LogEnd {
 pub(crate) struct ReplicaReport {
     /// Could not be opened.
     pub offline: Vec<PartitionKey>,
+    /// Are open, but have batches that cannot be read.
+    pub damaged: Vec<PartitionKey>,
+    pub is_disk_full: bool,
     /// Had records, but their folder was missing at startup. Counts at registration only.
     pub lost: Vec<PartitionKey>,
     /// Of the partitions without a leader, with the leader epoch in which they have none.

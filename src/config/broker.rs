@@ -195,6 +195,14 @@ impl BrokerConfig {
         Some(self.unsigned(setting)).filter(|rate| *rate < i64::MAX as u64)
     }
 
+    pub(crate) fn scrub_bytes_per_second(&self) -> u64 {
+        self.unsigned("ringmain.scrub.bytes.per.second")
+    }
+
+    pub(crate) fn scrub_interval(&self) -> Duration {
+        Duration::from_millis(self.unsigned("ringmain.scrub.interval.ms"))
+    }
+
     pub(crate) fn offsets_commit_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
     }

@@ -92,6 +92,7 @@ impl SimDisk {
                 reached: 0,
                 flushes_reach_others: true,
                 capacity_bytes: None,
+                free_bytes: u64::MAX,
                 flushes_lie: false,
                 writes_lie: false,
                 held_flushes: None,
@@ -143,6 +144,12 @@ impl SimDisk {
     /// Files that would be larger together fail to grow.
     pub fn set_capacity(&self, capacity_bytes: Option<u64>) {
         self.lock().capacity_bytes = capacity_bytes;
+    }
+
+    /// What [`Disk::space`] reports until the next crash or kill. Writes do not depend on it.
+    #[cfg(test)]
+    pub(crate) fn report_free_bytes(&self, bytes: u64) {
+        self.lock().free_bytes = bytes;
     }
 
     /// What all files take, in bytes, as [`set_capacity`](Self::set_capacity) counts.
@@ -443,7 +450,7 @@ impl Disk for SimDisk {
     async fn space(&self, _path: &Path) -> io::Result<Space> {
         Ok(Space {
             total_bytes: u64::MAX,
-            free_bytes: u64::MAX,
+            free_bytes: self.lock().free_bytes,
         })
     }
 

@@ -72,7 +72,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 31] = [
+const COUNTERS: [(&str, &str, Read); 32] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -122,6 +122,11 @@ const COUNTERS: [(&str, &str, Read); 31] = [
         "commits",
         "Groups of batches committed, each with one flush of its partition",
         |m| m.commits.get(),
+    ),
+    (
+        "replica_repairs",
+        "Damaged replicas that were rebuilt and have rejoined the ISR",
+        |m| m.replica_repairs.get(),
     ),
     (
         "partition_moves",
@@ -216,7 +221,7 @@ const COUNTERS: [(&str, &str, Read); 31] = [
     ),
 ];
 
-const GAUGES: [(&str, &str, Read); 12] = [
+const GAUGES: [(&str, &str, Read); 14] = [
     (
         "connections",
         "Connections that are open",
@@ -267,6 +272,16 @@ const GAUGES: [(&str, &str, Read); 12] = [
         "offline_partitions",
         "Partitions that cannot be served; see /v1/status",
         |m| m.offline_partitions().len() as u64,
+    ),
+    (
+        "damaged_replicas",
+        "In a cluster: replicas that are offline, damaged or being rebuilt",
+        |m| m.damaged_replicas.get(),
+    ),
+    (
+        "disk_full",
+        "In a cluster: 1 while the node hands over its partitions for lack of space",
+        |m| m.disk_full.get(),
     ),
     (
         "commit_log_used_bytes",

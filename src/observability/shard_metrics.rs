@@ -40,6 +40,9 @@ pub struct ShardMetrics {
     pub(super) fetched_spliced_bytes: Count,
     pub(super) fetched_direct_bytes: Count,
     pub(super) commits: Count,
+    pub(super) replica_repairs: Count,
+    pub(super) damaged_replicas: Count,
+    pub(super) disk_full: Count,
     pub(super) moves: Count,
     pub(super) move_pause_us: Count,
     pub(super) heartbeats: Count,
@@ -84,6 +87,9 @@ impl ShardMetrics {
             fetched_spliced_bytes: Count::default(),
             fetched_direct_bytes: Count::default(),
             commits: Count::default(),
+            replica_repairs: Count::default(),
+            damaged_replicas: Count::default(),
+            disk_full: Count::default(),
             moves: Count::default(),
             move_pause_us: Count::default(),
             heartbeats: Count::default(),
@@ -248,6 +254,15 @@ impl ShardMetrics {
     /// Fetches that wait for data.
     pub fn set_parked_fetches(&self, fetches: u64) {
         self.parked_fetches.set(fetches);
+    }
+
+    pub(crate) fn count_repairs(&self, repairs: u64) {
+        self.replica_repairs.add(repairs);
+    }
+
+    pub(crate) fn set_repair_state(&self, damaged_replicas: u64, is_disk_full: bool) {
+        self.damaged_replicas.set(damaged_replicas);
+        self.disk_full.set(is_disk_full.into());
     }
 
     /// The executor's heartbeat, `late` behind its time: how long a ready task waits at worst.

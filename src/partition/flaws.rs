@@ -26,6 +26,8 @@ pub(crate) enum Flaw {
     NoTombstoneBound,
     /// A follower continues its log although it has missed dropped tombstones or markers.
     NoResetBelowDropped,
+    /// A damaged replica reports progress although it is about to be emptied.
+    ProgressBeforeRebuild,
 }
 
 thread_local! {

@@ -75,11 +75,11 @@ impl Follower {
     }
 
     /// Its progress, if the controller would accept it into the ISR.
-    fn eligible(&self, image: &MetadataImage) -> Option<Progress> {
+    fn eligible(&self, key: PartitionKey, image: &MetadataImage) -> Option<Progress> {
         let registered = image.registration(self.node)?.epoch;
         self.progress.filter(|progress| {
             (progress.broker_epoch == registered || flaw!(NoBrokerEpochCheck))
-                && image.is_active(self.node)
+                && image.may_join_isr(key, self.node)
         })
     }
 }
@@ -177,7 +177,7 @@ impl Leadership {
         let belongs = |follower: &Follower| {
             let may_join = || {
                 follower
-                    .eligible(image)
+                    .eligible(self.key, image)
                     .is_some_and(|progress| progress.flushed >= required)
             };
             follower.lag(now) <= lag_max && (is_member(follower) || may_join())
@@ -221,7 +221,7 @@ impl Leadership {
         let is_close = |follower: &Follower| {
             follower.lag(now) <= JOINING_LAG_MAX
                 && follower
-                    .eligible(image)
+                    .eligible(self.key, image)
                     .is_some_and(|progress| progress.has_caught_up)
         };
         self.followers

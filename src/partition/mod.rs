@@ -22,6 +22,7 @@ mod flaws;
 mod leadership;
 pub mod list_offsets;
 pub mod producers;
+pub(crate) mod repair;
 pub mod replayed;
 pub mod replica;
 pub(crate) mod replication;

@@ -33,6 +33,7 @@ use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId}
 use crate::config::TopicConfig;
 use crate::io::disk::{Disk, DiskFile, Extent};
 use crate::storage::commit::format::Entry;
+use crate::storage::log_manager::salvage;
 use crate::storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
     encode_partition_metadata, place_file,
@@ -651,6 +652,7 @@ async fn prepare_folder<D: Disk>(
     let names = [
         PARTITION_METADATA,
         LEADER_EPOCH_CHECKPOINT,
+        salvage::INCOMPLETE,
         PENDING_TRUNCATION,
     ];
     let files = disk.read_files(names.map(|name| dir.join(name)).into());
@@ -661,6 +663,9 @@ async fn prepare_folder<D: Disk>(
     });
     let mut next_text = || texts.next().transpose().map(Option::flatten);
     let (metadata, epochs) = (next_text()?, next_text()?);
+    if next_text()?.is_some() {
+        return Err(salvage::offline_reason(dir));
+    }
     match metadata {
         Some(text) => {
             let found = decode_partition_metadata(&text).map_err(|error| error.to_string())?;

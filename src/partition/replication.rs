@@ -35,6 +35,8 @@ pub(crate) struct Position {
     pub watermarks: Option<Watermarks>,
     /// The leader's `dropped_below` when the follower began to copy from scratch, if that was in this epoch.
     pub copy_began_at: Option<Offset>,
+    /// The last response had a bad batch for `end`, so the leader should verify its log.
+    pub has_refused: bool,
 }
 
 /// The offsets that only the leader decides.

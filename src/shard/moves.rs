@@ -70,6 +70,9 @@ impl Shard {
         if partition.log().refuses_appends() || partitions.lost().contains(&key) {
             return Err("it takes no records at present".to_owned());
         }
+        if partition.log().is_damaged() {
+            return Err("it is damaged".to_owned());
+        }
         let image = self.image();
         let topic = image.topic_by_id(key.topic_id);
         if topic.is_some_and(|topic| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)) {

@@ -4,6 +4,7 @@ mod dropping;
 mod high_watermarks;
 mod moving;
 mod producers;
+mod repair;
 mod roles;
 
 use std::cell::{Cell, RefCell};
@@ -27,6 +28,7 @@ use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
 use crate::io::executor;
 use crate::observability::{CommitLogUsage, ShardMetrics};
+use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
 use crate::storage::commit::LoggedEntries;
@@ -57,6 +59,7 @@ struct Inner {
     router: Rc<Router>,
     metrics: Arc<ShardMetrics>,
     logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
+    repairs: Repairs<ShardDisk>,
     admission: RefCell<Admission>,
     /// Of this process. Without one, every partition is opened as its own sole leader.
     incarnation: Cell<Option<Incarnation>>,
@@ -111,8 +114,10 @@ impl Partitions {
             reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
             yield_point: || Box::pin(executor::yield_if_needed()),
         };
+        let logs = LogManager::new(Rc::clone(&storage), setup);
         Self(Rc::new(Inner {
-            logs: LogManager::new(Rc::clone(&storage), setup),
+            repairs: Repairs::new(config.node_id, Rc::clone(&logs)),
+            logs,
             storage,
             unwritten_bytes_max: config.network_in_bytes + config.commit_log_bytes as usize,
             config: RefCell::new(config),

@@ -21,7 +21,7 @@ use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
 use crate::base::ShardId;
 use crate::base::limits::INDEX_CACHE_BYTES;
-use crate::cluster::MetadataImage;
+use crate::cluster::{MetadataImage, placement};
 use crate::config::BrokerConfig;
 use crate::io::disk::Disk;
 use crate::io::executor::{
@@ -35,6 +35,7 @@ use crate::io::socket::BoundListener;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::ShardMetrics;
+use crate::partition::repair::folders_of;
 use crate::storage::CoreStorage;
 
 /// What the shards of a process are started with.
@@ -328,7 +329,19 @@ impl ShardSeed {
         let config = Arc::clone(&self.config);
         let disk = RealDisk::probed_elsewhere();
         let shard_count = u16::try_from(self.addresses.len()).map_err(|error| error.to_string())?;
-        let mut found = Found::read(&disk, &config.data_dir, self.shard, shard_count).await?;
+        let replicas = config
+            .cluster()
+            .is_clustered()
+            .then(|| folders_of(&self.image, config.node_id));
+        let mut found = Found::read_or_salvage(
+            &disk,
+            &config.data_dir,
+            self.shard,
+            shard_count,
+            placement::shard_of,
+            replicas,
+        )
+        .await?;
         let storage = CoreStorage::new(
             disk.clone(),
             Rc::new(|task| executor::spawn_local(task).detach()),
@@ -529,6 +542,13 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 replicate(Rc::clone(&self.shard), link.clone()),
             )),
             Some(_) => {}
+        }
+        if peer_listener.is_some() {
+            let (shard, image_lock) = (Rc::clone(&self.shard), self.image_turn.clone());
+            self.background.push(executor::spawn_local(async move {
+                shard.peers().registered.pass().await;
+                shard.partitions().keep_repairing(image_lock).await;
+            }));
         }
         for (index, (listener, service)) in self.listeners.drain(..).enumerate() {
             let listener = listener

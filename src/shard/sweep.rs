@@ -8,6 +8,7 @@ use tracing::{info, warn};
 use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::storage::core_folders;
+use crate::storage::log_manager::damaged::key_of_copy;
 use crate::storage::names::{folder_aside, is_folder_aside, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
@@ -41,7 +42,10 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
         let Some(topic_id) = topic_id_in(&path) else {
             continue;
         };
-        if name.ends_with("-stray") || image.topic_by_id(topic_id).is_some() {
+        if name.ends_with("-stray")
+            || key_of_copy(name).is_some()
+            || image.topic_by_id(topic_id).is_some()
+        {
             continue;
         }
         let aside = path.with_file_name(stray_name(name));

@@ -12,7 +12,7 @@ use crate::base::Offset;
 pub enum OpenError {
     /// Acknowledged records are damaged or missing; nothing was changed.
     #[error(
-        "{} is damaged at byte {position}: {reason}. Records below offset {durable_offset} were acknowledged and are not all readable, so nothing was cut. Restore the folder from a backup; if the partition has other replicas, move it away to have it copied again",
+        "{} is damaged at byte {position}: {reason}. Records below offset {durable_offset} were acknowledged and are not all readable, so nothing was cut. Restore the folder from a backup, unless another replica can lead: it is then copied from there",
         file.display()
     )]
     Corrupt {
@@ -79,8 +79,9 @@ pub enum ReadError {
 
 /// Whether a read failed because of the medium or the file system, and not for lack of a resource or a permission.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
-    matches!(
-        Errno::from_io_error(error),
-        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN | Errno::NODATA)
-    )
+    // An error with a path added keeps only its text, and these have no `ErrorKind`.
+    let text = error.to_string();
+    [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA]
+        .iter()
+        .any(|errno| text.ends_with(&errno.to_string()))
 }

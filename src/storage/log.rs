@@ -42,6 +42,7 @@ mod space;
 mod times;
 mod truncate;
 mod upkeep;
+mod verify;
 mod writer;
 
 #[cfg(test)]
@@ -466,6 +467,7 @@ struct LogState<F: crate::io::disk::DiskFile> {
     recovered_snapshot: Option<(Offset, Vec<u8>)>,
     /// How many segments were removed since the log was opened.
     removed_segments: u64,
+    integrity: verify::Integrity,
 }
 
 /// A log that is flushed whole, as it was found or taken over.
@@ -521,6 +523,7 @@ impl<S: DerivedState> OpenedLog<S> {
             dropped_below: flushed.dropped_below,
             recovered_snapshot: None,
             removed_segments: 0,
+            integrity: Default::default(),
             end_at_tick: log_end,
             is_stirred: false,
             unflushed_since: None,

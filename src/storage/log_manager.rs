@@ -5,6 +5,8 @@
 //! the cores wait for each other where [`startup`] requires it.
 
 mod checkpoints;
+pub(crate) mod damaged;
+pub(crate) mod salvage;
 mod startup;
 mod unassigned;
 
@@ -101,6 +103,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             unassigned: RefCell::default(),
             checkpoints: Checkpoints::new(),
         })
+    }
+
+    pub fn storage(&self) -> &CoreStorage<D> {
+        &self.storage
     }
 
     pub fn get(&self, key: PartitionKey) -> Option<Slot<L>> {

@@ -59,7 +59,7 @@ pub(super) async fn create_empty<D: Disk>(
     // A start removes a folder of this name, so the new one appears whole or not at all.
     let staged = dir.with_file_name(folder_aside(
         &dir.file_name().unwrap_or_default().to_string_lossy(),
-        topic_id.0,
+        uuid::Uuid::new_v4(),
         "-delete",
     ));
     disk.create_dir_all(&staged).await?;

@@ -92,7 +92,7 @@ impl Truncation {
         // A killed process may have left a name that is not durable, and it is acted upon now.
         disk.sync_dir(dir).await?;
         Self::decode(&disk.read_file(&dir.join(name)).await?).map_err(|reason| {
-            let text = format!("the file `{name}` is damaged: {reason}. Stop the broker and move the partition's folder away, to copy it from another replica");
+            let text = format!("the file `{name}` is damaged: {reason}. The partition is copied again once another replica leads");
             io::Error::new(io::ErrorKind::InvalidData, text)
         })
     }

@@ -4,6 +4,8 @@
 
 #[path = "../support/clients.rs"]
 mod clients;
+#[path = "../support/power/mod.rs"]
+mod power;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -18,6 +20,7 @@ mod faults;
 mod harness;
 mod racks;
 mod reassignments;
+mod repair;
 mod replication;
 mod scaling;
 mod startup;

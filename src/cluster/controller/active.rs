@@ -384,20 +384,36 @@ impl Controller {
                 ..broker.clone()
             }))
         };
+        let replace = |registration, change: &str| {
+            let entry = MetadataEntry::RegistrationReplaced {
+                node: broker.id,
+                registration: Box::new(registration),
+            };
+            Some((entry, change.to_owned()))
+        };
         if let Some(reason) = session.expiry {
             (!broker.fenced).then(|| (set_fenced(true), format!("broker fenced: {reason}")))
         } else if registration.is_shutting_down {
             None
         } else if session.wants_shutdown {
-            let registration = Box::new(Registration {
+            let registration = Registration {
                 is_shutting_down: true,
                 ..registration.clone()
-            });
-            let entry = MetadataEntry::RegistrationReplaced {
-                node: broker.id,
-                registration,
             };
-            Some((entry, "broker is in controlled shutdown".to_owned()))
+            replace(registration, "broker is in controlled shutdown")
+        } else if session.is_heard() && session.is_disk_full != registration.is_disk_full {
+            let registration = Registration {
+                is_disk_full: session.is_disk_full,
+                ..registration.clone()
+            };
+            replace(
+                registration,
+                if session.is_disk_full {
+                    "broker has a full disk and hands over its partitions"
+                } else {
+                    "broker has disk space again"
+                },
+            )
         } else {
             (broker.fenced && session.has_caught_up())
                 .then(|| (set_fenced(false), "broker unfenced".to_owned()))

@@ -9,6 +9,7 @@ use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{MetadataImage, NO_LEADER, OutOfSync, PartitionImage, TopicImage};
 use crate::storage::log_manager::PartitionKey;
 
+mod repair;
 mod replicas;
 
 /// The partitions of one decision that get a log line each at INFO. The others are counted, and logged at DEBUG.
@@ -34,7 +35,7 @@ pub(super) struct PartitionDraft {
     configured_min_in_sync: usize,
     former_epoch: LeaderEpoch,
     election: Option<Election>,
-    /// What a reassignment did, for the log.
+    /// What a reassignment or a repair did, for the log.
     replica_change: Option<&'static str>,
 }
 

@@ -63,7 +63,9 @@ fn candidate(
             Err(ElectionResult::NotNeeded)
         }
         ElectionType::Preferred => preferred
-            .filter(|node| partition.isr.contains(node) && image.is_active(*node))
+            .filter(|node| {
+                partition.isr.contains(node) && image.is_active(*node) && !image.is_disk_full(*node)
+            })
             .ok_or(ElectionResult::PreferredNotAvailable),
         ElectionType::Unclean if partition.leader != NO_LEADER => Err(ElectionResult::NotNeeded),
         ElectionType::Unclean => {

@@ -58,10 +58,12 @@ impl Failover<'_> {
             let mut draft = PartitionDraft::new(image, key, topic, partition);
             let former = draft.out_of_sync.clone();
             self.remove_failed(key, partition, &mut draft);
+            draft.avoid_full_disks(|node| image.is_disk_full(node));
             if draft.partition.leader == NO_LEADER {
                 let candidates = self.candidates(key, topic, &draft).into_iter();
                 let rank = |node: &NodeId| {
                     (
+                        image.is_disk_full(*node),
                         partition.replicas.first() != Some(node),
                         gained.get(node).copied(),
                     )
@@ -71,6 +73,7 @@ impl Failover<'_> {
                     draft.elect(leader);
                 }
             }
+            draft.begin_rebuilds(&former, self.is_intact(key, draft.partition.leader));
             draft.finish_reassignment();
             if draft.partition != *partition || draft.out_of_sync != former {
                 drafts.insert(key, draft);
@@ -85,7 +88,7 @@ impl Failover<'_> {
             && partition
                 .isr
                 .iter()
-                .all(|node| self.stays_in_sync(*node, partition))
+                .all(|node| self.stays_in_sync(*node, partition) && !self.image.is_disk_full(*node))
             && self.offline(key, partition).is_empty()
     }
 
@@ -111,6 +114,25 @@ impl Failover<'_> {
                     .is_some_and(|it| !it.is_shutting_down))
     }
 
+    /// Whether the node is known to run, and reports nothing wrong with this replica.
+    fn is_intact(&self, key: PartitionKey, node: NodeId) -> bool {
+        self.sessions.get(&node).is_some_and(|it| {
+            it.is_heard()
+                && !it.damaged.contains(&key)
+                && it.offline().is_some_and(|offline| !offline.contains(&key))
+        })
+    }
+
+    /// A damaged replica serves on while no other in-sync replica can take its place.
+    fn is_replaceable(&self, key: PartitionKey, partition: &PartitionImage, node: NodeId) -> bool {
+        let can_lead =
+            |other: &NodeId| self.stays_in_sync(*other, partition) && self.is_intact(key, *other);
+        self.sessions
+            .get(&node)
+            .is_some_and(|it| it.damaged.contains(&key))
+            && partition.isr.iter().any(can_lead)
+    }
+
     fn offline(&self, key: PartitionKey, partition: &PartitionImage) -> Vec<NodeId> {
         if partition.replicas.len() == 1 {
             return Vec::new();
@@ -118,7 +140,9 @@ impl Failover<'_> {
         let is_offline = |node: &NodeId| {
             let registered = self.restarts.get(node).map(|it| &it.offline);
             match registered.or_else(|| self.sessions.get(node)?.offline()) {
-                Some(reported) => reported.contains(&key),
+                Some(reported) => {
+                    reported.contains(&key) || self.is_replaceable(key, partition, *node)
+                }
                 None => self
                     .image
                     .out_of_sync(key)

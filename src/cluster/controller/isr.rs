@@ -31,7 +31,7 @@ pub(super) fn decide(image: &MetadataImage, change: &IsrChange, drafts: &mut Dra
             && image
                 .registration(*node)
                 .is_some_and(|it| it.epoch == *epoch)
-            && !draft.out_of_sync.offline.contains(node)
+            && (partition.isr.contains(node) || image.may_join_isr(change.key, *node))
     });
     if all_qualify && is_member(partition.leader) {
         draft.set_isr(is_member);

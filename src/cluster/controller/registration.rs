@@ -92,6 +92,7 @@ impl RegistrationRequest {
             incarnation: self.incarnation,
             directory_id: identity.directory_id,
             is_shutting_down: false,
+            is_disk_full: self.report.is_disk_full && !is_single_node,
             listeners: identity.listeners,
             inter_broker: identity.inter_broker,
             controller: self.controller.clone(),

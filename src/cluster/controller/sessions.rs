@@ -32,6 +32,8 @@ pub(super) struct Session {
     /// Why the broker counts as gone. A heartbeat takes it back.
     pub expiry: Option<&'static str>,
     pub wants_shutdown: bool,
+    pub is_disk_full: bool,
+    pub damaged: BTreeSet<PartitionKey>,
     sequence: Option<u64>,
     published_version: i64,
     /// The version that a fenced broker must reach: the controller's when it first heard from it.
@@ -47,6 +49,8 @@ impl Session {
             renewed_at: now,
             expiry: None,
             wants_shutdown: false,
+            is_disk_full: false,
+            damaged: BTreeSet::new(),
             sequence: None,
             published_version: -1,
             catch_up_to: None,
@@ -61,15 +65,21 @@ impl Session {
             return false;
         }
         let offline = heartbeat.report.offline.into_iter().collect();
+        let damaged = heartbeat.report.damaged.into_iter().collect();
         let log_ends = heartbeat
             .report
             .log_ends
             .into_iter()
             .map(|(key, epoch, end)| (key, (epoch, end)))
             .collect();
-        let is_news = !self.is_heard() || self.offline != offline || self.log_ends != log_ends;
+        let is_news = !self.is_heard()
+            || self.offline != offline
+            || self.damaged != damaged
+            || self.log_ends != log_ends;
         *self = Self {
             wants_shutdown: heartbeat.wants_shutdown,
+            is_disk_full: heartbeat.report.is_disk_full,
+            damaged,
             sequence: Some(heartbeat.sequence),
             published_version: heartbeat.published_version,
             catch_up_to: fenced_in.map(|version| self.catch_up_to.unwrap_or(version)),

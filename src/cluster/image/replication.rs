@@ -31,6 +31,8 @@ pub(crate) struct Registration {
     pub incarnation: Incarnation,
     pub directory_id: String,
     pub is_shutting_down: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disk_full: bool,
     /// The advertised address of each listener, by name.
     pub listeners: BTreeMap<String, Endpoint>,
     pub inter_broker: Endpoint,
@@ -48,7 +50,7 @@ pub(crate) struct OutOfSync {
     pub eligible: Vec<NodeId>,
     /// The eligible ones that have restarted without a clean stop.
     pub crashed: Vec<NodeId>,
-    /// Their nodes could not open them.
+    /// Their nodes could not open them, or found them damaged.
     pub offline: Vec<NodeId>,
     /// Are new or have lost their log, and have not been in sync since. An unclean election takes them last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -68,6 +70,12 @@ impl OutOfSync {
     /// Whether a reassignment adds this replica, which has not been in sync yet.
     pub fn is_new(&self, node: NodeId) -> bool {
         self.emptied.contains(&node) && self.reassignment.as_ref().is_some_and(|it| it.adds(node))
+    }
+
+    /// Whether the node may empty this replica. A new leader epoch begins with this state, and the replica reports no
+    /// progress in it, so nothing that it had before can get it into the ISR.
+    pub fn awaits_rebuild(&self, node: NodeId) -> bool {
+        self.offline.contains(&node) && self.emptied.contains(&node)
     }
 
     pub fn clear_eligible(&mut self) {
@@ -106,6 +114,23 @@ impl MetadataImage {
 
     pub(crate) fn uncordoned_broker_count(&self) -> usize {
         self.brokers().filter(|it| !self.is_cordoned(it.id)).count()
+    }
+
+    pub(crate) fn is_disk_full(&self, node: NodeId) -> bool {
+        self.registration(node).is_some_and(|it| it.is_disk_full)
+    }
+
+    /// Whether a replica that has caught up may join the ISR. One on a full disk only fills it up to its minimum.
+    pub(crate) fn may_join_isr(&self, key: PartitionKey, node: NodeId) -> bool {
+        let is_needed = || {
+            self.partition(key)
+                .is_some_and(|(_, it)| it.isr.len() < self.min_in_sync(key))
+        };
+        self.is_active(node)
+            && self
+                .out_of_sync(key)
+                .is_none_or(|it| !it.offline.contains(&node))
+            && (!self.is_disk_full(node) || is_needed())
     }
 
     pub(crate) fn partition(&self, key: PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {

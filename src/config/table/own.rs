@@ -40,6 +40,11 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.reassignment.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium, ClusterWide, Effective,
       "The most that a node sends, and the most that it receives, for replicas that a reassignment \
        adds, in bytes per second. 0 pauses the copying."],
+    ["ringmain.scrub.bytes.per.second", Long, "8388608", AtLeast(0), Low, ReadOnly, Effective,
+      "The rate at which a node of a cluster reads its replicated logs to find damage, for all cores \
+       together; 0 disables scrubbing."],
+    ["ringmain.scrub.interval.ms", Int, "21600000", AtLeast(100), Low, ReadOnly, Effective,
+      "The pause between two scrubbing passes, in milliseconds. The first pass begins at startup."],
     ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), High, ReadOnly, Effective,
       "Size of each core's in-memory cache of recent records, in bytes."],
 };

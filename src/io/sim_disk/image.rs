@@ -29,6 +29,7 @@ pub(super) struct SimState {
     pub(super) reached: u64,
     pub(super) flushes_reach_others: bool,
     pub(super) capacity_bytes: Option<u64>,
+    pub(super) free_bytes: u64,
     pub(super) flushes_lie: bool,
     pub(super) writes_lie: bool,
     /// `None` unless flushes wait to be released.

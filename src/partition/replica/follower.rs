@@ -25,6 +25,7 @@ pub(super) struct Following {
     /// Known even if no append succeeds, so that a full disk gets room.
     leader_log_start: Offset,
     copy_began_at: Option<Offset>,
+    has_refused: bool,
 }
 
 impl Following {
@@ -36,6 +37,7 @@ impl Following {
             next_log_start: None,
             leader_log_start: Offset::ZERO,
             copy_began_at: None,
+            has_refused: false,
         }
     }
 
@@ -64,6 +66,9 @@ impl<D: Disk> Partition<D> {
         let Role::Follower(following) = &replication.role else {
             return None;
         };
+        if replication.is_suspended || self.log.is_broken() {
+            return None;
+        }
         let durable = if flaw!(ProgressBeforeFlush) {
             self.log_end()
         } else {
@@ -78,6 +83,7 @@ impl<D: Disk> Partition<D> {
             saved_log_start: replication.saved_log_start,
             watermarks: following.watermarks,
             copy_began_at: following.copy_began_at,
+            has_refused: following.has_refused,
         })
     }
 
@@ -98,7 +104,9 @@ impl<D: Disk> Partition<D> {
             .filter(|_| is_current)
             .ok_or(FetchError::Stale)?;
         // After a failure below, this has the leader answer the next fetch at once.
-        self.with_following(|following| following.watermarks = None);
+        self.with_following(|following| {
+            (following.watermarks, following.has_refused) = (None, false)
+        });
         if !matches!(response.outcome, FetchOutcome::Matched { .. }) {
             self.with_following(|following| following.matched_high_watermark = None);
         }
@@ -202,6 +210,9 @@ impl<D: Disk> Partition<D> {
         self.count_cost(batches.len() as u64);
         self.append_copied(batches, source, self.leader_epoch(), now)
             .await
+            .inspect_err(|_| {
+                self.with_following(|it| it.has_refused = !self.log.refuses_appends());
+            })
             .map_err(failed)
     }
 

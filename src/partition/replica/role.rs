@@ -40,6 +40,8 @@ pub(super) struct Replication {
 pub(super) struct RoleState {
     pub role: Role,
     image_version: i64,
+    /// The image lists the replica as offline, so it may be emptied and must not report progress.
+    pub is_suspended: bool,
     /// The time of the last tick.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.
@@ -123,10 +125,17 @@ impl<D: Disk> Partition<D> {
             false => None,
         };
         let mut replication = self.replication.state.borrow_mut();
-        if image.version() < replication.image_version || self.replication.has_moved.get() {
+        if image.version() < replication.image_version
+            || self.replication.has_moved.get()
+            || self.log.is_broken()
+        {
             return false;
         }
         replication.image_version = image.version();
+        replication.is_suspended = image
+            .out_of_sync(key)
+            .is_some_and(|it| it.offline.contains(&node))
+            && !flaw!(ProgressBeforeRebuild);
         let leader = Some(partition.leader).filter(|leader| leader.0 >= 0);
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
         if is_new_epoch {
@@ -206,7 +215,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Ends the role of a replica that is deleted or closed, and fails whoever waits for its followers.
-    pub(super) fn resign(&self) {
+    pub(crate) fn resign(&self) {
         self.replication.state.borrow_mut().role = Role::None;
         self.replication.wake_all();
     }

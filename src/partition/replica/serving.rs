@@ -77,6 +77,9 @@ impl<D: Disk> Partition<D> {
                 source: None,
             });
         }
+        if position.has_refused {
+            self.log.suspect(position.end.offset);
+        }
         let read = self.read_for_copy(position.end.offset, bytes_max).await;
         // An election, retention or compaction may have come in between.
         if let Err(outcome) = self.check_position(message) {

@@ -66,6 +66,7 @@ impl World {
         self.run_until("late requests have arrived", || {
             self.clock.now_ms() > self.network.borrow().last_request_ms
         });
+        self.scrub_damaged();
         let has_converged =
             || self.are_all_active() && self.keys().into_iter().all(|key| self.has_converged(key));
         self.run_until("the replicas converge", has_converged);
@@ -91,7 +92,8 @@ impl World {
             return false;
         };
         let is_level = |it: Replica| {
-            it.leader_epoch() == partition.leader_epoch
+            !it.log().is_damaged()
+                && it.leader_epoch() == partition.leader_epoch
                 && it.end() == leader.end()
                 && it.high_watermark() == leader.log_end()
                 && it.log_start() >= leader.log_start()

@@ -18,6 +18,7 @@ use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use crate::io::disk::Disk;
 use crate::io::local::{Gate, Notify, Semaphore};
 use crate::io::sim_disk::SimDisk;
+use crate::partition::repair::{Repairs, folders_of};
 use crate::partition::replayed::Replayed;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
@@ -67,6 +68,7 @@ pub struct Broker {
 pub struct Core {
     pub storage: Rc<CoreStorage<SimDisk>>,
     pub logs: Rc<LogManager<SimDisk, Replica>>,
+    pub repairs: Rc<Repairs<SimDisk>>,
 }
 
 /// An open replica.
@@ -156,9 +158,16 @@ impl Broker {
         self.sweep_unassigned(image).await;
         let shard_count = world.pick(&[1, 1, 2]);
         for shard in (0..shard_count).map(ShardId) {
-            let mut found = Found::read_placed(&self.disk, data_dir, shard, shard_count, placement)
-                .await
-                .unwrap();
+            let mut found = Found::read_or_salvage(
+                &self.disk,
+                data_dir,
+                shard,
+                shard_count,
+                placement,
+                Some(folders_of(image, self.node)),
+            )
+            .await
+            .unwrap();
             let tail_bytes = world.pick(&[1_000, 100_000]);
             let storage = CoreStorage::new(
                 self.disk.clone(),
@@ -175,11 +184,13 @@ impl Broker {
                 placement,
                 generation: found.generation() + 1,
                 commit_log_bytes: COMMIT_LOG_BYTES,
-                reserve_bytes: 0,
+                reserve_bytes: 1,
                 yield_point: || Box::pin(yield_now()),
             };
+            let logs = LogManager::new(Rc::clone(&storage), setup);
             let core = Core {
-                logs: LogManager::new(Rc::clone(&storage), setup),
+                repairs: Rc::new(Repairs::new(self.node, Rc::clone(&logs))),
+                logs,
                 storage,
             };
             self.cores.borrow_mut().push(core.clone());
@@ -199,7 +210,9 @@ impl Broker {
         // Recovery reads through extents too, but no consumer has those.
         self.disk.forget_fetches();
         for replica in self.replicas() {
-            world.audit(self.node, &replica).await;
+            if !world.has_damaged_segment(self.node, replica.key()) {
+                world.audit(self.node, &replica).await;
+            }
         }
         self.apply(image).await;
         self.start_upkeep();
@@ -270,7 +283,7 @@ impl Broker {
         keys
     }
 
-    async fn open(self: &Rc<Self>, core: &Core, key: PartitionKey, found: &mut Found) {
+    pub async fn open(self: &Rc<Self>, core: &Core, key: PartitionKey, found: &mut Found) {
         let (this, owner) = (Rc::clone(self), core.clone());
         let open = async move |checkpoint, logged| {
             let mut setup = PartitionSetup {
@@ -346,18 +359,17 @@ impl Broker {
             .replicas()
             .into_iter()
             .filter(|it| it.leader().is_none() && it.leader_epoch().0 >= 0);
-        ReplicaReport {
-            offline: self
-                .cores
-                .borrow()
-                .iter()
-                .flat_map(|core| core.logs.offline())
-                .collect(),
+        let mut report = ReplicaReport {
             lost: self.lost.borrow().clone(),
             log_ends: leaderless
                 .map(|it| (it.key(), it.leader_epoch(), it.end()))
                 .collect(),
+            ..ReplicaReport::default()
+        };
+        for core in self.cores() {
+            core.repairs.report(&mut report, self.world.clock.now());
         }
+        report
     }
 
     /// `None` until the replicas have seen this process's registration.

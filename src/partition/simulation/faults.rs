@@ -14,7 +14,7 @@ use crate::cluster::store::sim::{Faults, SimFiles};
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
 use crate::storage::log_manager::PartitionKey;
-use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
+use crate::storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
 /// Takes a partition and a node, which most often is its leader.
 type Fault = fn(&mut Injector, PartitionKey, NodeId);
@@ -37,6 +37,7 @@ const FAULTS: &[Fault] = &[
     Injector::reassign,
     Injector::reassign,
     Injector::destroy_data,
+    Injector::fill_disk,
     Injector::damage_derived_file,
 ];
 
@@ -57,6 +58,8 @@ impl Injector {
         };
         let mix: Vec<Fault> = (0..3 + world.below(10))
             .map(|_| world.pick(FAULTS))
+            // It has many forms, and strikes only once a run.
+            .chain([Self::destroy_data as Fault])
             .collect();
         let (fault_percent, restart_percent) = (world.pick(&[5, 10, 20]), world.pick(&[4, 10, 40]));
         let end_ms = world.clock.now_ms() + duration_ms;
@@ -281,25 +284,24 @@ impl Injector {
         if world.plan.min_in_sync < 2 || std::mem::replace(&mut self.has_destroyed_data, true) {
             return;
         }
+        if world.percent(30) {
+            return world.damage_segment(node, key);
+        }
         self.crash(key, node);
-        match world.below(4) {
+        match world.below(6) {
+            0 => world.damage_commit_log(node),
+            1 => world.damage_metadata(node),
+            2 => world.damage_folder(node, key),
             // Before that, a start cannot tell a removed folder from one that was never durable.
             _ if !world.machine(node).checkpointed.borrow().contains(&key) => world.wipe(node),
-            0 => world.remove_folder(node, key),
-            _ => {
-                if world
-                    .machine(node)
-                    .disk
-                    .borrow()
-                    .damage(&world.dir(key).join(PARTITION_METADATA), 0, b"damaged")
-                    .is_ok()
-                {
-                    world.trace.count(node, "damaged folder");
-                    // What an operator does about an offline replica.
-                    self.later(move |world| world.remove_folder(node, key));
-                }
-            }
+            _ => world.remove_folder(node, key),
         }
+    }
+
+    fn fill_disk(&mut self, _: PartitionKey, node: NodeId) {
+        self.world.trace.count(node, "full disk");
+        self.world.fill_disk(node, true);
+        self.later(move |world| world.fill_disk(node, false));
     }
 
     /// These can be rebuilt from the segments, so nothing may be lost.
@@ -383,7 +385,7 @@ impl World {
         }
     }
 
-    fn dir(&self, key: PartitionKey) -> PathBuf {
+    pub fn dir(&self, key: PartitionKey) -> PathBuf {
         Path::new(DATA_DIR).join(self.folder(key))
     }
 }

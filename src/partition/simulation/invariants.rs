@@ -270,8 +270,10 @@ impl World {
 
     /// Only the damage that was meant to takes a replica offline.
     pub fn check_offline(&self, node: NodeId, key: PartitionKey, reason: &str) {
-        let is_expected =
-            reason.contains(PARTITION_METADATA) && self.trace.count_of("damaged folder") > 0;
+        let is_expected = (reason.contains(PARTITION_METADATA)
+            && self.trace.count_of("damaged folder") > 0)
+            || (reason.contains("commit log") && self.trace.count_of("damaged commit log") > 0)
+            || self.has_damaged_segment(node, key);
         assert!(
             is_expected,
             "node {node} cannot open {}: {reason}",

@@ -4,10 +4,10 @@
 //! | files | what |
 //! |---|---|
 //! | [`scheduler`], [`network`], [`plan`], [`world`], [`trace`] | time, messages and machines |
-//! | [`broker`], [`control`], [`fetching`], [`requests`], [`upkeep`] | one process; they stand in for `shard` and `node` |
-//! | [`clients`], [`faults`] | the load, and what goes wrong |
+//! | [`broker`], [`control`], [`fetching`], [`requests`], [`upkeep`], [`repairing`] | one process; they stand in for `shard` and `node` |
+//! | [`clients`], [`faults`], [`damage`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`invariants`], [`audit`] | what was written and committed, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`] | the tests |
 //!
 //! Deliberately absent: `shard`, which is tied to real I/O, and the coordinators. The transaction coordinator here is
 //! a model that never loses its state. Tests with real processes cover both.
@@ -16,6 +16,7 @@ mod audit;
 mod broker;
 mod clients;
 mod control;
+mod damage;
 mod faults;
 mod fetching;
 mod history;
@@ -25,6 +26,8 @@ mod network;
 mod plan;
 mod reassigning;
 mod records;
+mod repair_scenarios;
+mod repairing;
 mod requests;
 mod scenarios;
 mod scheduler;

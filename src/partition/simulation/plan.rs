@@ -20,6 +20,8 @@ pub struct Plan {
     pub fetch_bytes_max: usize,
     /// To their preferred replicas.
     pub returns_leaders: bool,
+    /// The share of repair rounds that verify all logs.
+    pub scrub_percent: u64,
     pub keeps_trace: bool,
 }
 
@@ -68,6 +70,7 @@ impl Plan {
             replica_lag_ms_max: pick(random, &[600, 1_200, 3_000]),
             fetch_bytes_max: pick(random, &[1, 1_000, 100_000]),
             returns_leaders: random.percent(40),
+            scrub_percent: pick(random, &[0, 10]),
             keeps_trace: false,
         }
     }

@@ -149,6 +149,8 @@ impl Broker {
     }
 
     async fn consume(&self, replica: &Replica, from: Offset) -> Response {
+        let is_damaged = || self.world.has_damaged_segment(self.node, replica.key());
+        let was_damaged = is_damaged();
         let (epoch, isolation) = (replica.leader_epoch(), Isolation::Committed);
         let read = match replica.is_leader() {
             true => replica.read(from, epoch, isolation, 2_000, true).await?,
@@ -164,6 +166,11 @@ impl Broker {
         let batches = bytes_of(read.extents)
             .await
             .map_err(|error| PartitionError::Storage(error.to_string()))?;
+        if was_damaged || is_damaged() {
+            return Err(
+                PartitionError::Storage("the consumer may see a bad CRC".to_owned()).into(),
+            );
+        }
         let (mut records, end) = decode(batches);
         records.retain(|record| record.offset >= from);
         self.world.observe(self);

@@ -44,6 +44,7 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         replica_lag_ms_max: 600_000,
         fetch_bytes_max: 100_000,
         returns_leaders: false,
+        scrub_percent: 0,
         keeps_trace: false,
     }
 }

@@ -58,6 +58,12 @@ const EXPECTED_EVENTS: &[&str] = &[
     "wipe",
     "removed folder",
     "offline replica",
+    "damaged segment",
+    "damaged commit log",
+    "damaged metadata",
+    "full disk",
+    "rebuild",
+    "damaged copy deleted",
     "damaged derived file",
 ];
 

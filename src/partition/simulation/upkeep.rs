@@ -16,6 +16,7 @@ impl Broker {
     pub fn start_upkeep(self: &Rc<Self>) {
         self.spawn(Self::tick_replicas);
         self.spawn(Self::clean_logs);
+        self.spawn(Self::repair_replicas);
     }
 
     async fn tick_replicas(self: Rc<Self>) {

@@ -51,6 +51,8 @@ pub struct Machine {
     pub has_power: Cell<bool>,
     /// Replicas whose records were destroyed since the node last registered, so that the controller cannot know.
     pub destroyed: RefCell<BTreeSet<PartitionKey>>,
+    /// A replica with a bad batch, until it is rebuilt.
+    pub damaged: Cell<Option<PartitionKey>>,
     broker: RefCell<Option<Rc<Broker>>>,
 }
 
@@ -75,6 +77,7 @@ impl Cluster {
             high_watermarks: RefCell::default(),
             has_power: Cell::new(true),
             destroyed: RefCell::default(),
+            damaged: Cell::new(None),
             broker: RefCell::default(),
         });
         let cluster = Self(Rc::new(World {

@@ -79,7 +79,8 @@ impl<K: Kind> Coordinators<K> {
                 return Ok(record_count);
             }
             hosted.length.add(bytes.len());
-            let (count, next) = replay_batches::<K>(&mut hosted.machine.borrow_mut(), bytes)?;
+            let (count, next) = replay_batches::<K>(&mut hosted.machine.borrow_mut(), bytes)
+                .inspect_err(|_| partition.log().suspect(offset))?;
             if next <= offset {
                 return Err(format!("the batches at offset {offset} lead nowhere"));
             }

@@ -37,10 +37,6 @@ impl Partitions {
         self.0.image.borrow().clone()
     }
 
-    pub(crate) fn offline(&self) -> Vec<PartitionKey> {
-        self.0.logs.offline()
-    }
-
     pub(crate) fn lost(&self) -> Vec<PartitionKey> {
         self.0.lost.borrow().clone()
     }

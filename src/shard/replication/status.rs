@@ -29,11 +29,7 @@ pub(crate) struct ReplicaLag {
 impl ReplicaStatus {
     pub(in crate::shard) fn of(shard: &Shard) -> Self {
         let partitions = shard.partitions();
-        let report = ReplicaReport {
-            offline: partitions.offline(),
-            lost: partitions.lost(),
-            log_ends: Vec::new(),
-        };
+        let report = partitions.report();
         let mut status = Self {
             report,
             ..Self::default()
@@ -62,6 +58,8 @@ impl ReplicaStatus {
 
     pub(in crate::shard) fn merge(&mut self, other: Self) {
         self.report.offline.extend(other.report.offline);
+        self.report.damaged.extend(other.report.damaged);
+        self.report.is_disk_full |= other.report.is_disk_full;
         self.report.lost.extend(other.report.lost);
         self.report.log_ends.extend(other.report.log_ends);
         self.has_stuck_flush |= other.has_stuck_flush;

@@ -5,7 +5,7 @@
 //! released do not count: their file may be in use again, and half overwritten. Neither does a log of
 //! a former run than the core's checkpoint: a run writes none before all partitions are open. All
 //! files of a log together must be without a gap; where a group is missing that a later one calls
-//! flushed, acknowledged appends are gone, and nobody but a person may decide about that.
+//! flushed, acknowledged appends are gone, and only other replicas or a backup can bring them back.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,6 +22,7 @@ use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::storage::checkpoint::{MergedCheckpoint, core_dirs};
 use crate::storage::core_folders;
 
+pub(crate) mod remains;
 #[cfg(test)]
 mod tests;
 
@@ -59,6 +60,19 @@ pub struct LoggedEntries {
 }
 
 impl LoggedEntries {
+    fn put_in_order(&mut self) {
+        for entries in self.partitions.values_mut() {
+            // Stable: within an ownership the order is that of the log.
+            entries.sort_by_key(|entry| entry.place.ownership);
+            let deleted = entries
+                .iter()
+                .rposition(|entry| entry.kind == EntryKind::Deletion);
+            if let Some(last) = deleted {
+                entries.drain(..=last);
+            }
+        }
+    }
+
     fn take(&mut self, entries: Vec<Entry>, is_wanted: &impl Fn(TopicId, PartitionIndex) -> bool) {
         for mut entry in entries {
             let key = (entry.place.topic_id, entry.place.partition);
@@ -153,16 +167,7 @@ pub async fn read_all<D: Disk>(
         merged.torn_groups += log.torn_groups;
         merged.take(log.entries, &is_wanted);
     }
-    for entries in merged.partitions.values_mut() {
-        // Stable: within an ownership the order is that of the log.
-        entries.sort_by_key(|entry| entry.place.ownership);
-        let deleted = entries
-            .iter()
-            .rposition(|entry| entry.kind == EntryKind::Deletion);
-        if let Some(last) = deleted {
-            entries.drain(..=last);
-        }
-    }
+    merged.put_in_order();
     Ok(merged)
 }
 

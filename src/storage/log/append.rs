@@ -120,6 +120,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let is_open = self.inner.state.borrow().condition == Condition::Open;
         !is_open || self.inner.core.refuses_appends()
     }
+
+    /// Whether a write waits for space.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.inner.state.borrow().condition == Condition::Full
+    }
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {

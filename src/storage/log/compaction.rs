@@ -46,7 +46,6 @@ use crate::protocol::compaction::{Markers, Remains};
 use crate::storage::batch_view::BatchView;
 use crate::storage::derived::DerivedState;
 use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW, encode_dropped_below};
-use crate::storage::error::ReadError;
 use crate::storage::index::SegmentIndex;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::{
@@ -347,15 +346,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let mut scanner = Scanner::walk(&open.file, size_bytes).through(gate);
         let (mut position, mut turn_bytes) = (0, 0);
         loop {
-            let batch = match scanner.batch_at(position, None).await? {
+            let batch = match scanner
+                .batch_at(position, None)
+                .await
+                .inspect_err(|_| self.suspect(segment.base))?
+            {
                 Found::Batch(batch) => batch,
                 Found::End => return self.give_way(turn_bytes).await,
                 Found::Bad(fault) => {
-                    return Err(io::Error::other(ReadError::Corrupt {
-                        file: self.segment_path(segment),
-                        position,
-                        reason: fault.to_string(),
-                    }));
+                    return Err(io::Error::other(self.corrupt(segment, position, fault)));
                 }
             };
             position += batch.len() as u64;

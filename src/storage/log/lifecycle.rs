@@ -66,6 +66,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             };
         }
         let _permit = inner.checkpointing.acquire(1).await;
+        if self.is_broken() {
+            return self.last_checkpoint();
+        }
         inner.tagged(self.untagged_checkpoint().await)
     }
 
@@ -296,6 +299,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     pub async fn close(&self) -> io::Result<PartitionCheckpoint> {
         let inner = &self.inner;
         drop(inner.truncating.acquire(1).await);
+        if self.is_broken() {
+            return Ok(self.last_checkpoint());
+        }
         let end = {
             let mut state = inner.state.borrow_mut();
             state.drains = true;
@@ -364,6 +370,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(inner.tagged(state.last_checkpoint.clone()))
     }
 
+    /// Writes what it can into the segments and stops the log. Nothing touches its folder afterwards.
+    pub(crate) async fn abandon(&self) {
+        let inner = &self.inner;
+        // The log is damaged, and another replica has its records.
+        let _ = self.drain().await;
+        inner.stop().await;
+        let _segments = self.keep_segments().await;
+        let _permit = inner.small_files.acquire(1).await;
+        for segment in inner.release_memory() {
+            segment.doom().await;
+        }
+    }
+
     /// Stops the log and removes its folder: [`retire`](Self::retire), then the files.
     ///
     /// # Errors
@@ -385,12 +404,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         // Whoever removes files does so by their names, which are soon another topic's.
         let _turn = inner.maintenance.acquire(1).await;
         let _permit = inner.small_files.acquire(1).await;
-        let segments: Vec<_> = {
-            let mut state = inner.state.borrow_mut();
-            inner.core.tail.release(state.tail.drain(..));
-            inner.core.note_unwritten(0, state.clear_pending());
-            state.segments.iter().cloned().collect()
-        };
+        let segments = inner.release_memory();
         if let Err(error) = inner.log_deletion().await {
             // On a full device the deletion makes room. After a crash, what the commit log has of the log is put
             // aside by the next start.
@@ -468,6 +482,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             state.flush_wanted = state.flush_wanted.max(end);
         }
         self.wake_writer();
+    }
+
+    /// For a stopped log. Returns its segments.
+    fn release_memory(&self) -> Vec<Rc<Segment<D::File>>> {
+        let mut state = self.state.borrow_mut();
+        self.core.tail.release(state.tail.drain(..));
+        self.core.note_unwritten(0, state.clear_pending());
+        state.segments.iter().cloned().collect()
     }
 
     /// Takes no more appends and waits until no task of the log runs.

@@ -293,6 +293,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             }
         }
         let Some((start, first_end, last_offset)) = found else {
+            if offset < self.written_end(segment) {
+                self.suspect(offset);
+            }
             return Ok(Break(ReadOutcome::default()));
         };
         if last_offset >= visible_end {
@@ -368,11 +371,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     segment.saved_index.clear();
                 }
                 Found::Bad(fault) => {
-                    return Err(ReadError::Corrupt {
-                        file: self.segment_path(segment),
-                        position,
-                        reason: fault.to_string(),
-                    });
+                    return Err(self.corrupt(segment, position, fault));
                 }
             }
         }
@@ -402,10 +401,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment: &Segment<D::File>,
         result: io::Result<T>,
     ) -> Result<T, ReadError> {
-        result.map_err(|source| ReadError::Io {
-            file: self.segment_path(segment),
-            source,
-        })
+        result
+            .inspect_err(|_| self.suspect(segment.base))
+            .map_err(|source| ReadError::Io {
+                file: self.segment_path(segment),
+                source,
+            })
     }
 
     pub(super) async fn open_for_reading(
@@ -475,11 +476,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 }
                 Found::End => break,
                 Found::Bad(fault) => {
-                    return Err(ReadError::Corrupt {
-                        file: self.segment_path(segment),
-                        position,
-                        reason: fault.to_string(),
-                    });
+                    return Err(self.corrupt(segment, position, fault));
                 }
             }
         }

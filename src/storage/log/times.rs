@@ -266,7 +266,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 })?;
                 let mut rest = &bytes[..];
                 while !rest.is_empty() {
-                    let batch = BatchView::whole(rest);
+                    let batch = BatchView::whole(rest).inspect_err(|_| self.suspect(offset));
                     let batch = batch.map_err(|fault| self.damaged(fault.to_string()))?;
                     let found = look(&batch).await?;
                     if found.is_some() {

@@ -77,11 +77,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let _ = self.remove_staged().await;
             return Err(error);
         }
-        // From here on the files no longer match the state: after a failure only a start can go on.
+        // From here on the files no longer match the state: after a failure this log cannot go on.
+        self.commit().await.inspect_err(|error| inner.fail(error))?;
         let recovered = self
-            .commit(blank(), now)
+            .reopen(blank(), now)
             .await
-            .inspect_err(|error| inner.fail(error))?;
+            .inspect_err(|error| inner.mark_broken(error))?;
         inner.take_state_of(&recovered.inner);
         on_replaced();
         let snapshot = inner.derived.borrow().encode_snapshot();
@@ -96,7 +97,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Afterwards the log needs nothing of any commit log, and none of its tasks runs.
-    async fn drain(&self) -> io::Result<()> {
+    pub(super) async fn drain(&self) -> io::Result<()> {
         let inner = &self.inner;
         let _draining = Draining::begin(inner);
         self.flush_through(self.log_end_offset())
@@ -110,7 +111,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .map_err(io::Error::other)
     }
 
-    async fn commit(&self, blank: S, now: TimestampMs) -> io::Result<Self> {
+    async fn commit(&self) -> io::Result<()> {
         let LogInner {
             core, dir, state, ..
         } = &*self.inner;
@@ -128,7 +129,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 &dir.join(PENDING_TRUNCATION),
             )
             .await?;
-        finish_pending(&core.disk, dir).await?;
+        finish_pending(&core.disk, dir).await
+    }
+
+    async fn reopen(&self, blank: S, now: TimestampMs) -> io::Result<Self> {
+        let LogInner { core, dir, .. } = &*self.inner;
         let setup = LogSetup {
             identity: self.identity(),
             dir: dir.clone(),

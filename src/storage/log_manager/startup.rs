@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 use tracing::{error, info, warn};
 
-use super::{LogManager, ManagedLog, Offline, PartitionKey, Placement, Slot};
+use super::{LogManager, ManagedLog, Offline, PartitionKey, Placement, Slot, salvage};
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::base::{Offset, ShardId};
 use crate::io::disk::Disk;
@@ -44,6 +44,18 @@ impl Found {
         shard_count: u16,
         placement: Placement,
     ) -> Result<Self, String> {
+        Self::read_or_salvage(disk, data_dir, shard, shard_count, placement, None).await
+    }
+
+    /// The same. With the folder names of this node's replicas, a damaged commit log is [salvaged](salvage).
+    pub(crate) async fn read_or_salvage<D: Disk>(
+        disk: &D,
+        data_dir: &Path,
+        shard: ShardId,
+        shard_count: u16,
+        placement: Placement,
+        replicas: Option<Vec<(PartitionKey, String)>>,
+    ) -> Result<Self, String> {
         let checkpoints = checkpoint::read_all(disk, data_dir)
             .await
             .map_err(|error| error.to_string())?;
@@ -51,9 +63,16 @@ impl Found {
             warn!(file = %file.display(), reason, "ignoring a damaged checkpoint: its partitions are scanned whole");
         }
         let is_own = |topic_id, partition| placement(topic_id, partition, shard_count) == shard;
-        let logged = replay::read_all(disk, data_dir, &checkpoints, shard, shard_count, is_own)
-            .await
-            .map_err(|error| error.to_string())?;
+        let read = replay::read_all(disk, data_dir, &checkpoints, shard, shard_count, is_own).await;
+        if let Some(mut replicas) = replicas
+            && let Some(damage) = read.as_ref().err().and_then(salvage::describe)
+        {
+            replicas.retain(|(key, _)| is_own(key.topic_id, key.partition));
+            let salvaged = salvage::recover(disk, data_dir, checkpoints, &replicas, &damage).await;
+            return salvaged
+                .map_err(|error| format!("{damage}, and its records cannot be saved: {error}"));
+        }
+        let logged = read.map_err(|error| error.to_string())?;
         if logged.torn_groups > 0 {
             info!(
                 groups = logged.torn_groups,
@@ -89,7 +108,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             let this = Rc::clone(self);
             async move {
                 let (slot, unused) = match open(checkpoint.clone(), logged.clone()).await {
-                    Ok(log) => (Slot::Online(log), None),
+                    Ok(log) => {
+                        this.forget_unassigned(key);
+                        (Slot::Online(log), None)
+                    }
                     Err(reason) => {
                         let dir = this.setup.data_dir.join(&folder);
                         error!(%reason, dir = %dir.display(), "a partition is offline");

@@ -28,7 +28,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             .or_insert(Unassigned { truncations, moves });
     }
 
-    /// For a partition whose topic is deleted.
+    /// For a partition that is open again, or whose topic is deleted.
     pub fn forget_unassigned(&self, key: PartitionKey) {
         self.unassigned.borrow_mut().remove(&key);
     }
@@ -51,7 +51,6 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         )
         .await
         .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
-        self.forget_unassigned(key);
         Ok(self.identity(key, former.moves))
     }
 }

@@ -7,9 +7,11 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
+use super::workload::EVENTS;
+use crate::harness::disk::{FIRST_RECORD, flip};
 use crate::harness::network::Network;
 use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
-use crate::harness::{Cluster, wait_for};
+use crate::harness::{Cluster, wait_for, wait_until};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
@@ -23,6 +25,11 @@ pub enum Fault {
     Stop,
     Pause,
     Wipe,
+    DamageSegment,
+    DamageCommitLog,
+    DamageMetadata,
+    /// Of the one node that has a file system of its own.
+    FullDisk,
     /// Every partition moves twice, and a node is killed during the second move.
     Reassign,
     /// Each node is stopped and started in turn.
@@ -37,7 +44,7 @@ pub enum Fault {
     Refuse,
 }
 
-pub const PROCESS_FAULTS: [Fault; 10] = [
+pub const PROCESS_FAULTS: [Fault; 13] = [
     Fault::Kill,
     Fault::KillController,
     Fault::ChangeVoters,
@@ -46,6 +53,9 @@ pub const PROCESS_FAULTS: [Fault; 10] = [
     Fault::Stop,
     Fault::Pause,
     Fault::Wipe,
+    Fault::DamageSegment,
+    Fault::DamageCommitLog,
+    Fault::DamageMetadata,
     Fault::Reassign,
     Fault::RollingRestart,
 ];
@@ -107,6 +117,20 @@ impl Fault {
                     cluster[*id].start();
                 }
             }
+            Self::DamageSegment => damage_segment(cluster, nodes),
+            Self::DamageCommitLog => {
+                cluster[nodes[0]].kill();
+                cluster[nodes[0]].damage_commit_log(0);
+            }
+            Self::DamageMetadata => {
+                cluster[nodes[0]].kill();
+                cluster[nodes[0]].damage_metadata();
+            }
+            Self::FullDisk => {
+                let node = &cluster[nodes[0]];
+                node.fill_disk();
+                wait_until("a full disk", || node.metric("disk_full") > 0.0);
+            }
             Self::Split => {
                 let (minority, majority) = nodes.split_at(nodes.len() / 2);
                 filter(minority, majority, "drop");
@@ -131,6 +155,18 @@ impl Fault {
         matches!(
             self,
             Self::Kill | Self::KillController | Self::Stop | Self::Wipe
+        )
+    }
+
+    /// Whether it takes a copy away, so that the others must be complete.
+    pub fn needs_healthy_cluster(self) -> bool {
+        matches!(
+            self,
+            Self::Wipe
+                | Self::DamageSegment
+                | Self::DamageCommitLog
+                | Self::DamageMetadata
+                | Self::FullDisk
         )
     }
 
@@ -177,4 +213,19 @@ fn change_voters(cluster: &mut Cluster, random: &mut StdRng) {
         cluster[successor].kill();
         cluster.revive();
     });
+}
+
+/// Returns when the rebuild has begun. The stop puts all records into the segments.
+fn damage_segment(cluster: &mut Cluster, nodes: &[i32]) {
+    let folder = format!("{EVENTS}-0");
+    let id = nodes
+        .iter()
+        .find(|id| cluster[**id].data_dir.join(&folder).exists());
+    let node = &mut cluster[*id.expect("a replica")];
+    node.stop();
+    let rebuilds = |log: String| log.matches("rebuilding a damaged replica").count();
+    let before = rebuilds(node.log());
+    flip(&node.segments(&folder)[0], FIRST_RECORD);
+    node.start();
+    wait_until("a rebuild", || rebuilds(node.log()) > before);
 }

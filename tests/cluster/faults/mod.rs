@@ -25,6 +25,7 @@ use crate::harness::network::Network;
 use crate::harness::node::Node;
 use crate::harness::replicas::latest_values;
 use crate::harness::{Cluster, wait_equal, wait_for};
+use crate::power::filesystem::is_unavailable;
 use crate::support::skip;
 use history::Outcome;
 use injection::{Fault, NETWORK_FAULTS, PROCESS_FAULTS};
@@ -34,6 +35,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("broker.heartbeat.interval.ms", "200"),
     ("broker.session.timeout.ms", "1500"),
     ("replica.lag.time.max.ms", "2000"),
+    ("ringmain.scrub.bytes.per.second", "134217728"),
     ("group.consumer.heartbeat.interval.ms", "500"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.session.timeout.ms", "6000"),
@@ -53,6 +55,9 @@ fn clients_lose_nothing_while_nodes_fail() {
     let network = Network::enter(nodes).inspect_err(unsupported).ok();
     let mut cluster = Cluster::configure(nodes, network.as_ref(), SETTINGS);
     cluster.set_racks();
+    if !is_unavailable("the fault run's full disk", false) {
+        cluster[nodes].mount_disk(4 << 30);
+    }
     cluster.revive();
     cluster.wait_healthy();
     let (writers, readers) = start_clients(&cluster, seed);
@@ -109,6 +114,12 @@ fn start_clients(cluster: &Cluster, seed: u64) -> (Workers, Workers) {
 fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Worker, seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut kinds = PROCESS_FAULTS.to_vec();
+    kinds.extend(
+        cluster
+            .up()
+            .any(Node::has_own_disk)
+            .then_some(Fault::FullDisk),
+    );
     kinds.extend(network.iter().flat_map(|_| NETWORK_FAULTS));
     wait_for_progress(cluster, clients);
     for number in 0..variable("RINGMAIN_FAULTS", kinds.len() as u64) as usize {
@@ -118,7 +129,7 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
         let fault = kinds[number % kinds.len()];
         // Otherwise the fault may hit while the cluster still recovers from the last one.
         let starts_healthy =
-            number < kinds.len() || fault == Fault::Wipe || random.random_bool(0.3);
+            number < kinds.len() || fault.needs_healthy_cluster() || random.random_bool(0.3);
         if starts_healthy {
             cluster.wait_healthy();
             check_committed_offsets(clients);
@@ -128,6 +139,8 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
         if fault == Fault::KillController {
             let controller = cluster.controller();
             nodes.sort_by_key(|id| *id != controller);
+        } else if fault == Fault::FullDisk {
+            nodes.sort_by_key(|id| !cluster[*id].has_own_disk());
         }
         eprintln!(
             "{} fault {}: {fault:?} {nodes:?}",
@@ -135,7 +148,10 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
             number + 1
         );
         fault.inject(cluster, network, &nodes, &mut random);
-        if starts_healthy && fault.ends_one_process() {
+        if fault == Fault::FullDisk {
+            wait_for_progress(cluster, clients);
+            cluster[nodes[0]].free_disk();
+        } else if starts_healthy && fault.ends_one_process() {
             wait_for_progress(cluster, clients);
         } else {
             std::thread::sleep(fault.duration(&mut random));

@@ -1,6 +1,7 @@
 //! A cluster under test. Each node has an address of its own, so all use the same ports.
 
 pub mod background;
+pub mod disk;
 pub mod network;
 pub mod node;
 pub mod reassigning;

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::Value;
 
 use super::{PATIENCE, wait_until};
+use crate::power::filesystem::Mounted;
 use crate::support::batch::{Received, read_batches};
 use crate::support::wire::Wire;
 use crate::support::{broker_binary, http_get, two_cores, wait};
@@ -22,6 +23,9 @@ pub struct Node {
     pub id: i32,
     pub host: String,
     pub data_dir: PathBuf,
+    /// The path of its configuration and log, without an extension.
+    stem: PathBuf,
+    pub(super) disk: Option<Mounted>,
     pub(super) namespace: Option<String>,
     settings: BTreeMap<String, String>,
     process: Option<Child>,
@@ -34,6 +38,8 @@ impl Node {
             id,
             host: format!("{subnet}.{id}"),
             data_dir: home.join(format!("node-{id}")),
+            stem: home.join(format!("node-{id}")),
+            disk: None,
             namespace: None,
             settings: BTreeMap::new(),
             process: None,
@@ -228,7 +234,7 @@ impl Node {
     }
 
     fn file(&self, extension: &str) -> PathBuf {
-        self.data_dir.with_extension(extension)
+        self.stem.with_extension(extension)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::cli::output::counted;
 use crate::partition::producers::read_snapshot;
 use crate::storage::aborted::decode_aborted;
 use crate::storage::dropped::{DROPPED_BELOW, decode_dropped_below};
+use crate::storage::log_manager::salvage;
 use crate::storage::names::{FileKind, parse_file_name};
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, decode_compaction_mark, decode_leader_epochs,
@@ -78,6 +79,9 @@ impl Verification {
                     }
                 }
                 None if name == TRUNCATION => truncation = self.truncation(&path)?,
+                None if name == salvage::INCOMPLETE => {
+                    self.add(&path, None, salvage::offline_reason(folder), true)
+                }
                 None if name == DROPPED_BELOW => {
                     self.derived_file(&path, |bytes| decode_dropped_below(bytes).map(drop))?
                 }

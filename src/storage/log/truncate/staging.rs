@@ -172,11 +172,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 }
                 Found::End => break,
                 Found::Bad(fault) => {
-                    return Err(ReadError::Corrupt {
-                        file: inner.segment_path(segment),
-                        position: kept.size_bytes,
-                        reason: fault.to_string(),
-                    });
+                    return Err(inner.corrupt(segment, kept.size_bytes, fault));
                 }
             }
         }

@@ -1,0 +1,36 @@
+//! How a partition changes for replicas that are damaged or on a full disk.
+
+use super::PartitionDraft;
+use crate::base::NodeId;
+use crate::cluster::image::{NO_LEADER, OutOfSync};
+
+impl PartitionDraft {
+    /// Leaves leadership to the in-sync replicas that have space, if there are any. The ISR keeps its minimum: below it
+    /// a new leader could not show the last committed records, nor load a coordinator.
+    pub fn avoid_full_disks(&mut self, is_full: impl Fn(NodeId) -> bool) {
+        let (full, mut isr): (Vec<NodeId>, Vec<NodeId>) =
+            self.partition.isr.iter().partition(|node| is_full(**node));
+        if full.is_empty() || isr.is_empty() {
+            return;
+        }
+        if full.contains(&self.partition.leader) {
+            self.set_leader(NO_LEADER);
+        }
+        let missing = self.min_in_sync().saturating_sub(isr.len());
+        isr.extend(full.into_iter().take(missing));
+        self.set_isr(|node| isr.contains(&node));
+    }
+
+    /// Lets the offline replicas be [rebuilt](OutOfSync::awaits_rebuild) if there is an intact leader to copy from.
+    pub fn begin_rebuilds(&mut self, former: &OutOfSync, has_intact_leader: bool) {
+        for node in self.out_of_sync.offline.clone() {
+            if has_intact_leader {
+                self.disqualify(node);
+            }
+            if self.out_of_sync.awaits_rebuild(node) && !former.awaits_rebuild(node) {
+                self.set_leader(self.partition.leader);
+                self.replica_change = Some("a damaged replica will be rebuilt");
+            }
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Self-repair of one core's replicas. The shards and the simulation both run this code. Times are monotonic.
+//!
+//! 1. The node reports a replica as offline or damaged.
+//! 2. Once an intact replica leads, the controller takes it out of the ISR and ELR, in a new leader epoch.
+//! 3. The node sees that in its image, puts the folder aside, opens an empty one, and reports it no more.
+//! 4. The replica copies the leader's log and joins the ISR. The node deletes the damaged copy.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use super::Partition;
+use crate::base::{NodeId, Offset};
+use crate::cluster::MetadataImage;
+use crate::cluster::image::NO_LEADER;
+use crate::cluster::reports::ReplicaReport;
+use crate::io::disk::Disk;
+use crate::storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
+
+/// A disk counts as full until it has had ample space for so long.
+const FULL_DISK_HOLD: Duration = Duration::from_secs(3);
+/// The least time between two rebuilds of one replica.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(crate) struct Repairs<D: Disk> {
+    node: NodeId,
+    logs: Rc<LogManager<D, Rc<Partition<D>>>>,
+    copies: RefCell<BTreeMap<PartitionKey, PathBuf>>,
+    attempted_at: RefCell<BTreeMap<PartitionKey, Duration>>,
+    full_until: Cell<Option<Duration>>,
+}
+
+/// The folder names of a node's replicas.
+pub(crate) fn folders_of(image: &MetadataImage, node: NodeId) -> Vec<(PartitionKey, String)> {
+    let all = image
+        .topics()
+        .flat_map(|topic| topic.keys().map(move |key| (key, topic)));
+    all.filter(|(key, _)| !image.is_assigned_elsewhere(*key, node))
+        .map(|(key, topic)| (key, format!("{}-{}", topic.name, key.partition)))
+        .collect()
+}
+
+impl<D: Disk> Repairs<D>
+where
+    Rc<Partition<D>>: ManagedLog<D>,
+{
+    pub fn new(node: NodeId, logs: Rc<LogManager<D, Rc<Partition<D>>>>) -> Self {
+        Self {
+            node,
+            logs,
+            copies: RefCell::default(),
+            attempted_at: RefCell::default(),
+            full_until: Cell::new(None),
+        }
+    }
+
+    /// Takes over the damaged copies of earlier runs.
+    pub async fn resume(&self) {
+        match self.logs.damaged_copies().await {
+            Ok(copies) => self.copies.borrow_mut().extend(copies),
+            Err(error) => {
+                warn!(%error, "cannot look for damaged copies; they stay until the next start")
+            }
+        }
+    }
+
+    /// Adds the offline and damaged replicas, and whether the disk is full.
+    pub fn report(&self, report: &mut ReplicaReport, now: Duration) {
+        let storage = self.logs.storage();
+        let mut is_full = storage.refuses_appends();
+        report.offline.extend(self.logs.offline());
+        for (key, replica) in self.logs.online() {
+            let log = replica.log();
+            is_full |= log.is_out_of_space();
+            report.offline.extend(log.is_broken().then_some(key));
+            report.damaged.extend(log.is_damaged().then_some(key));
+        }
+        if is_full || (self.is_disk_full() && storage.is_short_of_space()) {
+            self.full_until.set(Some(now + FULL_DISK_HOLD));
+        }
+        self.full_until
+            .update(|until| until.filter(|until| now < *until));
+        report.is_disk_full |= self.is_disk_full();
+    }
+
+    /// As of the last report.
+    pub fn is_disk_full(&self) -> bool {
+        self.full_until.get().is_some()
+    }
+
+    /// The replicas that are offline, damaged, or not yet back in the ISR after that.
+    pub fn unrepaired_count(&self, report: &ReplicaReport) -> usize {
+        let copies = self.copies.borrow();
+        let reported = report.offline.iter().chain(&report.damaged);
+        copies.len() + reported.filter(|key| !copies.contains_key(key)).count()
+    }
+
+    /// Verifies the segments in which a read has failed.
+    pub async fn verify_suspects(&self, pace: impl AsyncFn(u64)) {
+        for (_, replica) in self.logs.online() {
+            if let Some(offset) = replica.log().take_suspect() {
+                verify(&replica, offset, &pace).await;
+            }
+        }
+    }
+
+    /// Verifies all records that the replicated logs have now. Nothing else looks at those that consumers get by splice.
+    pub async fn scrub(&self, pace: impl AsyncFn(u64)) {
+        let ends: Vec<_> = self
+            .logs
+            .online()
+            .into_iter()
+            .map(|(key, it)| (key, it.log_end()))
+            .collect();
+        for (key, end) in ends {
+            let mut next = Some(Offset::ZERO);
+            while let Some(offset) = next.filter(|offset| *offset < end)
+                && let Some(Slot::Online(replica)) = self.logs.get(key)
+            {
+                next = verify(&replica, offset.max(replica.log_start()), &pace).await;
+            }
+        }
+    }
+
+    /// The replicas to rebuild. `image` has this process's registration, all replicas have followed it, and they follow
+    /// no other until they are [set aside](Self::set_aside).
+    pub fn due(&self, image: &MetadataImage, now: Duration) -> Vec<PartitionKey> {
+        let mut report = ReplicaReport::default();
+        self.report(&mut report, now);
+        let mut attempted_at = self.attempted_at.borrow_mut();
+        attempted_at.retain(|_, at| now < *at + RETRY_INTERVAL);
+        let mut keys = [report.offline, report.damaged].concat();
+        keys.retain(|key| {
+            !report.is_disk_full
+                && !attempted_at.contains_key(key)
+                && image
+                    .out_of_sync(*key)
+                    .is_some_and(|it| it.awaits_rebuild(self.node))
+                && image
+                    .partition(*key)
+                    .is_some_and(|(_, it)| it.leader != NO_LEADER)
+        });
+        keys.sort();
+        keys.dedup();
+        keys
+    }
+
+    /// True if the caller is to open the replica again, which is then empty. Must not be cancelled.
+    pub async fn set_aside(&self, key: PartitionKey, topic: &str, now: Duration) -> bool {
+        self.attempted_at.borrow_mut().insert(key, now);
+        if let Some(Slot::Online(replica)) = self.logs.get(key) {
+            let _lock = replica.lock_edits().await;
+            replica.resign();
+        }
+        match self.logs.set_aside(key, topic).await {
+            Ok(copy) => {
+                warn!(topic, partition = key.partition, copy = %copy.display(), "rebuilding a damaged replica from its leader");
+                self.copies.borrow_mut().insert(key, copy);
+                true
+            }
+            Err(error) => {
+                warn!(topic, partition = key.partition, %error, "cannot put a damaged replica aside; retrying");
+                false
+            }
+        }
+    }
+
+    /// Deletes the damaged copies that are not needed any more, and returns how many repairs that completes. `image` is
+    /// not older than the one given to [`Self::due`].
+    pub async fn release_copies(&self, image: &MetadataImage) -> u64 {
+        let (copies, mut repaired) = (self.copies.borrow().clone(), 0);
+        for (key, copy) in copies {
+            let assigned = image
+                .partition(key)
+                .filter(|(_, it)| it.replicas.contains(&self.node));
+            let released = match assigned {
+                None => self.logs.discard(&copy).await,
+                // It may have got there by an unclean election.
+                Some((_, it)) if it.isr == [self.node] => self.logs.keep_as_stray(&copy).await,
+                Some((topic, it)) if it.isr.contains(&self.node) => {
+                    info!(
+                        topic = &*topic.name,
+                        partition = key.partition,
+                        "a rebuilt replica is in sync; deleting its damaged copy"
+                    );
+                    repaired += 1;
+                    self.logs.discard(&copy).await
+                }
+                Some((_, it)) if self.is_disk_full() && it.isr.len() >= 2 => {
+                    warn!(copy = %copy.display(), "deleting a damaged copy to make room for the rebuilt replica");
+                    self.logs.discard(&copy).await
+                }
+                Some(_) => continue,
+            };
+            if let Err(error) = released
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                warn!(%error, copy = %copy.display(), "a damaged copy stays until the next start");
+            }
+            self.copies.borrow_mut().remove(&key);
+        }
+        repaired
+    }
+}
+
+async fn verify<D: Disk>(
+    replica: &Partition<D>,
+    offset: Offset,
+    pace: &impl AsyncFn(u64),
+) -> Option<Offset> {
+    let epoch = replica.leader_epoch();
+    if replica.is_sole_replica() || epoch.0 < 0 {
+        return None;
+    }
+    replica.log().verify_segment(offset, epoch, pace).await
+}

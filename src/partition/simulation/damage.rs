@@ -1,0 +1,110 @@
+//! The faults that a node repairs by itself. Each does nothing if its file does not exist yet.
+
+use std::path::Path;
+
+use futures_lite::future::block_on;
+
+use super::broker::DATA_DIR;
+use super::world::World;
+use crate::base::NodeId;
+use crate::cluster::store::{MetadataFile, MetadataFiles};
+use crate::io::disk::Disk;
+use crate::storage::log_manager::PartitionKey;
+use crate::storage::names::{FileKind, file_name};
+use crate::storage::partition_files::PARTITION_METADATA;
+
+const BATCH_CRC_POSITION: usize = 17;
+
+impl World {
+    /// Overwrites the CRC of a committed batch in a rolled segment, while the node runs.
+    pub fn damage_segment(&self, node: NodeId, key: PartitionKey) {
+        let Some(replica) = self.broker(node).and_then(|it| it.replica(key)) else {
+            return;
+        };
+        let end = replica
+            .high_watermark()
+            .min(replica.last_checkpoint().segment_base);
+        if !self.plan.allows_unclean_election
+            && let Some(segment) = replica
+                .log()
+                .segments()
+                .iter()
+                .rfind(|it| !it.is_active && it.end <= end)
+        {
+            let path = self.dir(key).join(file_name(segment.base, FileKind::Log));
+            self.overwrite(node, &path, BATCH_CRC_POSITION, "damaged segment");
+            self.machine(node).damaged.set(Some(key));
+        }
+    }
+
+    pub fn has_damaged_segment(&self, node: NodeId, key: PartitionKey) -> bool {
+        self.machine(node).damaged.get() == Some(key)
+    }
+
+    /// Finds the damage that no read has met.
+    pub fn scrub_damaged(&self) {
+        for broker in self.plan.nodes().filter_map(|node| self.broker(node)) {
+            if self.machine(broker.node).damaged.get().is_some() {
+                self.block_on(broker.node, async move { broker.scrub().await });
+            }
+        }
+    }
+
+    pub fn damage_folder(&self, node: NodeId, key: PartitionKey) {
+        self.overwrite(
+            node,
+            &self.dir(key).join(PARTITION_METADATA),
+            0,
+            "damaged folder",
+        );
+    }
+
+    pub fn damage_commit_log(&self, node: NodeId) {
+        self.overwrite(
+            node,
+            &Path::new(DATA_DIR).join("core-000/commit-1.log"),
+            0,
+            "damaged commit log",
+        );
+    }
+
+    pub fn damage_metadata(&self, node: NodeId) {
+        let files = self.machine(node).metadata.borrow();
+        let mut file = files
+            .open(&Path::new(DATA_DIR).join("metadata/quorum.log"))
+            .unwrap();
+        file.write_all_at(b"damaged", 30).unwrap();
+        file.sync_data().unwrap();
+        self.trace.count(node, "damaged metadata");
+    }
+
+    /// Down to the reserve: appends are refused, and other writes go on.
+    pub fn fill_disk(&self, node: NodeId, is_full: bool) {
+        self.machine(node)
+            .disk
+            .borrow()
+            .report_free_bytes(if is_full { 0 } else { u64::MAX });
+    }
+
+    pub fn has_damaged_copy(&self, node: NodeId) -> bool {
+        let names = block_on(
+            self.machine(node)
+                .disk
+                .borrow()
+                .list_dir(Path::new(DATA_DIR)),
+        );
+        names.unwrap().iter().any(|name| name.ends_with("-damaged"))
+    }
+
+    fn overwrite(&self, node: NodeId, path: &Path, position: usize, event: &'static str) {
+        if self
+            .machine(node)
+            .disk
+            .borrow()
+            .damage(path, position, b"junk")
+            .is_ok()
+        {
+            self.trace.count(node, event);
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Finds damage in an open log. A failed read only makes a segment suspect, because reads also fail when files are
+//! replaced or descriptors run out. A scan of the segment decides.
+
+use std::io;
+
+use super::scan::{Found, Scanner};
+use super::segment::Segment;
+use super::{Condition, Log, LogInner};
+use crate::base::{LeaderEpoch, Offset};
+use crate::io::disk::Disk;
+use crate::io::local::Gate;
+use crate::storage::error::is_unreadable;
+use crate::storage::{DerivedState, ReadError};
+
+/// A scan pauses after so many bytes, and a smaller segment counts as this large.
+const STEP_BYTES: u64 = 128 << 10;
+
+/// Kept in memory only.
+#[derive(Default)]
+pub(super) struct Integrity {
+    suspect: Option<Offset>,
+    /// The base of the last damaged segment.
+    damaged: Option<Offset>,
+    is_broken: bool,
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// Asks for a scan of the segment with this offset.
+    pub(crate) fn suspect(&self, offset: Offset) {
+        self.inner.suspect(offset);
+    }
+
+    pub(crate) fn take_suspect(&self) -> Option<Offset> {
+        self.inner.state.borrow_mut().integrity.suspect.take()
+    }
+
+    /// Whether a scan has found damage in a segment that the log still has.
+    pub(crate) fn is_damaged(&self) -> bool {
+        let state = self.inner.state.borrow();
+        state
+            .integrity
+            .damaged
+            .is_some_and(|base| base >= state.segments[0].base)
+    }
+
+    /// Whether the log is closed because it could not be recovered after a truncation.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.inner.state.borrow().integrity.is_broken
+    }
+
+    /// Scans the segment with this offset, and returns the base of the next one unless the log is damaged or closed. No
+    /// batch has an epoch above `epoch_max` at the time of the call. `pace` is awaited with the bytes that were read.
+    pub(crate) async fn verify_segment(
+        &self,
+        offset: Offset,
+        epoch_max: LeaderEpoch,
+        pace: &impl AsyncFn(u64),
+    ) -> Option<Offset> {
+        let inner = &self.inner;
+        let (segment, next) = {
+            let state = inner.state.borrow();
+            if state.is_closed() || self.is_damaged() {
+                return None;
+            }
+            let next = state
+                .segments
+                .partition_point(|it| it.base <= offset)
+                .max(1);
+            (
+                state.segments[next - 1].clone(),
+                state.segments.get(next).map(|it| it.base),
+            )
+        };
+        match inner.scan(&segment, epoch_max, pace).await {
+            Ok(()) => {}
+            Err(_) if inner.has_given_up(&segment) => {}
+            Err(ReadError::Io { file, source })
+                if source.kind() != io::ErrorKind::NotFound && !is_unreadable(&source) =>
+            {
+                tracing::warn!(file = %file.display(), error = %source, "cannot verify a segment");
+            }
+            Err(error) => {
+                tracing::error!(%error, "a replica is damaged; it serves what it can until another in-sync replica leads, and is then rebuilt");
+                inner.state.borrow_mut().integrity.damaged = Some(segment.base);
+            }
+        }
+        next
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    pub(super) fn suspect(&self, offset: Offset) {
+        self.state.borrow_mut().integrity.suspect = Some(offset);
+    }
+
+    /// The error for a bad batch. Its segment becomes suspect.
+    pub(super) fn corrupt(
+        &self,
+        segment: &Segment<D::File>,
+        position: u64,
+        reason: impl ToString,
+    ) -> ReadError {
+        self.suspect(segment.base);
+        ReadError::Corrupt {
+            file: self.segment_path(segment),
+            position,
+            reason: reason.to_string(),
+        }
+    }
+
+    /// For a flushed log whose files no longer match its state.
+    pub(super) fn mark_broken(&self, error: &io::Error) {
+        tracing::error!(dir = %self.dir.display(), %error, "a replica cannot be recovered after its truncation; it is offline until it is rebuilt");
+        {
+            let mut state = self.state.borrow_mut();
+            state.condition = Condition::Closed;
+            state.integrity.is_broken = true;
+        }
+        self.durable_waiters.wake_all();
+        self.progress_waiters.wake_all();
+    }
+
+    fn has_given_up(&self, segment: &Segment<D::File>) -> bool {
+        segment.is_doomed.get() || self.state.borrow().is_closed()
+    }
+
+    /// The CRC covers neither a batch's base offset nor its epoch.
+    async fn scan(
+        &self,
+        segment: &Segment<D::File>,
+        epoch_max: LeaderEpoch,
+        pace: &impl AsyncFn(u64),
+    ) -> Result<(), ReadError> {
+        let (size_bytes, end) = (segment.written_bytes.get(), self.written_end(segment));
+        if !segment.exists.get() || end <= segment.base {
+            return Ok(());
+        }
+        let gaps_below = self.state.borrow().compaction.gaps_below;
+        let follows =
+            |next: Offset, base: Offset| base == next || (next..=gaps_below).contains(&base);
+        let open = self.open_for_reading(segment).await?;
+        let gate = self
+            .core
+            .commit_log()
+            .map_or_else(Gate::opened, |log| log.between_groups());
+        let mut scanner = Scanner::walk(&open.file, size_bytes).through(gate);
+        let (mut position, mut paced, mut next, mut epoch) =
+            (0, 0, segment.base, LeaderEpoch::UNKNOWN);
+        while !self.has_given_up(segment) {
+            let batch = match self.looked_at(segment, scanner.batch_at(position, None).await)? {
+                Found::Batch(batch) if follows(next, batch.base_offset()) => batch,
+                Found::End if follows(next, end) => break,
+                Found::Bad(fault) => return Err(self.corrupt(segment, position, fault)),
+                _ => {
+                    return Err(self.corrupt(
+                        segment,
+                        position,
+                        format!("offset {next} is missing"),
+                    ));
+                }
+            };
+            if batch.records_count() > 0 {
+                if !(epoch..=epoch_max).contains(&batch.leader_epoch()) {
+                    return Err(self.corrupt(
+                        segment,
+                        position,
+                        "the leader epoch is out of order",
+                    ));
+                }
+                epoch = batch.leader_epoch();
+            }
+            next = batch.last_offset().next();
+            position += batch.len() as u64;
+            if position - paced >= STEP_BYTES {
+                pace(position - paced).await;
+                paced = position;
+            }
+        }
+        pace(STEP_BYTES).await;
+        Ok(())
+    }
+}

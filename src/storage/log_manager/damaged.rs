@@ -1,0 +1,112 @@
+//! The folders of damaged replicas, which are kept as `TOPIC.TOPIC_ID.PARTITION-damaged` while they are rebuilt.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use uuid::Uuid;
+
+use super::{LogManager, ManagedLog, Offline, PartitionKey, Slot};
+use crate::base::TopicId;
+use crate::io::disk::Disk;
+use crate::storage::names::folder_aside;
+use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+
+const SUFFIX: &str = "-damaged";
+
+/// The partition of which a folder with this name is the damaged copy.
+pub(crate) fn key_of_copy(name: &str) -> Option<PartitionKey> {
+    let mut parts = name.strip_suffix(SUFFIX)?.rsplit('.');
+    let partition = parts.next()?.parse().ok()?;
+    let topic_id = TopicId(Uuid::try_parse(parts.next()?).ok()?);
+    Some(PartitionKey {
+        topic_id,
+        partition,
+    })
+}
+
+impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
+    /// Takes a log offline and frees its folder's name, so that the next [`prepare_assigned`](Self::prepare_assigned)
+    /// creates an empty one. Nobody may append to it. Returns the path of the damaged copy.
+    pub async fn set_aside(&self, key: PartitionKey, topic: &str) -> io::Result<PathBuf> {
+        let folder = format!("{topic}-{}", key.partition);
+        let (disk, dir) = (&self.storage.disk, self.setup.data_dir.join(&folder));
+        let slot = self.get(key).ok_or(io::ErrorKind::NotFound)?;
+        self.remember_unassigned(key, &slot);
+        if let Slot::Online(owner) = slot {
+            let offline = Offline {
+                folder,
+                reason: "it is being rebuilt".to_owned(),
+                checkpoint: Some(owner.log().last_checkpoint()),
+            };
+            self.slots
+                .borrow_mut()
+                .insert(key, Slot::Offline(Rc::new(offline)));
+            // A checkpoint in progress may still write into the folder.
+            drop(self.checkpoints.writing.acquire(1).await);
+            owner.log().abandon().await;
+        }
+        let copy = dir.with_file_name(folder_aside(
+            topic,
+            key.topic_id.0,
+            &format!(".{}{SUFFIX}", key.partition),
+        ));
+        let metadata = disk
+            .read_file(&dir.join(PARTITION_METADATA))
+            .await
+            .unwrap_or_default();
+        let freed = if decode_partition_metadata(&String::from_utf8_lossy(&metadata))
+            .is_ok_and(|id| id != key.topic_id)
+        {
+            self.keep_as_stray(&dir).await
+        } else if disk.list_dir(&copy).await.is_ok() {
+            // That one was complete, and this one has not caught up since.
+            self.discard(&dir).await
+        } else {
+            self.rename(&dir, &copy).await
+        };
+        match freed {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(copy),
+        }
+    }
+
+    /// The damaged copies of the partitions that this core opens at startup.
+    pub async fn damaged_copies(&self) -> io::Result<Vec<(PartitionKey, PathBuf)>> {
+        let setup = &self.setup;
+        let names = self.storage.disk.list_dir(&setup.data_dir).await?;
+        let copies = names
+            .iter()
+            .filter_map(|name| Some((key_of_copy(name)?, setup.data_dir.join(name))));
+        Ok(copies
+            .filter(|(key, _)| {
+                (setup.placement)(key.topic_id, key.partition, setup.shard_count) == setup.shard
+            })
+            .collect())
+    }
+
+    /// Removes a folder. After a crash it is whole, or the next start removes the rest.
+    pub async fn discard(&self, dir: &Path) -> io::Result<()> {
+        let marked = self.rename_aside(dir, "-delete").await?;
+        self.storage.disk.remove_dir_all(&marked).await
+    }
+
+    /// Leaves a folder to the operator.
+    pub async fn keep_as_stray(&self, dir: &Path) -> io::Result<()> {
+        let stray = self.rename_aside(dir, "-stray").await?;
+        tracing::warn!(dir = %stray.display(), "a folder may hold records that no replica has; remove it when it is not needed");
+        Ok(())
+    }
+
+    async fn rename_aside(&self, dir: &Path, suffix: &str) -> io::Result<PathBuf> {
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        let aside = dir.with_file_name(folder_aside(&name, Uuid::new_v4(), suffix));
+        self.rename(dir, &aside).await?;
+        Ok(aside)
+    }
+
+    async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.storage.disk.rename(from, to).await?;
+        self.storage.disk.sync_dir(&self.setup.data_dir).await
+    }
+}

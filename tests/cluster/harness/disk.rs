@@ -1,0 +1,72 @@
+//! Damages a node's files and fills its disk.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use rustix::fs::{FallocateFlags, fallocate};
+
+use super::node::Node;
+use crate::power::filesystem::{Kind, Mounted};
+
+/// Within the records of a segment's first batch.
+pub const FIRST_RECORD: u64 = 64;
+
+/// Inverts a byte. Doing it again undoes it.
+pub fn flip(path: &Path, position: u64) {
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, position).unwrap();
+    file.write_all_at(&[!byte[0]], position).unwrap();
+    file.sync_all().unwrap();
+}
+
+impl Node {
+    /// Gives a node that has not run yet a file system of its own.
+    pub fn mount_disk(&mut self, size_bytes: u64) {
+        let image = self.data_dir.with_extension("ext4");
+        File::create(&image).unwrap().set_len(size_bytes).unwrap();
+        let disk = self.disk.insert(Mounted::new(&image, Kind::Fresh, false));
+        self.data_dir = disk.path().join("data");
+        self.set("log.dirs", &self.data_dir.display().to_string());
+    }
+
+    pub fn has_own_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
+    /// Leaves less than the broker's reserve.
+    pub fn fill_disk(&self) {
+        let disk = self.disk.as_ref().expect("a disk of its own");
+        let ballast = File::create(disk.path().join("ballast")).unwrap();
+        fallocate(
+            ballast,
+            FallocateFlags::empty(),
+            0,
+            disk.free_bytes() - (16 << 20),
+        )
+        .unwrap();
+    }
+
+    pub fn free_disk(&self) {
+        fs::remove_file(self.data_dir.with_file_name("ballast")).unwrap();
+    }
+
+    /// In the file that is written first.
+    pub fn damage_commit_log(&self, position: u64) {
+        flip(&self.data_dir.join("core-000/commit-1.log"), position);
+    }
+
+    pub fn damage_metadata(&self) {
+        flip(&self.data_dir.join("metadata/quorum.log"), 40);
+    }
+
+    /// The names of the folders that were put aside.
+    pub fn folders_aside(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.data_dir).unwrap();
+        let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
+        names
+            .filter(|name| name.ends_with("-damaged") || name.ends_with("-stray"))
+            .collect()
+    }
+}
