@@ -26,6 +26,9 @@ use crate::storage::log_manager::PartitionKey;
 
 /// Registration requests that may wait. Further ones are dropped, and their senders repeat them.
 const PENDING_REGISTRATIONS_MAX: usize = 256;
+/// After a scan that changed nothing, news from heartbeats waits a millisecond for so many partitions. Otherwise a new
+/// controller would scan once for each broker's first heartbeat. Fencing never waits.
+const PARTITIONS_PER_PAUSE_MS: usize = 500;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ControllerSettings {
@@ -50,6 +53,9 @@ pub(crate) struct Controller {
     deadlines: Deadlines,
     /// The image in which no partition needed a failover, and until when that holds without news.
     settled: Option<(MetadataImage, Duration)>,
+    next_scan_at: Duration,
+    #[cfg(test)]
+    pub scans: usize,
     rebalanced_at: Duration,
 }
 
@@ -86,6 +92,9 @@ impl Controller {
             isr_changes: BTreeMap::new(),
             deadlines: Deadlines::new(),
             settled: None,
+            next_scan_at: Duration::ZERO,
+            #[cfg(test)]
+            scans: 0,
             rebalanced_at: Duration::ZERO,
         }
     }
@@ -215,7 +224,7 @@ impl Controller {
         let image = if entries.is_empty() {
             image
         } else {
-            self.settled = None;
+            (self.settled, self.next_scan_at) = (None, self.clock);
             with_brokers = image
                 .with_entries(&entries)
                 .inspect_err(
@@ -224,22 +233,9 @@ impl Controller {
                 .ok()?;
             &with_brokers
         };
-        let needs_failover = self.settled.as_ref().is_none_or(|(settled, until)| {
-            !self.is_single_node() && (settled.version() != image.version() || self.clock >= *until)
-        });
+        let needs_failover = self.is_scan_due(image);
         if needs_failover {
-            let settled = self.settled.as_ref().filter(|(settled, until)| {
-                self.clock < *until && image.has_same_brokers_and_defaults(settled)
-            });
-            changes.partitions = Failover {
-                image,
-                settled: settled.map(|(image, _)| image),
-                sessions: &self.sessions,
-                restarts: &restarts,
-                deadlines: &mut self.deadlines,
-                now: self.clock,
-            }
-            .decide();
+            changes.partitions = self.scan(image, &restarts);
         }
         self.isr_changes
             .retain(|_, change| isr::is_current(image, change));
@@ -264,9 +260,44 @@ impl Controller {
                 .copied()
                 .filter(|it| *it > self.clock)
                 .min();
+            if self.settled.is_none() && !self.is_single_node() {
+                self.next_scan_at = self.clock
+                    + Duration::from_millis(
+                        (image.partition_count() / PARTITIONS_PER_PAUSE_MS) as u64,
+                    );
+            }
             self.settled = Some((image.clone(), next.unwrap_or(Duration::MAX)));
         }
         self.rebalance(image)
+    }
+
+    fn is_scan_due(&self, image: &MetadataImage) -> bool {
+        match &self.settled {
+            None => self.clock >= self.next_scan_at,
+            Some((settled, until)) => {
+                !self.is_single_node()
+                    && (settled.version() != image.version() || self.clock >= *until)
+            }
+        }
+    }
+
+    fn scan(&mut self, image: &MetadataImage, restarts: &BTreeMap<NodeId, Restart>) -> Drafts {
+        #[cfg(test)]
+        {
+            self.scans += 1;
+        }
+        let settled = self.settled.as_ref().filter(|(settled, until)| {
+            self.clock < *until && image.has_same_brokers_and_defaults(settled)
+        });
+        Failover {
+            image,
+            settled: settled.map(|(image, _)| image),
+            sessions: &self.sessions,
+            restarts,
+            deadlines: &mut self.deadlines,
+            now: self.clock,
+        }
+        .decide()
     }
 
     fn is_single_node(&self) -> bool {

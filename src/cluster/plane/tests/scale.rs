@@ -50,6 +50,16 @@ impl Network {
         self.quorum(OBSERVER).leader.unwrap().0
     }
 
+    fn scans(&self) -> usize {
+        self.nodes[&self.controller()]
+            .plane
+            .controller
+            .as_ref()
+            .unwrap()
+            .state
+            .scans
+    }
+
     fn start_all(&mut self, ids: impl IntoIterator<Item = i32>) {
         ids.into_iter().for_each(|id| self.start(id));
         self.within_ms(WAIT_MS_MAX, |it| {
@@ -144,6 +154,9 @@ fn a_large_cluster_fails_over() {
             it.fail_over(&[id])
         });
         assert!(work.largest_message_bytes < 1000 + 120 * replicas);
+        let scans = network.scans();
+        network.measure("the next second", |it| it.pass_ms(1000));
+        assert!(network.scans() - scans < 6, "heartbeats share their scans");
         network.measure("it rejoins its ISRs", |it| it.rejoin(id));
     }
     let snapshot = network.measure("an empty node joins", |it| it.start_all([nodes + 1]));
