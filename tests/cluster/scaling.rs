@@ -1,5 +1,6 @@
 //! The commands that move replicas, on an idle cluster. `faults::scaling` runs them under load.
 
+use kafka_protocol::ResponseError::NotLeaderOrFollower;
 use serde_json::{Value, json};
 
 use crate::harness::background::Background;
@@ -7,6 +8,7 @@ use crate::harness::node::ADMIN_PORT;
 use crate::harness::requests::NO_LEADER;
 use crate::harness::{Cluster, wait_equal};
 use crate::support::batch::Batch;
+use crate::support::calls::{self, FETCH_BY_NAME};
 
 #[track_caller]
 fn assert_refused(cluster: &Cluster, line: &str, reason: &str) {
@@ -102,6 +104,15 @@ fn running_moves_are_shown_cancelled_and_watched() {
         json!([1, 2, 3]),
         "{status}"
     );
+    // A follower outside the ISR serves no consumers.
+    let request = calls::fetch_request("t", 0, 0).with_rack_id(calls::text("any"));
+    for node in [2, 3] {
+        let response = cluster[node].wire().call(FETCH_BY_NAME, &request);
+        assert_eq!(
+            response.responses[0].partitions[0].error_code,
+            NotLeaderOrFollower.code()
+        );
+    }
     cluster.run("cluster reassignments --cancel");
     assert_eq!(cancelled.exit_code(), Some(1));
     assert_eq!(counts(&cluster), [(1, 1), (0, 0), (0, 0)]);

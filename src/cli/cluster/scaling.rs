@@ -74,9 +74,14 @@ pub(super) fn decommission(
     })?;
     if !moves.dry_run {
         let steps = &mut report.next_steps;
-        steps.push(format!(
-            "if node {id} is a voter: ringmain cluster remove-voter {id}"
-        ));
+        let voters = cluster
+            .with_failover(|it| it.home().describe_quorum())?
+            .voters;
+        steps.extend(
+            voters
+                .contains(&id)
+                .then(|| format!("ringmain cluster remove-voter {id}")),
+        );
         steps.extend(is_up.then(|| format!("stop node {id}")));
         steps.push(format!("ringmain cluster unregister {id}"));
     }

@@ -59,8 +59,13 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
         }
         if !bar.is_hidden() {
             let moves = progress(&brokers, awaited);
+            let is_first = bar.length() == Some(0);
             bar.set_length(moves.iter().map(|it| it.copy_bytes).sum());
             bar.set_position(moves.iter().filter_map(|it| it.copied_bytes).sum());
+            if is_first {
+                // What was copied earlier must not count towards the rate.
+                bar.reset_eta();
+            }
             bar.set_message(counted(running.len() as u64, "partition"));
         }
         // A large cluster is asked less often.

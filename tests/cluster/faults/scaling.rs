@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::workload::{COMPACTED, EVENTS};
 use super::{check_end_state, start_clients, wait_for_progress};
 use crate::harness::background::Background;
-use crate::harness::{Cluster, wait_equal, wait_until};
+use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
 use crate::support::batch::Batch;
 
 /// Large enough that throttled moves last, and that the clients' records do not upset the balance.
@@ -47,6 +47,14 @@ fn replicas(cluster: &Cluster) -> Vec<Vec<i32>> {
         .collect()
 }
 
+/// Changes of membership are refused while a voter lags, or a stopped node is not fenced yet.
+fn run_when_allowed(cluster: &Cluster, line: &str) {
+    wait_for(line, || {
+        let output = cluster.command(line).output().unwrap();
+        output.status.success().then_some(()).ok_or(output)
+    });
+}
+
 fn grow_to_three(cluster: &mut Cluster) {
     cluster[1].stop();
     let voters = cluster.voters(3);
@@ -68,6 +76,9 @@ fn grow_to_five(cluster: &mut Cluster) {
         cluster.add_node(3).set("process.roles", "broker");
     }
     cluster.revive();
+    for id in [4, 5] {
+        run_when_allowed(cluster, &format!("cluster add-voter {id}"));
+    }
     let killed = Background::start(cluster, 1, "cluster rebalance --throttle 1KB");
     cluster.wait_moving();
     drop(killed);
@@ -108,16 +119,12 @@ fn shrink_to_three(cluster: &mut Cluster) {
     cluster[5].kill();
     cluster.run("cluster decommission 5");
     cluster.run("cluster decommission 4");
+    for id in [5, 4] {
+        run_when_allowed(cluster, &format!("cluster remove-voter {id}"));
+    }
     cluster[4].stop();
     for id in [5, 4] {
-        wait_until("the node to be fenced", || {
-            cluster[1]
-                .metadata()
-                .brokers
-                .iter()
-                .all(|it| it.node_id != id)
-        });
-        cluster.run(&format!("cluster unregister {id}"));
+        run_when_allowed(cluster, &format!("cluster unregister {id}"));
         cluster.nodes.pop();
     }
     assert_eq!(
