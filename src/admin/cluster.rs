@@ -135,13 +135,15 @@ impl ClusterStatus {
             }
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let name = || format!("{}-{index}", topic.name);
-                if image.reassignment(topic.key(index)).is_some() {
+                let reassignment = image.reassignment(topic.key(index));
+                let replicas = reassignment.map_or(&partition.replicas, |it| &it.original);
+                if reassignment.is_some() {
                     self.reassigning_partitions.push(name());
                 }
                 let own = usize::from(partition.leader == node);
                 if partition.leader == NO_LEADER {
                     self.leaderless_partitions.push(name());
-                } else if partition.isr.len() < partition.replicas.len() {
+                } else if partition.isr.len() < replicas.len() {
                     self.under_replicated_partitions.push(name());
                     self.own.under_replicated += own;
                     if partition.isr.len() < image.min_in_sync(topic.key(index)) {

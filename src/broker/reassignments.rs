@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
-use tracing::{debug, info};
+use tracing::info;
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
@@ -22,18 +22,22 @@ use crate::base::NodeId;
 use crate::cluster::controller::reassign::{self, ReassignError, ReassignErrors, Reassignments};
 use crate::cluster::{ControllerError, ControllerErrorKind, MetadataImage};
 
-/// Without a quorum the image stays as it is, so that `kafka-topics.sh --describe` still works.
-async fn catch_up(broker: &Broker) {
-    if let Err(error) = broker.control.reassign(Reassignments::default()).await {
-        debug!(%error, "cannot confirm that the metadata is current");
-    }
+/// Resolves when this node has all metadata that was committed before.
+async fn catch_up(broker: &Broker) -> Result<(), ControllerError> {
+    broker
+        .control
+        .reassign(Reassignments::default())
+        .await
+        .map(drop)
 }
 
 pub(super) async fn alter(
     broker: &Broker,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    catch_up(broker).await;
+    if let Err(error) = catch_up(broker).await {
+        return alter_response(&broker.image(), request, Err(error));
+    }
     let image = broker.image();
     let result = broker.control.reassign(wanted(&image, &request)).await;
     alter_response(&image, request, result)
@@ -120,8 +124,15 @@ pub(super) async fn list(
     broker: &Broker,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    // A reassignment that another node has just started would otherwise seem complete.
-    catch_up(broker).await;
+    // A reassignment that another node has just started would otherwise seem complete. Named partitions are answered
+    // without a quorum too, so that `kafka-topics.sh --describe` still works then.
+    if let Err(error) = catch_up(broker).await
+        && request.topics.is_none()
+    {
+        return ListPartitionReassignmentsResponse::default()
+            .with_error_code(controller_code(&error).code())
+            .with_error_message(Some(text(&error.message)));
+    }
     let image = broker.image();
     let wanted: Option<BTreeSet<_>> = request.topics.map(|topics| {
         let keys = topics.iter().flat_map(|topic| {

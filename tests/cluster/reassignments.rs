@@ -32,6 +32,12 @@ fn a_replica_that_leaves_and_returns_survives_a_crash() {
     cluster.end_all(libc::SIGKILL);
     cluster.revive();
     assert_eq!(cluster.read("t"), written);
+
+    // The checkpoint of its startup still lists the replica.
+    move_to(&cluster, &[3]);
+    cluster[1].kill();
+    cluster.run(&format!("log verify {}", cluster[1].data_dir.display()));
+    cluster.revive();
     for node in &cluster.nodes {
         assert!(!node.log().contains("put aside"), "{}", node.log());
     }

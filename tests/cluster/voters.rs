@@ -178,6 +178,19 @@ fn the_id_of_a_removed_voter_is_used_again_at_another_address() {
         log.contains("duplicate node id") || log.contains("was unregistered"),
         "{log}"
     );
+
+    // The others still list node 3 at its former address, which another node takes.
+    cluster[4].kill();
+    cluster[4].wipe();
+    cluster[4].start();
+    let voters = cluster.voters(2);
+    cluster[3].wipe();
+    cluster[3].set("node.id", "5");
+    cluster[3].set("controller.quorum.voters", &voters);
+    cluster[3].start();
+    cluster[2].stop();
+    cluster[2].start();
+
     cluster[1].kill();
     cluster.run("topic create t --replicas 2");
 }

@@ -168,10 +168,18 @@ impl Verification {
             let promise = promise.unwrap_or_else(|| Promise::none(promises.are_whole));
             self.partition(&folder, Some(promise))?;
         }
+        let node = read_identity(dir).ok().flatten().map(|it| it.node_id);
         // Whoever is left has no folder.
         for ((topic_id, index), promise) in promises.of {
             let topic = image.as_ref().and_then(|image| image.topic_by_id(topic_id));
             let Some(topic) = topic else { continue };
+            if topic
+                .partition(index)
+                .zip(node)
+                .is_some_and(|(it, node)| !it.replicas.contains(&node))
+            {
+                continue;
+            }
             let folder = dir.join(format!("{}-{index}", topic.name));
             if let Some(lost) = promise.lost_without_segments() {
                 let what =

@@ -40,7 +40,10 @@ fn add_replicas(
     wanted: usize,
     drafts: &mut Drafts,
 ) -> usize {
-    let wanted = wanted.min(image.uncordoned_broker_count());
+    let available = image
+        .brokers()
+        .filter(|it| image.is_active(it.id) && !image.is_cordoned(it.id));
+    let wanted = wanted.min(available.count());
     let (mut placer, mut largest) = (None, 0);
     for (key, partition) in topic.keys().zip(&topic.partitions) {
         if partition.replicas.len() >= wanted
@@ -49,12 +52,11 @@ fn add_replicas(
         {
             continue;
         }
-        let target = placer
+        let mut target = placer
             .get_or_insert_with(|| Placer::new(image))
             .extend(&partition.replicas, wanted);
-        if target.len() > partition.replicas.len()
-            && target.iter().all(|node| image.is_active(*node))
-        {
+        target.retain(|node| partition.replicas.contains(node) || image.is_active(*node));
+        if target.len() > partition.replicas.len() {
             largest = largest.max(target.len());
             let mut draft = PartitionDraft::new(image, key, topic, partition);
             draft.reassign(target);

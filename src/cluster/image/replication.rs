@@ -69,7 +69,11 @@ impl OutOfSync {
 
     /// Whether a reassignment adds this replica, which has not been in sync yet.
     pub fn is_new(&self, node: NodeId) -> bool {
-        self.emptied.contains(&node) && self.reassignment.as_ref().is_some_and(|it| it.adds(node))
+        self.emptied.contains(&node)
+            && self
+                .reassignment
+                .as_ref()
+                .is_some_and(|it| !it.original.contains(&node))
     }
 
     /// Whether the node may empty this replica. A new leader epoch begins with this state, and the replica reports no

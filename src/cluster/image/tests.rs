@@ -232,3 +232,21 @@ fn stored_entries_of_the_controller_keep_their_meaning() {
     assert_eq!(image.eligible_leaders(key), [NodeId(1)]);
     assert_eq!(image.registration(NodeId(1)).unwrap().epoch.0, 7);
 }
+
+#[test]
+fn a_stored_reassignment_and_unregistration_keep_their_meaning() {
+    let stored = r#"[
+        {"record":{"broker-registered":{"id":3,"host":"h","port":1,"rack":null,"fenced":true}}},
+        {"broker-unregistered":3},
+        {"record":{"topic-created":{"id":"AAECAwQFBgcICQoLDA0ODw","name":"t",
+            "partitions":[[1,[1],[1],0,0]],"overrides":{}}}},
+        {"partitions-changed":{"id":"AAECAwQFBgcICQoLDA0ODw","changes":[[0,[1,[2,1],[1],0,1],
+            {"eligible":[],"crashed":[],"offline":[],"emptied":[2],"reassignment":{"original":[1],"target":[2]}}]]}}]"#;
+    let entries: Vec<MetadataEntry> = serde_json::from_str(stored).unwrap();
+    let image = MetadataImage::empty("cluster")
+        .with_entries(&entries)
+        .unwrap();
+    assert_eq!(image.brokers().len(), 0);
+    let key = image.topic("t").unwrap().key(0);
+    assert!(image.reassignment(key).unwrap().adds(NodeId(2)));
+}

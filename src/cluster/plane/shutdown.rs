@@ -7,6 +7,7 @@ use tracing::{info, warn};
 
 use super::{Action, ControlPlane};
 use crate::cluster::control::stopping;
+use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
 
 /// After this long the node stops anyway, and its partitions fail over as after a crash.
@@ -97,6 +98,19 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.broker.as_ref().is_some_and(|it| {
             it.lifecycle.is_active_in(self.image())
                 || it.lifecycle.is_active_in(it.publisher.published())
+                || self.is_handing_over_in(it.publisher.published())
         })
+    }
+
+    /// A large handover takes several entries.
+    fn is_handing_over_in(&self, image: &MetadataImage) -> bool {
+        let node = self.settings.node;
+        image
+            .registration(node)
+            .is_some_and(|it| it.is_shutting_down && it.incarnation == self.settings.incarnation)
+            && image
+                .topics()
+                .flat_map(|it| &it.partitions)
+                .any(|it| it.isr.contains(&node))
     }
 }

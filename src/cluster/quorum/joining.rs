@@ -181,14 +181,10 @@ impl<F: MetadataFiles> Quorum<F> {
                     peer.address
                 ));
             }
-            // A mistake in this node's list must not cut off a member.
-            if self
-                .image()
-                .registration(node)
-                .is_some_and(|it| it.controller.as_ref() == Some(address))
-            {
-                return None;
-            }
+        }
+        // A mistake in this node's list must not cut off a broker.
+        if self.is_registered_at(node, address) {
+            return None;
         }
         // The id of a node that has left may be used again at another address, whatever an old list says.
         let is_free = self.is_formed()
@@ -206,6 +202,12 @@ impl<F: MetadataFiles> Quorum<F> {
         ))
     }
 
+    fn is_registered_at(&self, node: NodeId, address: &Endpoint) -> bool {
+        self.image()
+            .registration(node)
+            .is_some_and(|it| it.controller.as_ref() == Some(address))
+    }
+
     /// The first voters need equal lists. Later, a list may be older or newer, but must give no voter a wrong address.
     fn accepts_list(&self, listed: &[(NodeId, Endpoint)]) -> bool {
         if !self.is_formed() {
@@ -215,6 +217,7 @@ impl<F: MetadataFiles> Quorum<F> {
         listed.iter().all(|it| {
             voters.contains(it)
                 || self.settings.cluster.voters.contains(it)
+                || self.is_registered_at(it.0, &it.1)
                 || voters.iter().all(|(node, _)| *node != it.0)
         })
     }
@@ -227,9 +230,7 @@ impl<F: MetadataFiles> Quorum<F> {
         levels: VersionRange,
     ) -> Result<(), QuorumError> {
         let node = self.settings.node;
-        let mut reason = self.objection_to(from).or_else(|| {
-(asked != node).then(|| format!("controller.quorum.voters of node {} lists the address of node {node} for node {asked}; correct it", from.node))
-});
+        let mut reason = self.objection_to(from);
         // A follower's level may be out of date.
         if self.is_leader() {
             reason =
@@ -239,6 +240,12 @@ impl<F: MetadataFiles> Quorum<F> {
         let is_member = reason.is_none()
             && self.is_formed()
             && self.state().membership.nodes.contains_key(&from.id);
+        if reason.is_none() && asked != node {
+            reason = Some(format!(
+                "controller.quorum.voters of node {} lists the address of node {node} for node {asked}; correct it",
+                from.node
+            ));
+        }
         if reason.is_none() && !self.accepts_list(voters) {
             reason = Some(format!(
                 "controller.quorum.voters disagree: node {} has {}, but node {node} has {}; use the same list on all nodes",

@@ -133,6 +133,8 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     /// On the leader, for this term.
     contacts: BTreeMap<RaftId, requests::Contact>,
     voter_change: Option<voters::VoterChange>,
+    /// The id of the last call for one that was refused, with the reason.
+    refused_voter_change: Option<(u64, String)>,
     /// The membership has not changed after this index.
     membership_index: u64,
     responses: Vec<(u64, QuorumResponse)>,
@@ -175,6 +177,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             proposals: Default::default(),
             contacts: BTreeMap::new(),
             voter_change: None,
+            refused_voter_change: None,
             responses: Vec::new(),
             outbox: Vec::new(),
         };

@@ -35,6 +35,12 @@ impl<F: MetadataFiles> Quorum<F> {
         node: NodeId,
         is_voter: bool,
     ) {
+        // A repetition that crosses the refusal must not take effect.
+        if let Some((id, reason)) = self.refused_voter_change.clone()
+            && id == call.id
+        {
+            return self.respond(caller, id, Err(reason));
+        }
         self.voter_change.get_or_insert(VoterChange {
             caller,
             call,
@@ -65,7 +71,10 @@ impl<F: MetadataFiles> Quorum<F> {
             Err(_) if self.is_clustered() && self.now < deadline => {
                 self.voter_change = Some(change)
             }
-            Err(reason) => self.respond(change.caller, change.call.id, Err(reason)),
+            Err(reason) => {
+                self.refused_voter_change = Some((change.call.id, reason.clone()));
+                self.respond(change.caller, change.call.id, Err(reason));
+            }
             Ok(id) if change.is_voter => {
                 info!(%node, "adding a voter");
                 self.propose_change(&MembershipChange::EnterJoint {

@@ -136,6 +136,10 @@ impl<D: Disk> Partition<D> {
             .out_of_sync(key)
             .is_some_and(|it| it.offline.contains(&node))
             && !flaw!(ProgressBeforeRebuild);
+        if partition.replicas.len() == 1 {
+            // It gets no more ticks.
+            replication.flush_due = None;
+        }
         let leader = Some(partition.leader).filter(|leader| leader.0 >= 0);
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
         if is_new_epoch {

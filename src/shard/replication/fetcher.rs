@@ -212,7 +212,7 @@ impl Fetcher {
         let position = partition.position()?;
         let is_fetch = followed.fetching != Some(position.leader_epoch)
             && !self.retries.borrow().runs(&key)
-            && self.throttle.admits(key, &followed.waker);
+            && self.throttle.admits(key, &position, &followed.waker);
         if is_fetch {
             followed.fetching = Some(position.leader_epoch);
         }

@@ -130,7 +130,10 @@ impl Session<'_> {
             let fetches: Vec<Parked> = keys
                 .iter()
                 .filter_map(|key| self.parked.borrow().get(key).cloned())
-                .filter(|fetch| self.throttle.admits(fetch.key, &fetch.waker))
+                .filter(|fetch| {
+                    self.throttle
+                        .admits(fetch.key, &fetch.position, &fetch.waker)
+                })
                 .collect();
             let served = self.shard.fan_out(self.call, fetches.clone()).await.await;
             let (mut responses, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);

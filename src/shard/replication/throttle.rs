@@ -1,20 +1,23 @@
 //! Limits the bytes per second that a node sends and receives for replicas outside the ISR.
 //!
 //! All cores share one [`Quota`] for each direction. Each connection has a [`Throttle`], which lets one throttled fetch
-//! through at a time, the lowest partition first, so that reassignments complete one after another.
+//! through at a time, mostly of the same partition, so that reassignments complete one after another.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
-use crate::base::NodeId;
 use crate::base::time::monotonic_now;
+use crate::base::{NodeId, PartitionIndex, TopicId};
+use crate::cluster::TopicImage;
 use crate::io::executor;
 use crate::io::local::Notify;
+use crate::partition::replication::Position;
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 
@@ -24,6 +27,9 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Charged for a fetch until its size is known, so that the connections do not all start at once.
 const DEPOSIT_BYTES: f64 = 1_048_576.0;
+
+/// One grant in so many goes round the waiting partitions, so that a busy one cannot starve them.
+const ROUND_ROBIN_SHARE: u64 = 4;
 
 /// A process runs one node.
 pub(super) static LEADER: Quota = Quota::new(
@@ -90,11 +96,64 @@ impl Drop for Deposit {
     }
 }
 
+/// The fetches that wait. A replica that has fallen out of its ISR goes before those being added.
+#[derive(Default)]
+struct Queue {
+    wakers: BTreeMap<(bool, PartitionKey), Waker>,
+    cursor: Option<(bool, PartitionKey)>,
+    grants: u64,
+}
+
+impl Queue {
+    fn pop(&mut self) -> Option<(PartitionKey, Waker)> {
+        let mut next = *self.wakers.keys().next()?;
+        self.grants += 1;
+        if self.grants.is_multiple_of(ROUND_ROBIN_SHARE) {
+            let later = (
+                Bound::Excluded(self.cursor.unwrap_or(next)),
+                Bound::Unbounded,
+            );
+            next = self.wakers.range(later).next().map_or(next, |(it, _)| *it);
+            self.cursor = Some(next);
+        }
+        Some((next.1, self.wakers.remove(&next)?))
+    }
+}
+
+/// This node's part of a topic's list of throttled replicas.
+enum Listed {
+    All,
+    Partitions(BTreeSet<PartitionIndex>),
+}
+
+impl Listed {
+    /// `list` is `*`, or pairs of partition and broker such as `0:1,0:2`.
+    fn parse(list: &str, node: NodeId) -> Self {
+        if list.trim() == "*" {
+            return Self::All;
+        }
+        let pairs = list
+            .split(',')
+            .filter_map(|item| item.trim().split_once(':'));
+        let own = pairs.filter(|(_, broker)| broker.parse() == Ok(node.0));
+        Self::Partitions(own.filter_map(|(index, _)| index.parse().ok()).collect())
+    }
+
+    fn contains(&self, partition: PartitionIndex) -> bool {
+        match self {
+            Self::All => true,
+            Self::Partitions(listed) => listed.contains(&partition),
+        }
+    }
+}
+
 pub(super) struct Throttle {
     shard: Rc<Shard>,
     quota: &'static Quota,
     follower: NodeId,
-    waiting: RefCell<BTreeMap<PartitionKey, Waker>>,
+    waiting: RefCell<Queue>,
+    /// Parsed from the image of this version.
+    lists: RefCell<(i64, BTreeMap<TopicId, Listed>)>,
     granted: Cell<Option<PartitionKey>>,
     queued: Notify,
     answered: Notify,
@@ -107,6 +166,7 @@ impl Throttle {
             quota,
             follower,
             waiting: RefCell::default(),
+            lists: RefCell::default(),
             granted: Cell::new(None),
             queued: Notify::new(),
             answered: Notify::new(),
@@ -114,11 +174,18 @@ impl Throttle {
     }
 
     /// Whether the fetch may go ahead. If not, `waker` is woken when it should ask again.
-    pub fn admits(&self, key: PartitionKey, waker: &Waker) -> bool {
-        if self.granted.get() == Some(key) || !self.applies_to(key) {
+    pub fn admits(&self, key: PartitionKey, position: &Position, waker: &Waker) -> bool {
+        // Producers wait for a follower that is about to join the ISR.
+        let has_caught_up = position
+            .watermarks
+            .is_some_and(|it| position.end.offset >= it.high_watermark);
+        if has_caught_up || self.granted.get() == Some(key) || !self.applies_to(key) {
             return true;
         }
-        self.waiting.borrow_mut().insert(key, waker.clone());
+        self.waiting
+            .borrow_mut()
+            .wakers
+            .insert((self.is_added(key), key), waker.clone());
         self.queued.notify_all();
         false
     }
@@ -143,10 +210,11 @@ impl Throttle {
             if checked_version.replace(version) != Some(version) {
                 let mut waiting = self.waiting.borrow_mut();
                 waiting
-                    .extract_if(.., |key, _| !self.applies_to(*key))
+                    .wakers
+                    .extract_if(.., |(_, key), _| !self.applies_to(*key))
                     .for_each(|(_, waker)| waker.wake());
             }
-            if self.waiting.borrow().is_empty() {
+            if self.waiting.borrow().wakers.is_empty() {
                 self.queued.notified().await;
                 continue;
             }
@@ -165,7 +233,7 @@ impl Throttle {
     }
 
     async fn grant_next(&self, _deposit: Deposit) {
-        let Some((key, waker)) = self.waiting.borrow_mut().pop_first() else {
+        let Some((key, waker)) = self.waiting.borrow_mut().pop() else {
             return;
         };
         self.granted.set(Some(key));
@@ -182,30 +250,37 @@ impl Throttle {
         else {
             return false;
         };
-        let is_added = image
+        (self.is_added(key) && self.rate(REASSIGNMENT_RATE).is_some())
+            || (self.is_listed(topic, key.partition)
+                && self.rate(self.quota.rate_setting).is_some())
+    }
+
+    fn is_added(&self, key: PartitionKey) -> bool {
+        self.shard
+            .image()
             .reassignment(key)
-            .is_some_and(|it| it.adds(self.follower));
-        let node = self.shard.partitions().config().node_id;
-        let replicas = topic.overrides.get(self.quota.replicas_setting);
-        (is_added && self.rate(REASSIGNMENT_RATE).is_some())
-            || replicas.is_some_and(|list| {
-                self.rate(self.quota.rate_setting).is_some() && is_listed(list, key.partition, node)
-            })
+            .is_some_and(|it| it.adds(self.follower))
+    }
+
+    fn is_listed(&self, topic: &TopicImage, partition: PartitionIndex) -> bool {
+        let Some(list) = topic.overrides.get(self.quota.replicas_setting) else {
+            return false;
+        };
+        let ((parsed_at, lists), version) =
+            (&mut *self.lists.borrow_mut(), self.shard.image().version());
+        if std::mem::replace(parsed_at, version) != version {
+            lists.clear();
+        }
+        let parse = || Listed::parse(list, self.shard.partitions().config().node_id);
+        lists
+            .entry(topic.id)
+            .or_insert_with(parse)
+            .contains(partition)
     }
 
     fn rate(&self, setting: &str) -> Option<u64> {
         self.shard.partitions().config().throttled_rate(setting)
     }
-}
-
-/// `list` is `*`, or pairs of partition and broker such as `0:1,0:2`.
-fn is_listed(list: &str, partition: i32, node: NodeId) -> bool {
-    list.split(',')
-        .map(str::trim)
-        .any(|item| match item.split_once(':') {
-            Some((index, broker)) => index.parse() == Ok(partition) && broker.parse() == Ok(node.0),
-            None => item == "*",
-        })
 }
 
 #[cfg(test)]
@@ -234,6 +309,24 @@ mod tests {
     }
 
     #[test]
+    fn an_old_replica_goes_first_and_none_starves() {
+        let mut queue = Queue::default();
+        let grants = [(); 8].map(|()| {
+            for partition in 0..3 {
+                let key = PartitionKey {
+                    topic_id: TopicId::ZERO,
+                    partition,
+                };
+                queue
+                    .wakers
+                    .insert((partition != 2, key), Waker::noop().clone());
+            }
+            queue.pop().unwrap().0.partition
+        });
+        assert_eq!(grants, [2, 2, 2, 0, 2, 2, 2, 1]);
+    }
+
+    #[test]
     fn replicas_are_listed_by_partition_and_broker() {
         for (list, expected) in [
             ("*", true),
@@ -241,7 +334,11 @@ mod tests {
             ("", false),
             ("2:1,11:2,1:22", false),
         ] {
-            assert_eq!(is_listed(list, 1, NodeId(2)), expected, "{list}");
+            assert_eq!(
+                Listed::parse(list, NodeId(2)).contains(1),
+                expected,
+                "{list}"
+            );
         }
     }
 }

@@ -36,10 +36,11 @@ impl Node {
 
     /// The replicas that each running reassignment adds and removes.
     pub fn reassignments(&self) -> Vec<[Vec<i32>; 2]> {
-        let response = self.wire().call(
-            0,
-            &ListPartitionReassignmentsRequest::default().with_topics(None),
-        );
+        let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+        let response = wait_for("a controller", || match self.wire().call(0, &request) {
+            response if response.error_code == 0 => Ok(response),
+            response => Err(response),
+        });
         let partitions = response.topics.iter().flat_map(|it| &it.partitions);
         partitions
             .map(|it| [sorted(&it.adding_replicas), sorted(&it.removing_replicas)])

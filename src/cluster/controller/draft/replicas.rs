@@ -26,11 +26,14 @@ impl PartitionDraft {
     }
 
     /// Starts a reassignment, or gives the running one another target. Of the replicas that only its former target
-    /// had, the complete ones stay until the end.
+    /// had, the complete ones stay until the end. Without a leader all stay: any may be the last copy.
     pub fn reassign(&mut self, target: Vec<NodeId>) {
         let original = self.original_replicas().to_vec();
         let removing = self.partition.replicas.iter().filter(|node| {
-            !target.contains(node) && (original.contains(node) || self.is_complete(**node))
+            !target.contains(node)
+                && (original.contains(node)
+                    || self.is_complete(**node)
+                    || self.partition.leader == NO_LEADER)
         });
         let replicas = target.iter().chain(removing).copied().collect();
         self.out_of_sync.reassignment = Some(Reassignment { original, target });

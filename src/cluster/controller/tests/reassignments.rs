@@ -101,7 +101,7 @@ fn a_cancellation_restores_the_replicas_unless_that_loses_the_last_copy() {
 }
 
 #[test]
-fn a_new_replica_wins_no_automatic_unclean_election() {
+fn without_a_leader_a_new_replica_is_neither_elected_nor_removed() {
     let mut cluster = Cluster::new(&[1]);
     cluster.configure("unclean.leader.election.enable", "true");
     cluster.reassign(Some(&[2])).unwrap();
@@ -109,20 +109,27 @@ fn a_new_replica_wins_no_automatic_unclean_election() {
     cluster.pass_seconds(10);
     cluster.expect(-1, &[], &[1]);
     cluster.reassign(None).unwrap();
+    cluster.expect_replicas(&[1, 2], true);
+    cluster.expect(-1, &[], &[1]);
+    cluster.start(1, |_| {});
     cluster.expect_replicas(&[1], false);
 }
 
 #[test]
 fn internal_topics_grow_and_get_their_minimum_afterwards() {
     let mut cluster = Cluster::new(&[1]);
+    cluster.kill(3);
     let records = [
         MetadataRecord::TopicDeleted { id: KEY.topic_id },
         topic(1, "__transaction_state", 1, &[1]),
     ];
     cluster.image = cluster.image.with(&records).unwrap();
     cluster.configure("min.insync.replicas", "1");
-    cluster.expect_replicas(&[1, 2, 3], true);
+    cluster.expect_replicas(&[1, 2], true);
     assert_eq!(cluster.image.min_in_sync(KEY), 1);
+    cluster.sync(&[1, 2]);
+    cluster.start(3, |_| {});
+    cluster.expect_replicas(&[1, 2, 3], true);
     cluster.sync(&[1, 2, 3]);
     assert_eq!(cluster.image.min_in_sync(KEY), 2);
     cluster.configure("min.insync.replicas", "1");
