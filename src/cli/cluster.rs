@@ -155,6 +155,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             let offline = second.offline_partitions.clone();
             // Apart from the two samples, because the checks can take seconds.
             let checked = fetch_status_with_stop_checks(&admin, args.connect.timeout)
+                .or_else(|_| fetch_status(&admin, args.connect.timeout))
                 .map_err(Failure::run)?;
             let replication = checked
                 .cluster

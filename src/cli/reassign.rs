@@ -51,6 +51,9 @@ pub(super) fn execute(
         .iter()
         .filter_map(|it| Some((it.name.clone(), snapshot.running.get(&it.name)?.clone())))
         .collect();
+    for partition in scope.iter().filter(|it| it.is_moving) {
+        partition.check_leader().map_err(Failure::run)?;
+    }
     report.already_running = awaited.len();
     if args.dry_run {
         return Ok(report);
@@ -75,10 +78,15 @@ pub(super) fn execute(
         submit(cluster, &targets)
             .and_then(|()| watch::wait(cluster, &awaited))
             .inspect_err(|_| tell(watch::DETACHED))?;
-        if args.throttle.is_some() {
+        // The moves of other commands keep their throttle.
+        if args.throttle.is_some()
+            && cluster
+                .with_failover(|it| it.home().reassignments())?
+                .is_empty()
+        {
             throttle::set(cluster, former)?;
         }
-        throttle::mention(former);
+        throttle::mention(throttle::get(cluster)?);
         watch::verify(cluster, &awaited)?;
     }
     let misled = scope

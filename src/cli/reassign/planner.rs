@@ -53,7 +53,7 @@ impl Partition {
         format!("{}-{}", self.name.0, self.name.1)
     }
 
-    fn check_leader(&self) -> Result<(), String> {
+    pub fn check_leader(&self) -> Result<(), String> {
         self.leader.map(drop).ok_or_else(|| {
             format!("{} has no leader to copy from, so its last copy could be lost; start its nodes ({}), or delete the topic", self.label(), joined(&self.replicas))
         })

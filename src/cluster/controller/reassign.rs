@@ -58,6 +58,17 @@ fn reassign(
     let target = match target {
         Some(target) => {
             check_replicas(image, target)?;
+            if let Some(node) = target
+                .iter()
+                .find(|it| image.is_disk_full(**it) && !partition.replicas.contains(it))
+            {
+                let message = format!(
+                    "The disk of broker {node} is full. Free some space there, or choose another broker."
+                );
+                return Err(ControllerErrorKind::InvalidReplicaAssignment
+                    .with(message)
+                    .into());
+            }
             if keeps_replication_factor && target.len() != present.len() {
                 let message = format!(
                     "The replication factor would change from {} to {}, which the request does not allow.",

@@ -20,7 +20,7 @@ pub enum Role {
 pub enum Measure {
     /// Of the large partitions.
     Bytes,
-    /// Of all partitions.
+    /// Of the small partitions.
     Count,
 }
 
@@ -131,11 +131,7 @@ impl<'a> Placement<'a> {
         let replicas = entry.replicas.iter().map(|node| (Role::Replica, node));
         for (role, node) in replicas.chain(entry.replicas.first().map(|node| (Role::Leader, node)))
         {
-            let loads = &mut self.nodes[*node].loads[role as usize];
-            loads[Measure::Count as usize] += sign;
-            if entry.measure == Measure::Bytes {
-                loads[Measure::Bytes as usize] += sign * entry.weight;
-            }
+            self.nodes[*node].loads[role as usize][entry.measure as usize] += sign * entry.weight;
         }
     }
 
@@ -157,6 +153,8 @@ impl<'a> Placement<'a> {
             .min_by_key(|it| {
                 (
                     self.in_rack(index, *it, replaced),
+                    // During a move, a replica that is being removed needs no copying.
+                    !entry.partition.in_sync.contains(&self.nodes[*it].id),
                     self.nodes[*it].load(Role::Replica, entry.measure),
                 )
             })

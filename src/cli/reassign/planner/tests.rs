@@ -175,6 +175,16 @@ fn leaders_become_even_without_copying() {
 }
 
 #[test]
+fn small_partitions_do_not_gather_beside_one_huge_partition() {
+    let sizes = [vec![20 * MB], vec![MB; 20], vec![0; 10]].concat();
+    let mut before = layout(2, 1, 2, 1, &sizes);
+    for (partition, index) in before.partitions.iter_mut().zip(0..) {
+        partition.replicas = vec![if index > 20 { index % 2 } else { index.min(1) }];
+    }
+    assert_eq!(rebalance(&before), Ok(Plan::new()));
+}
+
+#[test]
 fn slight_growth_starts_no_second_rebalance() {
     let before = layout(5, 1, 3, 3, &[100 * MB; 12]);
     let mut after = apply(&before, &rebalance(&before).unwrap());
