@@ -17,13 +17,14 @@ use tracing::{info, warn};
 use super::Partition;
 use crate::base::{NodeId, Offset};
 use crate::cluster::MetadataImage;
-use crate::cluster::image::NO_LEADER;
 use crate::cluster::reports::ReplicaReport;
 use crate::io::disk::Disk;
 use crate::storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
 
 /// A disk counts as full until it has had ample space for so long.
 const FULL_DISK_HOLD: Duration = Duration::from_secs(3);
+/// With so many replicas in sync, a full disk gives up a damaged copy before its rebuild.
+const COPIES_TO_MAKE_ROOM: usize = 2;
 /// The least time between two rebuilds of one replica.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -136,14 +137,18 @@ where
         attempted_at.retain(|_, at| now < *at + RETRY_INTERVAL);
         let mut keys = [report.offline, report.damaged].concat();
         keys.retain(|key| {
-            !report.is_disk_full
-                && !attempted_at.contains_key(key)
+            !attempted_at.contains_key(key)
                 && image
                     .out_of_sync(*key)
                     .is_some_and(|it| it.awaits_rebuild(self.node))
-                && image
-                    .partition(*key)
-                    .is_some_and(|(_, it)| it.leader != NO_LEADER)
+                && image.partition(*key).is_some_and(|(_, it)| {
+                    it.isr.len()
+                        >= if report.is_disk_full {
+                            COPIES_TO_MAKE_ROOM
+                        } else {
+                            1
+                        }
+                })
         });
         keys.sort();
         keys.dedup();
@@ -179,9 +184,13 @@ where
                 .partition(key)
                 .filter(|(_, it)| it.replicas.contains(&self.node));
             let released = match assigned {
+                _ if image
+                    .out_of_sync(key)
+                    .is_some_and(|it| it.had_unclean_election) =>
+                {
+                    self.logs.keep_as_stray(&copy).await
+                }
                 None => self.logs.discard(&copy).await,
-                // It may have got there by an unclean election.
-                Some((_, it)) if it.isr == [self.node] => self.logs.keep_as_stray(&copy).await,
                 Some((topic, it)) if it.isr.contains(&self.node) => {
                     info!(
                         topic = &*topic.name,
@@ -191,7 +200,7 @@ where
                     repaired += 1;
                     self.logs.discard(&copy).await
                 }
-                Some((_, it)) if self.is_disk_full() && it.isr.len() >= 2 => {
+                Some((_, it)) if self.is_disk_full() && it.isr.len() >= COPIES_TO_MAKE_ROOM => {
                     warn!(copy = %copy.display(), "deleting a damaged copy to make room for the rebuilt replica");
                     self.logs.discard(&copy).await
                 }

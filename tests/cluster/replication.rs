@@ -200,10 +200,13 @@ fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
         [1, 0, 1].map(|sequence| send("elsewhere", sequence)),
         [code::NOT_LEADER_OR_FOLLOWER, 0, 0]
     );
-    for topic in ["unknown", "followed"] {
+    for (topic, refusal) in [
+        ("unknown", code::OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ("followed", code::NOT_LEADER_OR_FOLLOWER),
+    ] {
         assert_eq!(
             [1, 0, 1].map(|sequence| send(topic, sequence)),
-            [code::OUT_OF_ORDER_SEQUENCE_NUMBER, 0, 0],
+            [refusal, 0, 0],
             "{topic}"
         );
     }

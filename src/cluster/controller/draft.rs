@@ -108,6 +108,7 @@ impl PartitionDraft {
             self.set_isr(|node| node == leader);
         }
         if election == Election::Unclean {
+            self.out_of_sync.had_unclean_election = true;
             self.out_of_sync.clear_eligible();
         }
         self.set_leader(leader);

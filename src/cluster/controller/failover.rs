@@ -64,6 +64,7 @@ impl Failover<'_> {
                 let rank = |node: &NodeId| {
                     (
                         image.is_disk_full(*node),
+                        self.is_damaged(key, *node),
                         partition.replicas.first() != Some(node),
                         gained.get(node).copied(),
                     )
@@ -127,10 +128,31 @@ impl Failover<'_> {
     fn is_replaceable(&self, key: PartitionKey, partition: &PartitionImage, node: NodeId) -> bool {
         let can_lead =
             |other: &NodeId| self.stays_in_sync(*other, partition) && self.is_intact(key, *other);
+        self.is_damaged(key, node)
+            && partition.isr.iter().any(can_lead)
+            && !self.is_needed(key, partition, node)
+    }
+
+    fn is_damaged(&self, key: PartitionKey, node: NodeId) -> bool {
         self.sessions
             .get(&node)
             .is_some_and(|it| it.damaged.contains(&key))
-            && partition.isr.iter().any(can_lead)
+    }
+
+    /// The replica to copy from may have damage that nobody has found yet. So damaged followers leave the ISR one at a
+    /// time, after a damaged leader, and not while another replica's absence has it at its minimum.
+    fn is_needed(&self, key: PartitionKey, partition: &PartitionImage, node: NodeId) -> bool {
+        let PartitionImage {
+            leader,
+            isr,
+            replicas,
+            ..
+        } = partition;
+        let first = std::iter::once(leader)
+            .chain(isr)
+            .find(|it| self.is_damaged(key, **it));
+        let has_spare = isr.len() > self.image.min_in_sync(key) || isr.len() == replicas.len();
+        node != *leader && isr.contains(&node) && !(first == Some(&node) && has_spare)
     }
 
     fn offline(&self, key: PartitionKey, partition: &PartitionImage) -> Vec<NodeId> {

@@ -57,6 +57,9 @@ pub(crate) struct OutOfSync {
     pub emptied: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reassignment: Option<Reassignment>,
+    /// From then on, a damaged copy may hold records that no replica has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_unclean_election: bool,
 }
 
 impl OutOfSync {
@@ -65,6 +68,7 @@ impl OutOfSync {
             && self.offline.is_empty()
             && self.emptied.is_empty()
             && self.reassignment.is_none()
+            && !self.had_unclean_election
     }
 
     /// Whether a reassignment adds this replica, which has not been in sync yet.

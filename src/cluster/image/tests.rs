@@ -234,14 +234,18 @@ fn stored_entries_of_the_controller_keep_their_meaning() {
 }
 
 #[test]
-fn a_stored_reassignment_and_unregistration_keep_their_meaning() {
+fn stored_entries_of_moves_and_repairs_keep_their_meaning() {
     let stored = r#"[
         {"record":{"broker-registered":{"id":3,"host":"h","port":1,"rack":null,"fenced":true}}},
         {"broker-unregistered":3},
         {"record":{"topic-created":{"id":"AAECAwQFBgcICQoLDA0ODw","name":"t",
             "partitions":[[1,[1],[1],0,0]],"overrides":{}}}},
         {"partitions-changed":{"id":"AAECAwQFBgcICQoLDA0ODw","changes":[[0,[1,[2,1],[1],0,1],
-            {"eligible":[],"crashed":[],"offline":[],"emptied":[2],"reassignment":{"original":[1],"target":[2]}}]]}}]"#;
+            {"eligible":[],"crashed":[],"offline":[],"emptied":[2],"reassignment":{"original":[1],"target":[2]},
+             "had_unclean_election":true}]]}},
+        {"registration-replaced":{"node":1,"registration":{"epoch":7,"incarnation":9,"directory_id":"d",
+            "is_shutting_down":false,"is_disk_full":true,"listeners":{},"inter_broker":{"host":"h","port":2},
+            "controller":null}}}]"#;
     let entries: Vec<MetadataEntry> = serde_json::from_str(stored).unwrap();
     let image = MetadataImage::empty("cluster")
         .with_entries(&entries)
@@ -249,4 +253,6 @@ fn a_stored_reassignment_and_unregistration_keep_their_meaning() {
     assert_eq!(image.brokers().len(), 0);
     let key = image.topic("t").unwrap().key(0);
     assert!(image.reassignment(key).unwrap().adds(NodeId(2)));
+    assert!(image.out_of_sync(key).unwrap().had_unclean_election);
+    assert!(image.is_disk_full(NodeId(1)));
 }

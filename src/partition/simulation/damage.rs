@@ -87,13 +87,17 @@ impl World {
     }
 
     pub fn has_damaged_copy(&self, node: NodeId) -> bool {
+        self.has_folder(node, "-damaged")
+    }
+
+    pub fn has_folder(&self, node: NodeId, suffix: &str) -> bool {
         let names = block_on(
             self.machine(node)
                 .disk
                 .borrow()
                 .list_dir(Path::new(DATA_DIR)),
         );
-        names.unwrap().iter().any(|name| name.ends_with("-damaged"))
+        names.unwrap().iter().any(|name| name.ends_with(suffix))
     }
 
     fn overwrite(&self, node: NodeId, path: &Path, position: usize, event: &'static str) {

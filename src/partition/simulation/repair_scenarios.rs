@@ -2,6 +2,7 @@
 
 use super::plan::Cleanup;
 use super::script::{Script, assert_caught, plan};
+use super::world::Stop;
 use crate::base::NodeId;
 use crate::partition::flaws::Flaw;
 
@@ -49,7 +50,7 @@ fn a_power_loss_at_any_step_of_a_rebuild_loses_nothing() {
 
 /// The leader never hears from the empty replica, and must not admit it for what the damaged one had.
 fn rebuild_unheard() {
-    let script = Script::start(plan(3, 2, Cleanup::Never));
+    let script = Script::start(plan(2, 1, Cleanup::Never));
     script.write_and_damage(2);
     script.scrub_damaged();
     // A full disk delays the rebuild.
@@ -59,7 +60,7 @@ fn rebuild_unheard() {
     script.fill_disk(NodeId(2), false);
     script.wait_for_rebuild();
     script.run_for(2_000);
-    assert_eq!(script.isr(), [1, 3]);
+    assert_eq!(script.isr(), [1]);
     assert!(script.has_damaged_copy(NodeId(2)));
     script.finish();
 }
@@ -88,6 +89,49 @@ fn replicas_that_are_all_damaged_are_all_kept() {
     script.run_for(20_000);
     script.commit(script.record());
     assert_eq!(script.trace.count_of("rebuild"), 0);
+}
+
+#[test]
+fn a_damaged_copy_is_kept_after_an_unclean_election() {
+    let mut plan = plan(2, 1, Cleanup::Never);
+    plan.allows_unclean_election = true;
+    let script = Script::start(plan);
+    script.wipe(NodeId(2));
+    script.wait_for(1, &[1]);
+    script.stop_node(NodeId(1), Stop::Kill);
+    script.damage_folder(NodeId(1), script.key);
+    script.finish();
+    assert!(script.trace.count_of("unclean election") > 0);
+    script.run_until("the copy is put aside", || {
+        script.has_folder(NodeId(1), "-stray")
+    });
+}
+
+#[test]
+fn damaged_followers_leave_the_isr_one_at_a_time() {
+    let script = Script::start(plan(3, 2, Cleanup::Never));
+    for node in [2, 3] {
+        script.write_and_damage(node);
+    }
+    script.scrub_damaged();
+    script.run_until("both are rebuilt", || {
+        assert!(script.isr().len() >= 2);
+        script.trace.count_of("rebuild") == 2
+    });
+    script.finish();
+}
+
+#[test]
+fn a_full_disk_gives_up_a_damaged_copy_that_two_others_have() {
+    let script = Script::start(plan(3, 2, Cleanup::Never));
+    script.write_and_damage(2);
+    script.fill_disk(NodeId(2), true);
+    script.wait_for(1, &[1, 3]);
+    script.scrub_damaged();
+    script.wait_for_rebuild();
+    script.run_until("the copy is deleted", || {
+        !script.has_damaged_copy(NodeId(2))
+    });
 }
 
 #[test]

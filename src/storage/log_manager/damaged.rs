@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::{LogManager, ManagedLog, Offline, PartitionKey, Slot};
 use crate::base::TopicId;
 use crate::io::disk::Disk;
+use crate::storage::error::is_unreadable;
 use crate::storage::names::folder_aside;
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
@@ -51,10 +52,12 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             key.topic_id.0,
             &format!(".{}{SUFFIX}", key.partition),
         ));
-        let metadata = disk
-            .read_file(&dir.join(PARTITION_METADATA))
-            .await
-            .unwrap_or_default();
+        let metadata = match disk.read_file(&dir.join(PARTITION_METADATA)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
+                Vec::new()
+            }
+            read => read?,
+        };
         let freed = if decode_partition_metadata(&String::from_utf8_lossy(&metadata))
             .is_ok_and(|id| id != key.topic_id)
         {

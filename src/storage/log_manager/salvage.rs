@@ -15,7 +15,9 @@ use crate::storage::commit::format::EntryKind;
 use crate::storage::commit::replay::remains::Remains;
 use crate::storage::error::is_unreadable;
 use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::replace_file;
+use crate::storage::partition_files::{
+    PARTITION_METADATA, encode_partition_metadata, replace_file,
+};
 use crate::storage::truncation::{tag_checkpoint, untag_checkpoint};
 
 pub(crate) const INCOMPLETE: &str = "incomplete";
@@ -71,6 +73,16 @@ pub(super) async fn recover<D: Disk>(
     for (key, folder) in replicas {
         let (id, dir) = ((key.topic_id, key.partition), data_dir.join(folder));
         disk.create_dir_all(&dir).await?;
+        // Without it, the folder would outlast its topic.
+        if !disk
+            .list_dir(&dir)
+            .await?
+            .iter()
+            .any(|name| name == PARTITION_METADATA)
+        {
+            let text = encode_partition_metadata(key.topic_id);
+            replace_file(disk, &dir, PARTITION_METADATA, text.as_bytes()).await?;
+        }
         let mut batches = Vec::new();
         for entry in remains
             .after_damage
