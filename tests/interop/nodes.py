@@ -11,6 +11,7 @@ import urllib.request
 from waiting import wait_for
 
 CLIENT, CONTROLLER, INTERNAL, ADMIN = range(19092, 19096)
+VOTERS = (1, 2, 3)
 
 
 def reserve_subnet():
@@ -25,7 +26,7 @@ def reserve_subnet():
 
 
 class Cluster:
-    """Every topic has a replica on each node. Node 1 has `cores` cores, the others one.
+    """Three voters, and three replicas of every topic. Node 1 has `cores` cores, the others one.
 
     `bootstrap` and `data` are those of node 1.
     """
@@ -56,14 +57,14 @@ class Cluster:
         ports = {"PLAINTEXT": CLIENT, "CONTROLLER": CONTROLLER, "INTERNAL": INTERNAL}
         return {
             "node.id": node,
-            "process.roles": "broker,controller",
+            "process.roles": "broker,controller" if node in VOTERS else "broker",
             "log.dirs": self.path(node),
             "listeners": ",".join(f"{name}://{self.subnet}.{node}:{port}" for name, port in ports.items()),
             "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in ports),
             "controller.listener.names": "CONTROLLER",
             "inter.broker.listener.name": "INTERNAL",
-            "controller.quorum.voters": ",".join(f"{it}@{self.subnet}.{it}:{CONTROLLER}" for it in self.ids),
-            "default.replication.factor": self.nodes,
+            "controller.quorum.voters": ",".join(f"{it}@{self.subnet}.{it}:{CONTROLLER}" for it in VOTERS),
+            "default.replication.factor": 3,
             "min.insync.replicas": 2,
             # The clients' virtual machines can starve a node for seconds.
             "broker.session.timeout.ms": 20_000,
