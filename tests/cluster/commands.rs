@@ -76,13 +76,14 @@ fn commands_work_while_metadata_still_names_a_dead_controller() {
 #[test]
 fn bench_follows_a_new_leader() {
     let mut cluster = Cluster::start(&[]);
-    cluster.run("topic create t --partitions 3");
+    // The topic gets the default replication factor, or its partitions would not survive the kill.
+    cluster.run("bench produce --topic t --partitions 3 --batch-bytes 1 --records 1");
     let bench = Background::start(
         &cluster,
         1,
         "bench produce --topic t --batch-bytes 1 --records 400 --rate 100 --json",
     );
-    wait_until("the first records", || cluster.offset("t", LATEST) > 0);
+    wait_until("the first records", || cluster.offset("t", LATEST) > 1);
     cluster[1].kill();
     let report: Value = serde_json::from_str(&bench.finish()).unwrap();
     assert_eq!(report["records"], 400, "{report}");

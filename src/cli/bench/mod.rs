@@ -90,7 +90,7 @@ struct TargetArgs {
         env = "RINGMAIN_BOOTSTRAP"
     )]
     bootstrap: String,
-    /// Topic to use; `produce` creates it if it is missing.
+    /// Topic to use; `produce` creates it if it is missing, with the cluster's default replication factor.
     #[arg(long, default_value = "ringmain-bench")]
     topic: String,
     /// Number of connections, each on its own thread. A thread whose partitions have several

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ApiKey;
 
 use super::TargetArgs;
 use super::produce::seconds;
@@ -54,19 +55,22 @@ impl Target {
         Cluster::connect(&brokers.join(","), options)
     }
 
-    /// Creates the topic with one replica per partition.
+    /// Creates the topic with the cluster's `default.replication.factor`.
     pub fn create(&self, partitions: i32) -> Result<(), String> {
-        let topic = NewTopic {
-            name: &self.topic,
-            partitions,
-            replication_factor: 1,
-            configs: &[],
-        };
         // An attempt whose response was lost may have succeeded.
         let exists = ResponseError::TopicAlreadyExists.code();
         self.retry(|| {
             let mut cluster = self.connect_any(&connect_options())?;
-            match cluster.controller()?.create_topic(&topic, 30_000) {
+            let controller = cluster.controller()?;
+            // Before Kafka 2.4 (KIP-464), the default cannot be asked for.
+            let has_default = controller.version(ApiKey::CreateTopics, 4, 4).is_ok();
+            let topic = NewTopic {
+                name: &self.topic,
+                partitions,
+                replication_factor: if has_default { -1 } else { 1 },
+                configs: &[],
+            };
+            match controller.create_topic(&topic, 30_000) {
                 Err(ClientError::Refused { code, .. }) if code == exists => Ok(()),
                 result => result,
             }
