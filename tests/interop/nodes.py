@@ -33,11 +33,12 @@ class Cluster:
 
     foreign = None
 
-    def __init__(self, binary, config="", cores=2, nodes=3):
+    def __init__(self, binary, config="", cores=2, nodes=3, parent=None):
         self.binary, self.cores, self.nodes = binary, cores, nodes
         self.ids = range(1, nodes + 1)
         self.subnet, self.reservation = reserve_subnet()
-        self.home = tempfile.mkdtemp(prefix="interop-", dir=os.path.dirname(os.path.abspath(binary)))
+        parent = parent or os.path.dirname(os.path.abspath(binary))
+        self.home = tempfile.mkdtemp(prefix="interop-", dir=parent)
         self.bootstrap, self.data = f"{self.subnet}.1:{CLIENT}", self.path(1)
         self.processes = {}
         for node in self.ids:
@@ -72,16 +73,17 @@ class Cluster:
             "ringmain.commit.log.bytes": 64 << 20,
         }
 
+    def command(self, node):
+        allowed = sorted(os.sched_getaffinity(0))
+        cores = allowed[: self.cores] if node == 1 else [allowed[node % len(allowed)]]
+        words = ["--config", self.path(node, ".toml"), "--cores", ",".join(map(str, cores))]
+        return [self.binary, "serve", *words]
+
     def start(self):
         """Starts the nodes that do not run, and waits for full ISRs."""
-        allowed = sorted(os.sched_getaffinity(0))
         for node in set(self.ids) - set(self.processes):
-            cores = allowed[: self.cores] if node == 1 else [allowed[node % len(allowed)]]
-            words = ["--config", self.path(node, ".toml"), "--cores", ",".join(map(str, cores))]
             with open(self.path(node, ".log"), "a") as log:
-                self.processes[node] = subprocess.Popen(
-                    [self.binary, "serve", *words], stdout=log, stderr=log
-                )
+                self.processes[node] = subprocess.Popen(self.command(node), stdout=log, stderr=log)
         self.wait_healthy()
 
     def get(self, node, path):
@@ -143,3 +145,12 @@ class Cluster:
             print(f"the nodes' logs and data are kept in {self.home}")
         else:
             shutil.rmtree(self.home, ignore_errors=True)
+
+
+class DefaultCluster(Cluster):
+    """With the default timeouts and sizes."""
+
+    def settings(self, node):
+        settings = super().settings(node)
+        del settings["broker.session.timeout.ms"], settings["ringmain.commit.log.bytes"]
+        return settings
