@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::connection::Client;
 use super::error::ClientError;
+use super::reassignments::Status;
 use crate::protocol::METADATA_TOPIC;
 use crate::protocol::wire::{Reader, WireError};
 
@@ -18,9 +19,6 @@ pub(crate) struct QuorumInfo {
     pub learners: Vec<i32>,
 }
 
-/// An error code and its message.
-type Refusal<'a> = (i16, Option<&'a str>);
-
 impl Client {
     pub(crate) fn describe_quorum(&mut self) -> Result<QuorumInfo, ClientError> {
         let api = ApiKey::DescribeQuorum;
@@ -29,11 +27,7 @@ impl Client {
             .with_partitions(vec![PartitionData::default()]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
         let body = self.call(api, self.version(api, 2, 2)?, &request)?;
-        read_quorum(&body)
-            .map_err(|source| self.unreadable(api, source))?
-            .map_err(|(code, message)| {
-                ClientError::refused("cannot describe the quorum", code, message)
-            })
+        read_quorum(&body).map_err(|source| self.unreadable(api, source))?
     }
 
     /// Sends no directory id and no address, which Ringmain knows and Kafka requires.
@@ -43,42 +37,27 @@ impl Client {
         is_voter: bool,
         timeout_ms: i32,
     ) -> Result<(), ClientError> {
-        let (api, verb) = if is_voter {
-            (ApiKey::AddRaftVoter, "add")
-        } else {
-            (ApiKey::RemoveRaftVoter, "remove")
-        };
-        let version = self.version(api, 0, 0)?;
-        let body = if is_voter {
+        if is_voter {
             let request = AddRaftVoterRequest::default()
                 .with_cluster_id(None)
                 .with_voter_id(node)
                 .with_timeout_ms(timeout_ms);
-            self.call(api, version, &request)?
+            self.call_and_read(ApiKey::AddRaftVoter, 0, &request, Status::read)?
+                .check(&format!("cannot add voter {node}"), &[])
         } else {
             let request = RemoveRaftVoterRequest::default()
                 .with_cluster_id(None)
                 .with_voter_id(node);
-            self.call(api, version, &request)?
-        };
-        let mut reader = Reader::of_response(&body);
-        let refusal = reader
-            .read_i32()
-            .and_then(|_throttle_ms| read_refusal(&mut reader));
-        match refusal.map_err(|source| self.unreadable(api, source))? {
-            Some((code, message)) => Err(ClientError::refused(
-                format!("cannot {verb} voter {node}"),
-                code,
-                message,
-            )),
-            None => Ok(()),
+            self.call_and_read(ApiKey::RemoveRaftVoter, 0, &request, Status::read)?
+                .check(&format!("cannot remove voter {node}"), &[])
         }
     }
 }
 
-fn read_quorum(body: &[u8]) -> Result<Result<QuorumInfo, Refusal<'_>>, WireError> {
+fn read_quorum(body: &[u8]) -> Result<Result<QuorumInfo, ClientError>, WireError> {
+    const WHAT: &str = "cannot describe the quorum";
     let reader = &mut Reader::of_response(body);
-    if let Some(refusal) = read_refusal(reader)? {
+    if let Err(refusal) = Status::read(reader)?.check(WHAT, &[]) {
         return Ok(Err(refusal));
     }
     // One topic with one partition.
@@ -86,7 +65,7 @@ fn read_quorum(body: &[u8]) -> Result<Result<QuorumInfo, Refusal<'_>>, WireError
     reader.read_string(true)?;
     reader.read_count(true, 1)?;
     reader.read_i32()?;
-    if let Some(refusal) = read_refusal(reader)? {
+    if let Err(refusal) = Status::read(reader)?.check(WHAT, &[]) {
         return Ok(Err(refusal));
     }
     let controller = reader.read_i32()?;
@@ -107,9 +86,4 @@ fn read_members(reader: &mut Reader<'_>) -> Result<Vec<i32>, WireError> {
             Ok(id)
         })
         .collect()
-}
-
-fn read_refusal<'a>(reader: &mut Reader<'a>) -> Result<Option<Refusal<'a>>, WireError> {
-    let (code, message) = (reader.read_i16()?, reader.read_nullable_string(true)?);
-    Ok((code != 0).then_some((code, message)))
 }

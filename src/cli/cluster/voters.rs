@@ -33,10 +33,7 @@ pub(super) fn set_voter(args: &VoterArgs, is_voter: bool) -> Result<(), Failure>
         false => (ResponseError::VoterNotFound, "no longer"),
     };
     let mut cluster = args.connect.connect()?;
-    let before = cluster.patiently(|it| {
-        it.discover()?;
-        it.home().describe_quorum()
-    })?;
+    let before = cluster.with_failover(|it| it.home().describe_quorum())?;
     let is_change = before.voters.contains(&args.node) != is_voter;
     match cluster.patiently(|it| {
         it.home()
