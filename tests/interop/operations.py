@@ -1,4 +1,4 @@
-"""Operating a cluster of three voters and a fourth broker: Kafka's tools, and a rolling restart under load."""
+"""Three voters and a fourth broker: Kafka's tools, and a rolling restart under load."""
 
 import contextlib
 import json
@@ -104,7 +104,7 @@ class Client:
 
 
 def rolling_restart(cluster, kafka):
-    """Every record of a Java and a librdkafka producer is acknowledged, stored once, and read by a group of each."""
+    """With Java and librdkafka, every record is acknowledged, stored once, and read by a group."""
     assert ringmain(cluster, "topic", "create", "rolled", "-p", "8").returncode == 0
     home, sent, stopped = Path(cluster.home), [], threading.Event()
     # The tool turns retries off; these are the producer's defaults.

@@ -51,7 +51,7 @@ pub struct Broker {
     pub hosted: RefCell<BTreeMap<PartitionKey, Hosted>>,
     /// A replica that returns is opened there.
     pub dropped_by: RefCell<BTreeMap<PartitionKey, Core>>,
-    lost: RefCell<Vec<PartitionKey>>,
+    pub lost: RefCell<Vec<PartitionKey>>,
     /// The last one that all replicas have followed.
     image: RefCell<MetadataImage>,
     pub image_changed: Notify,
