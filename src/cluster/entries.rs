@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::image::{OutOfSync, Overrides, PartitionChange, PartitionImage, Registration};
+use super::image::{Overrides, PartitionChange, PartitionImage, Registration, ReplicaStates};
 use super::records::MetadataRecord;
 use crate::base::versions::FIRST_METADATA_LEVEL;
 use crate::base::{NodeId, TopicId};
@@ -70,15 +70,15 @@ impl MetadataEntry {
 
     /// One entry for each topic.
     pub(crate) fn from_partitions(
-        states: impl IntoIterator<Item = (PartitionKey, PartitionImage, OutOfSync)>,
+        states: impl IntoIterator<Item = (PartitionKey, PartitionImage, ReplicaStates)>,
     ) -> Vec<Self> {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for (key, partition, out_of_sync) in states {
-            let out_of_sync = Some(out_of_sync).filter(|it| !it.is_empty());
+        for (key, partition, replica_states) in states {
+            let replica_states = Some(replica_states).filter(|it| !it.is_empty());
             topics
                 .entry(key.topic_id)
                 .or_default()
-                .push(PartitionChange(key.partition, partition, out_of_sync));
+                .push(PartitionChange(key.partition, partition, replica_states));
         }
         topics
             .into_iter()

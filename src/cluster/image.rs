@@ -23,7 +23,7 @@ mod replication;
 
 pub(crate) use reassignment::Reassignment;
 pub(crate) use replication::{
-    ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER, OutOfSync, PartitionChange, Registration,
+    ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER, PartitionChange, Registration, ReplicaStates,
 };
 
 /// Settings that somebody set, by Kafka's name. Defaults are not among them.
@@ -45,7 +45,7 @@ pub struct MetadataImage {
     feature_levels: Arc<BTreeMap<String, i16>>,
     group_overrides: Arc<BTreeMap<Arc<str>, Arc<Overrides>>>,
     registrations: Arc<BTreeMap<NodeId, Registration>>,
-    out_of_sync: Arc<BTreeMap<PartitionKey, Arc<OutOfSync>>>,
+    replica_states: Arc<BTreeMap<PartitionKey, Arc<ReplicaStates>>>,
     election_defaults: Option<Arc<Overrides>>,
 }
 
@@ -186,7 +186,7 @@ impl MetadataImage {
             feature_levels: Arc::default(),
             group_overrides: Arc::default(),
             registrations: Arc::default(),
-            out_of_sync: Arc::default(),
+            replica_states: Arc::default(),
             election_defaults: None,
         }
     }
@@ -363,7 +363,7 @@ impl MetadataImage {
                 }
                 MetadataEntry::ElectionDefaultsSet(defaults) => {
                     self.election_defaults = Some(Arc::new(defaults.clone()));
-                    self.prune_out_of_sync(None);
+                    self.prune_replica_states(None);
                     self.version += 1;
                 }
             }
@@ -401,7 +401,7 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.topics_by_name).remove(&topic.name);
                 Arc::make_mut(&mut self.topics_by_id).remove(id);
                 self.partition_count -= topic.partitions.len();
-                self.prune_out_of_sync(Some(*id));
+                self.prune_replica_states(Some(*id));
             }
             MetadataRecord::PartitionsAdded { id, partitions } => {
                 let mut topic = TopicImage::clone(&*self.existing_topic(*id)?);
@@ -412,7 +412,7 @@ impl MetadataImage {
                 let mut topic = TopicImage::clone(&*self.existing_topic(*id)?);
                 topic.overrides = overrides.clone();
                 self.put_topic(topic)?;
-                self.prune_out_of_sync(Some(*id));
+                self.prune_replica_states(Some(*id));
             }
             MetadataRecord::BrokerConfigsReplaced { broker, overrides } => match broker {
                 Some(id) if overrides.is_empty() => {
@@ -423,7 +423,7 @@ impl MetadataImage {
                 }
                 None => {
                     self.broker_default_overrides = Arc::new(overrides.clone());
-                    self.prune_out_of_sync(None);
+                    self.prune_replica_states(None);
                 }
             },
             MetadataRecord::ProducerIdsAllocated { next_producer_id } => {

@@ -139,7 +139,7 @@ where
         keys.retain(|key| {
             !attempted_at.contains_key(key)
                 && image
-                    .out_of_sync(*key)
+                    .replica_states(*key)
                     .is_some_and(|it| it.awaits_rebuild(self.node))
                 && image.partition(*key).is_some_and(|(_, it)| {
                     it.isr.len()
@@ -185,7 +185,7 @@ where
                 .filter(|(_, it)| it.replicas.contains(&self.node));
             let released = match assigned {
                 _ if image
-                    .out_of_sync(key)
+                    .replica_states(key)
                     .is_some_and(|it| it.had_unclean_election) =>
                 {
                     self.logs.keep_as_stray(&copy).await

@@ -6,7 +6,7 @@ use tracing::{debug, info, warn};
 
 use crate::base::{LeaderEpoch, NodeId};
 use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{MetadataImage, NO_LEADER, OutOfSync, PartitionImage, TopicImage};
+use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage, ReplicaStates, TopicImage};
 use crate::storage::log_manager::PartitionKey;
 
 mod repair;
@@ -30,7 +30,7 @@ pub(super) enum Election {
 #[derive(Debug, Clone)]
 pub(super) struct PartitionDraft {
     pub partition: PartitionImage,
-    pub out_of_sync: OutOfSync,
+    pub replica_states: ReplicaStates,
     /// Not limited by the number of replicas, which a reassignment changes.
     configured_min_in_sync: usize,
     former_epoch: LeaderEpoch,
@@ -48,7 +48,7 @@ impl PartitionDraft {
     ) -> Self {
         Self {
             partition: partition.clone(),
-            out_of_sync: image.out_of_sync(key).cloned().unwrap_or_default(),
+            replica_states: image.replica_states(key).cloned().unwrap_or_default(),
             configured_min_in_sync: image.min_in_sync_of(topic, usize::MAX),
             former_epoch: partition.leader_epoch,
             election: None,
@@ -61,32 +61,38 @@ impl PartitionDraft {
         let replicas = self.partition.replicas.iter().copied();
         let isr: Vec<NodeId> = replicas.clone().filter(|node| is_member(*node)).collect();
         if isr.len() >= self.min_in_sync() {
-            self.out_of_sync.clear_eligible();
+            self.replica_states.clear_eligible();
         } else {
-            self.out_of_sync.eligible = replicas
+            self.replica_states.eligible = replicas
                 .filter(|node| self.is_complete(*node) && !isr.contains(node))
                 .collect();
-            self.out_of_sync.crashed.retain(|node| !isr.contains(node));
+            self.replica_states
+                .crashed
+                .retain(|node| !isr.contains(node));
         }
         if self.partition.leader != NO_LEADER && !isr.contains(&self.partition.leader) {
             self.set_leader(NO_LEADER);
         }
-        self.out_of_sync.emptied.retain(|node| !isr.contains(node));
+        self.replica_states
+            .emptied
+            .retain(|node| !isr.contains(node));
         self.partition.isr = isr;
     }
 
     /// For a replica outside the ISR that has lost its log.
     pub fn disqualify(&mut self, node: NodeId) {
-        self.out_of_sync.eligible.retain(|it| *it != node);
-        self.out_of_sync.crashed.retain(|it| *it != node);
-        if self.partition.replicas.contains(&node) && !self.out_of_sync.emptied.contains(&node) {
-            self.out_of_sync.emptied.push(node);
+        self.replica_states.eligible.retain(|it| *it != node);
+        self.replica_states.crashed.retain(|it| *it != node);
+        if self.partition.replicas.contains(&node) && !self.replica_states.emptied.contains(&node) {
+            self.replica_states.emptied.push(node);
         }
     }
 
     pub fn mark_crashed(&mut self, node: NodeId) {
-        if self.out_of_sync.eligible.contains(&node) && !self.out_of_sync.crashed.contains(&node) {
-            self.out_of_sync.crashed.push(node);
+        if self.replica_states.eligible.contains(&node)
+            && !self.replica_states.crashed.contains(&node)
+        {
+            self.replica_states.crashed.push(node);
         }
     }
 
@@ -97,9 +103,9 @@ impl PartitionDraft {
             } else {
                 Election::Preferred
             }
-        } else if self.out_of_sync.crashed.contains(&leader) {
+        } else if self.replica_states.crashed.contains(&leader) {
             Election::Crashed
-        } else if self.out_of_sync.eligible.contains(&leader) {
+        } else if self.replica_states.eligible.contains(&leader) {
             Election::Eligible
         } else {
             Election::Unclean
@@ -108,8 +114,8 @@ impl PartitionDraft {
             self.set_isr(|node| node == leader);
         }
         if election == Election::Unclean {
-            self.out_of_sync.had_unclean_election = true;
-            self.out_of_sync.clear_eligible();
+            self.replica_states.had_unclean_election = true;
+            self.replica_states.clear_eligible();
         }
         self.set_leader(leader);
         self.election = Some(election);
@@ -134,7 +140,7 @@ impl PartitionDraft {
             Some(Election::Crashed) => "elected an eligible leader replica that had crashed",
             Some(Election::Unclean) => "unclean leader election: acknowledged records may be lost",
             None if self.partition.leader != NO_LEADER => "ISR updated",
-            None if self.out_of_sync.eligible.is_empty() => {
+            None if self.replica_states.eligible.is_empty() => {
                 "no leader, and no replica is known to be complete: an unclean election is needed"
             }
             None => "no leader until an eligible replica returns",
@@ -143,7 +149,7 @@ impl PartitionDraft {
 
     fn may_have_lost_records(&self) -> bool {
         self.election == Some(Election::Unclean)
-            || (self.partition.leader == NO_LEADER && self.out_of_sync.eligible.is_empty())
+            || (self.partition.leader == NO_LEADER && self.replica_states.eligible.is_empty())
     }
 }
 
@@ -179,7 +185,7 @@ impl Drafts {
         let states = self
             .0
             .iter()
-            .map(|(key, it)| (*key, it.partition.clone(), it.out_of_sync.clone()));
+            .map(|(key, it)| (*key, it.partition.clone(), it.replica_states.clone()));
         MetadataEntry::from_partitions(states)
     }
 
@@ -200,7 +206,7 @@ impl Drafts {
                     draft.partition.leader,
                     draft.partition.leader_epoch,
                     ids(&draft.partition.isr),
-                    ids(&draft.out_of_sync.eligible),
+                    ids(&draft.replica_states.eligible),
                     ids(&draft.partition.replicas),
                 )
             };

@@ -69,7 +69,7 @@ fn candidate(
             .ok_or(ElectionResult::PreferredNotAvailable),
         ElectionType::Unclean if partition.leader != NO_LEADER => Err(ElectionResult::NotNeeded),
         ElectionType::Unclean => {
-            let state = image.out_of_sync(key).cloned().unwrap_or_default();
+            let state = image.replica_states(key).cloned().unwrap_or_default();
             partition
                 .replicas
                 .iter()

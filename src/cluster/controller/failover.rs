@@ -56,7 +56,7 @@ impl Failover<'_> {
                 continue;
             }
             let mut draft = PartitionDraft::new(image, key, topic, partition);
-            let former = draft.out_of_sync.clone();
+            let former = draft.replica_states.clone();
             self.remove_failed(key, partition, &mut draft);
             draft.avoid_full_disks(|node| image.is_disk_full(node));
             if draft.partition.leader == NO_LEADER {
@@ -76,7 +76,7 @@ impl Failover<'_> {
             }
             draft.begin_rebuilds(&former, self.is_intact(key, draft.partition.leader));
             draft.finish_reassignment();
-            if draft.partition != *partition || draft.out_of_sync != former {
+            if draft.partition != *partition || draft.replica_states != former {
                 drafts.insert(key, draft);
             }
         }
@@ -85,7 +85,7 @@ impl Failover<'_> {
 
     fn is_healthy(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
         partition.leader != NO_LEADER
-            && self.image.out_of_sync(key).is_none()
+            && self.image.replica_states(key).is_none()
             && partition
                 .isr
                 .iter()
@@ -167,7 +167,7 @@ impl Failover<'_> {
                 }
                 None => self
                     .image
-                    .out_of_sync(key)
+                    .replica_states(key)
                     .is_some_and(|it| it.offline.contains(node)),
             }
         };
@@ -195,7 +195,7 @@ impl Failover<'_> {
         for node in &offline {
             draft.mark_crashed(*node);
         }
-        draft.out_of_sync.offline = offline;
+        draft.replica_states.offline = offline;
         for (node, restart) in self.restarts {
             if restart.has_new_directory
                 || (partition.replicas.len() > 1 && restart.lost.contains(&key))
@@ -214,7 +214,7 @@ impl Failover<'_> {
         topic: &TopicImage,
         draft: &PartitionDraft,
     ) -> Vec<NodeId> {
-        let (partition, state) = (&draft.partition, &draft.out_of_sync);
+        let (partition, state) = (&draft.partition, &draft.replica_states);
         if !partition.isr.is_empty() {
             return partition.isr.clone();
         }

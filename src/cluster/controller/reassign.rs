@@ -96,7 +96,7 @@ fn reassign(
 
 fn check_cancellation(draft: &PartitionDraft) -> Result<(), ControllerError> {
     let complete = match draft.partition.leader {
-        NO_LEADER => &draft.out_of_sync.eligible,
+        NO_LEADER => &draft.replica_states.eligible,
         _ => &draft.partition.isr,
     };
     if complete.is_empty()

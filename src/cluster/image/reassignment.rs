@@ -22,11 +22,11 @@ impl Reassignment {
 
 impl MetadataImage {
     pub(crate) fn reassignment(&self, key: PartitionKey) -> Option<&Reassignment> {
-        self.out_of_sync(key)?.reassignment.as_ref()
+        self.replica_states(key)?.reassignment.as_ref()
     }
 
     pub(crate) fn reassignments(&self) -> impl Iterator<Item = (PartitionKey, &Reassignment)> {
-        self.out_of_sync
+        self.replica_states
             .iter()
             .filter_map(|(key, it)| Some((*key, it.reassignment.as_ref()?)))
     }

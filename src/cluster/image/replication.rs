@@ -42,10 +42,10 @@ pub(crate) struct Registration {
     pub metadata_levels: VersionRange,
 }
 
-/// What is known about a partition's replicas outside its ISR.
+/// What is known about a partition's replicas beyond its ISR. Most partitions have none of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct OutOfSync {
+pub(crate) struct ReplicaStates {
     /// The ELR (KIP-966): the high watermark has not moved since they left the ISR.
     pub eligible: Vec<NodeId>,
     /// The eligible ones that have restarted without a clean stop.
@@ -62,7 +62,7 @@ pub(crate) struct OutOfSync {
     pub had_unclean_election: bool,
 }
 
-impl OutOfSync {
+impl ReplicaStates {
     pub fn is_empty(&self) -> bool {
         self.eligible.is_empty()
             && self.offline.is_empty()
@@ -97,7 +97,7 @@ impl OutOfSync {
 pub(crate) struct PartitionChange(
     pub PartitionIndex,
     pub PartitionImage,
-    pub Option<OutOfSync>,
+    pub Option<ReplicaStates>,
 );
 
 impl MetadataImage {
@@ -136,7 +136,7 @@ impl MetadataImage {
         };
         self.is_active(node)
             && self
-                .out_of_sync(key)
+                .replica_states(key)
                 .is_none_or(|it| !it.offline.contains(&node))
             && (!self.is_disk_full(node) || is_needed())
     }
@@ -203,19 +203,19 @@ impl MetadataImage {
             && self.election_defaults == other.election_defaults
     }
 
-    pub(crate) fn out_of_sync(&self, key: PartitionKey) -> Option<&OutOfSync> {
-        self.out_of_sync.get(&key).map(|it| &**it)
+    pub(crate) fn replica_states(&self, key: PartitionKey) -> Option<&ReplicaStates> {
+        self.replica_states.get(&key).map(|it| &**it)
     }
 
     pub(crate) fn eligible_leaders(&self, key: PartitionKey) -> Vec<NodeId> {
-        self.out_of_sync(key)
+        self.replica_states(key)
             .map(|it| it.eligible.clone())
             .unwrap_or_default()
     }
 
     /// The replicas on fenced brokers, and those that could not be opened.
     pub(crate) fn offline_replicas(&self, key: PartitionKey) -> Vec<NodeId> {
-        let reported = self.out_of_sync(key).map_or(&[][..], |it| &it.offline);
+        let reported = self.replica_states(key).map_or(&[][..], |it| &it.offline);
         let replicas = self.partition(key).map_or(&[][..], |(_, it)| &it.replicas);
         let is_offline = |node: &NodeId| {
             reported.contains(node) || self.broker(*node).is_none_or(|it| it.fenced)
@@ -236,51 +236,51 @@ impl MetadataImage {
             slot.ok_or(ApplyError::UnknownTopicId(topic_id))?
                 .clone_from(partition);
         }
-        for &PartitionChange(partition, _, ref out_of_sync) in changes {
-            self.set_out_of_sync(
+        for &PartitionChange(partition, _, ref replica_states) in changes {
+            self.set_replica_states(
                 PartitionKey {
                     topic_id,
                     partition,
                 },
-                out_of_sync.clone().unwrap_or_default(),
+                replica_states.clone().unwrap_or_default(),
             );
         }
         self.put_topic(topic)
     }
 
-    fn set_out_of_sync(&mut self, key: PartitionKey, state: OutOfSync) {
+    fn set_replica_states(&mut self, key: PartitionKey, state: ReplicaStates) {
         if !state.is_empty() {
-            Arc::make_mut(&mut self.out_of_sync).insert(key, Arc::new(state));
-        } else if self.out_of_sync.contains_key(&key) {
-            Arc::make_mut(&mut self.out_of_sync).remove(&key);
+            Arc::make_mut(&mut self.replica_states).insert(key, Arc::new(state));
+        } else if self.replica_states.contains_key(&key) {
+            Arc::make_mut(&mut self.replica_states).remove(&key);
         }
     }
 
     /// Follows a deletion or a change of configs, of one topic or of all. Where the ISR now meets its minimum the high
     /// watermark moves again, so the ELR ends. Elsewhere it stays valid, and a leaderless partition needs it.
-    pub(super) fn prune_out_of_sync(&mut self, topic: Option<TopicId>) {
+    pub(super) fn prune_replica_states(&mut self, topic: Option<TopicId>) {
         let states = match topic {
             Some(topic_id) => {
                 let key = |partition| PartitionKey {
                     topic_id,
                     partition,
                 };
-                self.out_of_sync.range(key(0)..=key(PartitionIndex::MAX))
+                self.replica_states.range(key(0)..=key(PartitionIndex::MAX))
             }
-            None => self.out_of_sync.range(..),
+            None => self.replica_states.range(..),
         };
         let mut pruned = Vec::new();
         for (key, state) in states {
             let mut kept = match self.partition(*key) {
                 Some((_, it)) if it.isr.len() < self.min_in_sync(*key) => continue,
-                Some(_) => OutOfSync::clone(state),
-                None => OutOfSync::default(),
+                Some(_) => ReplicaStates::clone(state),
+                None => ReplicaStates::default(),
             };
             kept.clear_eligible();
             pruned.push((*key, kept));
         }
         for (key, state) in pruned {
-            self.set_out_of_sync(key, state);
+            self.set_replica_states(key, state);
         }
     }
 
@@ -297,11 +297,11 @@ impl MetadataImage {
                     node: *node,
                     registration: Box::new(it.clone()),
                 });
-        let changes = self.out_of_sync.iter().filter_map(|(key, state)| {
+        let changes = self.replica_states.iter().filter_map(|(key, state)| {
             Some((
                 *key,
                 self.partition(*key)?.1.clone(),
-                OutOfSync::clone(state),
+                ReplicaStates::clone(state),
             ))
         });
         defaults

@@ -253,6 +253,6 @@ fn stored_entries_of_moves_and_repairs_keep_their_meaning() {
     assert_eq!(image.brokers().len(), 0);
     let key = image.topic("t").unwrap().key(0);
     assert!(image.reassignment(key).unwrap().adds(NodeId(2)));
-    assert!(image.out_of_sync(key).unwrap().had_unclean_election);
+    assert!(image.replica_states(key).unwrap().had_unclean_election);
     assert!(image.is_disk_full(NodeId(1)));
 }

@@ -1,7 +1,7 @@
 //! The metadata quorum: one Raft group, by raft-rs, which no other module names. A single node is a quorum of one.
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
-//! (first start and migration), this file, [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
+//! (first start and migration), this file, [`peers`], [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
 //! [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`].
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
@@ -15,6 +15,7 @@ mod levels;
 mod log;
 mod membership;
 mod messages;
+mod peers;
 mod proposals;
 mod ready;
 mod requests;
@@ -100,15 +101,6 @@ pub(crate) struct QuorumStatus {
     pub learners: Vec<NodeId>,
 }
 
-/// A node of this cluster, or an empty one, that was heard.
-struct Peer {
-    node: NodeId,
-    address: Endpoint,
-    heard_at: Duration,
-    /// When its port last refused a connection, if that was later.
-    refused_at: Option<Duration>,
-}
-
 pub(crate) struct Quorum<F: MetadataFiles> {
     files: F,
     settings: QuorumSettings,
@@ -126,7 +118,7 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     is_disk_full: bool,
     /// The leader and term that were logged last, and when.
     announced: (RaftId, u64, Duration),
-    peers: BTreeMap<RaftId, Peer>,
+    peers: BTreeMap<RaftId, peers::Peer>,
     snapshots_sent: BTreeMap<RaftId, Duration>,
     joining: joining::Joining,
     proposals: proposals::Proposals,
@@ -433,86 +425,6 @@ impl<F: MetadataFiles> Quorum<F> {
 
     fn may_run_alone(&self) -> bool {
         self.is_sole_voter() && (!self.has_had_peers() || self.state().membership.nodes.len() == 1)
-    }
-
-    /// With their controller listeners. Until the quorum has formed, these are the listed voters.
-    pub fn voters(&self) -> Vec<(NodeId, Endpoint)> {
-        if !self.is_formed() {
-            return self.settings.cluster.voters.clone();
-        }
-        let voter = |id: &RaftId| Some((self.node_of(*id)?, self.address_of(*id)?.clone()));
-        let mut voters: Vec<_> = self
-            .state()
-            .membership
-            .voters
-            .iter()
-            .filter_map(voter)
-            .collect();
-        voters.sort();
-        voters
-    }
-
-    fn node_of(&self, id: RaftId) -> Option<NodeId> {
-        self.state()
-            .membership
-            .nodes
-            .get(&id)
-            .copied()
-            .or_else(|| Some(self.peers.get(&id)?.node))
-    }
-
-    fn listed_address(&self, node: NodeId) -> Option<&Endpoint> {
-        self.settings
-            .cluster
-            .voters
-            .iter()
-            .find(|(id, _)| *id == node)
-            .map(|(_, address)| address)
-    }
-
-    fn address_of(&self, id: RaftId) -> Option<&Endpoint> {
-        let node = self.node_of(id)?;
-        self.peers
-            .get(&id)
-            .map(|peer| &peer.address)
-            .or_else(|| self.listed_address(node))
-            .or_else(|| self.image().registration(node)?.controller.as_ref())
-    }
-
-    fn heard(&mut self, from: &Sender) {
-        if self.peers.len() >= 2 * MEMBERS_MAX {
-            let members = &self.raft.store().state.membership.nodes;
-            self.peers.retain(|id, _| members.contains_key(id));
-        }
-        self.peers.insert(
-            from.id,
-            Peer {
-                node: from.node,
-                address: from.address.clone(),
-                heard_at: self.now,
-                refused_at: None,
-            },
-        );
-    }
-
-    fn send(&mut self, to: RaftId, body: Body) {
-        if let Some(address) = self.address_of(to).cloned() {
-            self.send_to(address, body);
-        }
-    }
-
-    fn send_to(&mut self, address: Endpoint, body: Body) {
-        let Some(own) = &self.settings.cluster.controller_listener else {
-            return;
-        };
-        let from = Sender {
-            id: self.id(),
-            node: self.settings.node,
-            address: own.advertised.clone(),
-            metadata_level: self.image().metadata_level(),
-            cluster_id: self.known_identity().map(|it| it.cluster_id.clone()),
-        };
-        self.outbox.push((address, Message { from, body }));
     }
 }
 

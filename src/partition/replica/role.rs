@@ -133,7 +133,7 @@ impl<D: Disk> Partition<D> {
         }
         replication.image_version = image.version();
         replication.is_suspended = image
-            .out_of_sync(key)
+            .replica_states(key)
             .is_some_and(|it| it.offline.contains(&node))
             && !flaw!(ProgressBeforeRebuild);
         if partition.replicas.len() == 1 {

@@ -70,7 +70,8 @@ impl Broker {
     pub async fn drop_unassigned(self: &Rc<Self>, image: &MetadataImage) {
         for key in self.unassigned(image) {
             self.world.observe(self);
-            self.hosted.borrow_mut().remove(&key); self.lost.borrow_mut().retain(|it| *it != key);
+            self.hosted.borrow_mut().remove(&key);
+            self.lost.borrow_mut().retain(|it| *it != key);
             for core in self.cores() {
                 if let Some(deletion) = core.logs.forget_departed(key) {
                     deletion.await;

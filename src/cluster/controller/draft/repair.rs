@@ -2,7 +2,7 @@
 
 use super::PartitionDraft;
 use crate::base::NodeId;
-use crate::cluster::image::{NO_LEADER, OutOfSync};
+use crate::cluster::image::{NO_LEADER, ReplicaStates};
 
 impl PartitionDraft {
     /// Leaves leadership to the in-sync replicas that have space, if there are any. The ISR keeps its minimum: below it
@@ -21,13 +21,13 @@ impl PartitionDraft {
         self.set_isr(|node| isr.contains(&node));
     }
 
-    /// Lets the offline replicas be [rebuilt](OutOfSync::awaits_rebuild) if there is an intact leader to copy from.
-    pub fn begin_rebuilds(&mut self, former: &OutOfSync, has_intact_leader: bool) {
-        for node in self.out_of_sync.offline.clone() {
+    /// Lets the offline replicas be [rebuilt](ReplicaStates::awaits_rebuild) if there is an intact leader to copy from.
+    pub fn begin_rebuilds(&mut self, former: &ReplicaStates, has_intact_leader: bool) {
+        for node in self.replica_states.offline.clone() {
             if has_intact_leader {
                 self.disqualify(node);
             }
-            if self.out_of_sync.awaits_rebuild(node) && !former.awaits_rebuild(node) {
+            if self.replica_states.awaits_rebuild(node) && !former.awaits_rebuild(node) {
                 self.set_leader(self.partition.leader);
                 self.replica_change = Some("a damaged replica will be rebuilt");
             }

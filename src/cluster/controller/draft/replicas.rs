@@ -8,7 +8,7 @@ use crate::cluster::image::{NO_LEADER, Reassignment};
 impl PartitionDraft {
     /// The replicas from before any running reassignment.
     pub fn original_replicas(&self) -> &[NodeId] {
-        self.out_of_sync
+        self.replica_states
             .reassignment
             .as_ref()
             .map_or(&self.partition.replicas, |it| &it.original)
@@ -16,7 +16,7 @@ impl PartitionDraft {
 
     /// Whether the replica has every committed record.
     pub fn is_complete(&self, node: NodeId) -> bool {
-        self.partition.isr.contains(&node) || self.out_of_sync.eligible.contains(&node)
+        self.partition.isr.contains(&node) || self.replica_states.eligible.contains(&node)
     }
 
     pub(super) fn min_in_sync(&self) -> usize {
@@ -36,7 +36,7 @@ impl PartitionDraft {
                     || self.partition.leader == NO_LEADER)
         });
         let replicas = target.iter().chain(removing).copied().collect();
-        self.out_of_sync.reassignment = Some(Reassignment { original, target });
+        self.replica_states.reassignment = Some(Reassignment { original, target });
         self.set_replicas(replicas);
         self.replica_change = Some("reassignment started");
         self.finish_reassignment();
@@ -61,7 +61,7 @@ impl PartitionDraft {
                     .all(|node| !it.adds(*node) || partition.isr.contains(node))
         };
         if let Some(Reassignment { original, target }) =
-            self.out_of_sync.reassignment.take_if(is_ready)
+            self.replica_states.reassignment.take_if(is_ready)
         {
             self.replica_change = Some(if original == target {
                 "reassignment cancelled"
@@ -74,7 +74,7 @@ impl PartitionDraft {
 
     fn set_replicas(&mut self, replicas: Vec<NodeId>) {
         let former = std::mem::replace(&mut self.partition.replicas, replicas);
-        let (replicas, state) = (&self.partition.replicas, &mut self.out_of_sync);
+        let (replicas, state) = (&self.partition.replicas, &mut self.replica_states);
         for nodes in [&mut state.crashed, &mut state.offline, &mut state.emptied] {
             nodes.retain(|node| replicas.contains(node));
         }

@@ -12,7 +12,7 @@ fn a_cleanly_stopped_replica_is_elected_at_once_and_before_a_crashed_one() {
     cluster.start(2, |it| it.identity.previous_epoch = it.replaces);
     cluster.expect(2, &[2], &[1]);
     cluster.send(cluster.isr_change(&[1, 2]));
-    assert_eq!(cluster.image.out_of_sync(KEY), None);
+    assert_eq!(cluster.image.replica_states(KEY), None);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn the_elr_ends_when_a_lower_minimum_lets_the_high_watermark_move() {
             .image
             .apply(&MetadataRecord::TopicDeleted { id: KEY.topic_id })
             .unwrap();
-        assert_eq!(cluster.image.out_of_sync(KEY), None);
+        assert_eq!(cluster.image.replica_states(KEY), None);
     }
 }
 
