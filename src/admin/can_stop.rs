@@ -97,7 +97,7 @@ fn evaluate(
     responsive: &BTreeSet<NodeId>,
 ) -> Vec<StopCheck> {
     let is_up = |node: NodeId| responsive.contains(&node) && image.is_active(node);
-    let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<(&str, i32)>>> = BTreeMap::new();
+    let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
     for topic in image.topics() {
         for (index, partition) in (0..).zip(&topic.partitions) {
             let required = image.min_in_sync(topic.key(index));

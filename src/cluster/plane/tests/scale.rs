@@ -71,7 +71,7 @@ impl Network {
         let topic = |number| NewTopic {
             num_partitions: PARTITIONS_PER_TOPIC as i32,
             replication_factor: 3,
-            ..NewTopic::with_defaults(&format!("topic-{number}"))
+            ..NewTopic::with_defaults(format!("topic-{number}"))
         };
         let topics = Vec::from_iter((0..count / PARTITIONS_PER_TOPIC).map(topic));
         for topics in topics.chunks(PARTITIONS_PER_REQUEST_MAX / PARTITIONS_PER_TOPIC) {
