@@ -96,7 +96,10 @@ fn grow_to_five(cluster: &mut Cluster) {
     cluster[controller].kill();
     cluster.wait_moving();
     cluster.revive();
-    cluster.run("cluster reassignments --throttle off");
+    // The command sets its throttle again if the kill took the response.
+    wait_equal("the moves", json!([]), || {
+        cluster.json("cluster reassignments --throttle off")["moves"].take()
+    });
     let report: Value = serde_json::from_str(&resumed.finish()).unwrap();
     assert!(report["already_running"].as_u64() > Some(0), "{report}");
     cluster.run("cluster reassignments --throttle off");
