@@ -120,7 +120,7 @@ fn evaluate(
                     .or_default()
                     .entry(risk)
                     .or_default()
-                    .push((&topic.name, index));
+                    .push((&*topic.name, index));
             }
         }
     }
