@@ -49,7 +49,7 @@ ROWS = (
 def line(runs: Runs, row: Row) -> str | None:
     ours = runs.values(PART, row.load, "ringmain", row.key)
     theirs = runs.values(PART, row.other_load or row.load, row.other, row.key)
-    if not ours and (not theirs or row.other != "kafka"):
+    if not (ours or theirs) or (row.other != "kafka" and not (ours and theirs)):
         return None
     if row.load in FAULTS and ours and theirs:
         # Failovers do not alternate, so they have no pairs.
@@ -81,5 +81,10 @@ def markdown(path: Path) -> str:
         "|---|---|---|---|---|",
     ]
     lines += filter(None, (line(runs, row) for row in ROWS))
+    for _, load in runs.by_cell:
+        costs = [] if load in FAULTS else runs.values(PART, load, "kafka", CPU)
+        if costs and costs[-1] < 0.85 * costs[0]:
+            fall = 1 - costs[-1] / costs[0]
+            lines.append(f"\nKafka may not be warm on `{load}`: its CPU per GB fell by {fall:.0%}.")
     lines += [f"\nFailed: {failure}" for failure in runs.failures]
     return "\n".join(lines)
