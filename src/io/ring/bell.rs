@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Wake, Waker};
+use std::thread::{self, ThreadId};
 
 use rustix::event::EventfdFlags;
 
@@ -21,6 +22,7 @@ pub struct Bell {
     rung: AtomicU64,
     /// The executor waits in its ring, or is about to.
     is_needed: AtomicBool,
+    owner: ThreadId,
 }
 
 impl Bell {
@@ -29,6 +31,7 @@ impl Bell {
             eventfd: rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
             rung: AtomicU64::new(0),
             is_needed: AtomicBool::new(false),
+            owner: thread::current().id(),
         })
     }
 
@@ -69,7 +72,10 @@ impl Wake for Caller {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.task.wake_by_ref();
-        self.bell.ring();
+        // The executor's own thread queues the task directly. Ringing would cost a round of the runtime's system calls.
+        if thread::current().id() != self.bell.owner {
+            self.bell.ring();
+        }
     }
 }
 
