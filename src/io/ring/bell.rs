@@ -124,6 +124,16 @@ mod tests {
     }
 
     #[test]
+    fn a_wake_from_the_same_thread_does_not_ring() {
+        let rung = run(|| async {
+            let ring = super::super::current().unwrap();
+            across_threads(futures_lite::future::yield_now()).await;
+            ring.bell.rung()
+        });
+        assert_eq!(rung, 0);
+    }
+
+    #[test]
     fn a_task_that_waits_for_another_thread_has_the_bell_rung() {
         let (sender, receiver) = flume::bounded(1);
         let (ready, is_ready) = std::sync::mpsc::channel();
