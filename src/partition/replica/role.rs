@@ -45,7 +45,7 @@ pub(super) struct RoleState {
     /// The time of the last tick.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.
-    announced: Option<Watermarks>,
+    pub announced: Option<Watermarks>,
     /// The durable offset that a flush is due from, and since when.
     flush_due: Option<(Offset, Duration)>,
     pub saved_log_start: Offset,

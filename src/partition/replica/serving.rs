@@ -68,7 +68,9 @@ impl<D: Disk> Partition<D> {
         }
         if position.end.offset == self.log_end() {
             let watermarks = self.watermarks();
-            if position.watermarks == Some(watermarks) {
+            if position.watermarks.is_some_and(|known| {
+                known == watermarks || self.can_wait_for_tick(known, watermarks)
+            }) {
                 self.watch(watcher);
                 return None;
             }
@@ -110,6 +112,17 @@ impl<D: Disk> Partition<D> {
             .flushed()
             .map(|(node, flushed)| (node, lag(flushed)))
             .collect()
+    }
+
+    /// Whether a follower lacks only commits since the last tick. The next batch or tick brings them, which spares a
+    /// busy partition one round trip per commit.
+    fn can_wait_for_tick(&self, known: Watermarks, current: Watermarks) -> bool {
+        let announced = self.replication.state.borrow().announced;
+        !self.replication.announces_commits.get()
+            && known.log_start == current.log_start
+            && announced.is_some_and(|it| {
+                (it.high_watermark..current.high_watermark).contains(&known.high_watermark)
+            })
     }
 
     pub(super) fn watermarks(&self) -> Watermarks {

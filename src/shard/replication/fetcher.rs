@@ -1,4 +1,4 @@
-//! A follower core's connection to one leader node. Each partition has one fetch outstanding, sent again as soon as its
+//! A follower core's connection to one leader node. Each partition has one fetch outstanding, sent again after its
 //! response is appended, and reports its progress after each flush.
 
 use std::cell::RefCell;
@@ -29,6 +29,8 @@ use crate::shard::messages::PartitionKey;
 use crate::shard::timers::Timers;
 
 const TRUNCATIONS_AT_A_TIME: usize = 16;
+/// After a smaller response, the next fetch shares a message with the report of the flush.
+const PIPELINED_BYTES_MIN: usize = 64 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The first pause after a failure, which mostly is that the leader has not heard of its election yet. It doubles up to
 /// `replica.fetch.backoff.ms`.
@@ -263,8 +265,16 @@ impl Fetcher {
         }
     }
 
+    fn is_flushing(&self, key: PartitionKey) -> bool {
+        let partition = self.shard.partitions().get(key).ok();
+        partition
+            .and_then(|it| it.position())
+            .is_some_and(|it| it.flushed < it.end.offset)
+    }
+
     async fn apply(&self, Fetched { key, response, .. }: Fetched, batches: Bytes) {
         let leader_epoch = response.leader_epoch;
+        let is_small = (1..PIPELINED_BYTES_MIN).contains(&batches.len());
         let applied = match self.shard.partitions().get(key) {
             Ok(partition) if partition.leader() == Some(self.leader) => {
                 partition
@@ -292,6 +302,10 @@ impl Fetcher {
             followed.fetching = None;
             if applied.is_ok() {
                 followed.backoff = Duration::ZERO;
+                if is_small && self.is_flushing(key) {
+                    // The flush wakes the partition; if it hangs, the next tick does.
+                    return;
+                }
             } else {
                 followed.backoff = self.longer(followed.backoff);
                 self.retries
