@@ -168,7 +168,7 @@ pub const INDEX_CACHE_BYTES: usize = 32 << 20;
 /// compacted.
 pub const NOTED_KEYS_BYTES_MAX: usize = 32 << 20;
 
-/// Segments that the process keeps open, with at most half of the files that it may open; the least used are
+/// Segments that the process keeps open, with at most a third of the files that it may open; the least used are
 /// closed and opened again on demand.
 pub const OPEN_SEGMENTS_PER_PROCESS_MAX: usize = 16_384;
 

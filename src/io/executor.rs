@@ -65,9 +65,7 @@ pub struct ExecutorSettings {
     pub name: String,
     /// The core's number as the kernel counts it.
     pub core: usize,
-    /// A file that is not empty, on the device of the data. The first direct file that an
-    /// executor opens on a device teaches it whether the device can be polled for completions; an
-    /// empty file teaches it wrongly, and every later direct operation would burn the core.
+    /// A file of the data directory. The executor fails at once unless that has direct I/O.
     pub first_file: Option<PathBuf>,
     /// How long it polls without work before it sleeps in its ring.
     pub poll: Duration,
@@ -207,7 +205,8 @@ where
                     spawn_local(beat(pulse, Rc::clone(&on_heartbeat))).detach();
                 }
                 if let Some(path) = first_file {
-                    open_first(path).await?;
+                    super::real_disk::check_direct_io(&path)
+                        .map_err(|source| ExecutorError::FirstFile { path, source })?;
                 }
                 let output = named(make()).await;
                 super::ring::end().await;
@@ -228,27 +227,6 @@ where
             reason: error.to_string(),
         })?;
     Ok(ExecutorHandle { name, thread })
-}
-
-async fn open_first(path: PathBuf) -> Result<(), ExecutorError> {
-    let size = std::fs::metadata(&path).map(|metadata| metadata.len());
-    let opened = match size {
-        Ok(0) => Err(io::Error::other("it is empty")),
-        Ok(_) => glommio::io::OpenOptions::new()
-            .read(true)
-            .dma_open(&path)
-            .await
-            .map_err(io::Error::from),
-        Err(error) => Err(error),
-    };
-    match opened {
-        Ok(file) => {
-            // Closing cannot lose anything: the file was only read.
-            let _ = file.close().await;
-            Ok(())
-        }
-        Err(source) => Err(ExecutorError::FirstFile { path, source }),
-    }
 }
 
 // --- heartbeat -------------------------------------------------------------------------------

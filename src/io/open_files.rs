@@ -6,8 +6,8 @@ use crate::base::limits::{
     OTHER_FILES_PER_PROCESS,
 };
 
-/// A segment that is read has one of its own, one for other cores, and one to splice from.
-const DESCRIPTORS_PER_SEGMENT: usize = 3;
+/// A segment that is read has one for direct I/O, and one to splice from.
+const DESCRIPTORS_PER_SEGMENT: usize = 2;
 
 /// How many may be open, by kind. The rest of the process's descriptors is for commit logs, rings, pipes, and
 /// partitions that are being opened.
@@ -42,9 +42,9 @@ mod tests {
     fn connections_get_what_segments_and_the_rest_leave() {
         // Limit, cores; segments, connections.
         let rows = [
-            (Some(65_536), 2, 10_922, 32_450),
-            (Some(20_000), 2, 3_333, 9_681),
-            (Some(1_024), 1, 170, 290),
+            (Some(65_536), 2, 10_922, 43_372),
+            (Some(20_000), 2, 3_333, 13_014),
+            (Some(1_024), 1, 170, 460),
             (Some(256), 8, 42, OPEN_CONNECTIONS_MIN),
         ];
         for (limit, core_count, segments_max, connections_max) in rows {

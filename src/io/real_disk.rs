@@ -6,29 +6,19 @@
 //! and are flushed before their call resolves.
 
 use std::io::{self, Write};
-use std::ops::{Deref, DerefMut};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
-use bytes::Bytes;
-use glommio::io::{DmaBuffer, DmaFile, OpenOptions, OwnedDmaFile};
-
-use rustix::fs::{Mode, OFlags};
-
-use super::disk::{Disk, DiskFile, OpenMode, Space, is_gone};
+use super::disk::{Disk, OpenMode, Space, is_gone};
 use super::executor;
-use super::pace;
-use super::ring::{self, StableBytes, StableBytesMut};
-use super::splice::SpliceSource;
 use super::workers::{self, Lane};
 use crate::base::TimestampMs;
-use crate::base::limits::DISK_BLOCK_BYTES;
+pub(super) use file::check_direct_io;
+pub use file::{RealBuffer, RealBytes, RealFile, RealShared};
 use removed::Removed;
 
+mod file;
 mod removed;
 #[cfg(test)]
 mod tests;
@@ -43,31 +33,17 @@ pub struct RealDisk {
 }
 
 impl RealDisk {
-    /// Opens `probe_file` directly before anything else. The runtime decides at the first direct
-    /// file of a device whether the device can be polled for completions; an empty file would make
-    /// it believe so, and every later operation would burn the core.
+    /// Checks with `probe_file` that its file system has direct I/O.
     ///
     /// # Errors
-    /// The file is missing or empty, or the file system has no direct I/O.
+    /// The file is missing, or the file system has no direct I/O.
     pub async fn new(probe_file: &Path) -> io::Result<Self> {
-        if std::fs::metadata(probe_file)?.len() == 0 {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!(
-                    "{} is empty: the first direct file must not be",
-                    probe_file.display()
-                ),
-            ));
-        }
-        executor::by_runtime(async {
-            let file = OpenOptions::new().read(true).dma_open(probe_file).await?;
-            file.close().await
-        })
-        .await?;
+        let path = probe_file.to_owned();
+        blocking(move || check_direct_io(&path)).await?;
         Ok(Self::probed_elsewhere())
     }
 
-    /// For an executor that opened a non-empty direct file on the device already.
+    /// The same without the check.
     pub fn probed_elsewhere() -> Self {
         Self::default()
     }
@@ -88,15 +64,7 @@ impl Disk for RealDisk {
     type File = RealFile;
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<RealFile> {
-        let mut options = OpenOptions::new();
-        options
-            .read(true)
-            .write(true)
-            .create(mode == OpenMode::Create);
-        let file = executor::by_runtime(options.dma_open(path)).await?;
-        Ok(RealFile {
-            file: Rc::new(file),
-        })
+        RealFile::open(path, mode).await
     }
 
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -270,212 +238,4 @@ fn write_whole(path: &PathBuf, contents: &[u8]) -> io::Result<()> {
     file.set_len(contents.len() as u64)?;
     file.flush()?;
     file.sync_data()
-}
-
-/// A segment file, opened with O_DIRECT.
-#[derive(Debug)]
-pub struct RealFile {
-    file: Rc<DmaFile>,
-}
-
-/// The file's descriptor, which stays open as long as this lives.
-struct Descriptor(Rc<DmaFile>);
-
-#[allow(unsafe_code)]
-impl AsFd for Descriptor {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        // SAFETY: the file owns the descriptor and is kept.
-        unsafe { BorrowedFd::borrow_raw(self.0.as_raw_fd()) }
-    }
-}
-
-fn check_written(written: usize, wanted: usize, position: u64) -> io::Result<()> {
-    pace::written(written);
-    if written == wanted {
-        return Ok(());
-    }
-    Err(io::Error::new(
-        io::ErrorKind::StorageFull,
-        format!("the device took {written} of {wanted} bytes at {position}"),
-    ))
-}
-
-/// Memory for one direct write or read.
-#[derive(Debug)]
-pub struct RealBuffer(DmaBuffer);
-
-impl Deref for RealBuffer {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        self.0.as_bytes()
-    }
-}
-
-impl DerefMut for RealBuffer {
-    fn deref_mut(&mut self) -> &mut [u8] {
-        self.0.as_bytes_mut()
-    }
-}
-
-#[allow(unsafe_code)]
-// SAFETY: the bytes are the runtime's, outside of the buffer's handle.
-unsafe impl StableBytes for RealBuffer {
-    fn stable_bytes(&self) -> (*const u8, usize) {
-        let bytes = self.0.as_bytes();
-        (bytes.as_ptr(), bytes.len())
-    }
-}
-
-#[allow(unsafe_code)]
-// SAFETY: as above, and they belong to this handle alone.
-unsafe impl StableBytesMut for RealBuffer {
-    fn stable_bytes_mut(&mut self) -> (*mut u8, usize) {
-        let bytes = self.0.as_bytes_mut();
-        (bytes.as_mut_ptr(), bytes.len())
-    }
-}
-
-/// What a direct read brought, without the bytes that alignment added.
-#[derive(Debug)]
-pub struct RealBytes {
-    blocks: RealBuffer,
-    start: usize,
-    end: usize,
-}
-
-impl Deref for RealBytes {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        self.blocks.get(self.start..self.end).unwrap_or(&[])
-    }
-}
-
-/// An open file that may cross to another core: the descriptor is closed with the last clone.
-#[derive(Debug, Clone)]
-pub struct RealShared(Arc<SharedFile>);
-
-#[derive(Debug)]
-struct SharedFile {
-    file: Mutex<OwnedDmaFile>,
-    /// Opened at the first use; nothing where that failed.
-    splice_source: OnceLock<Option<SpliceSource>>,
-}
-
-impl SharedFile {
-    /// The same file once more, without O_DIRECT: only such a descriptor is spliced from the page
-    /// cache. Nothing of the file is read by it.
-    fn open_splice_source(&self) -> io::Result<SpliceSource> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-        let descriptor = rustix::fs::open(path, flags, Mode::empty())?;
-        Ok(SpliceSource::new(descriptor))
-    }
-}
-
-impl DiskFile for RealFile {
-    type Buffer = RealBuffer;
-    type Bytes = RealBytes;
-    type Shared = RealShared;
-
-    fn allocate(&self, len: usize) -> RealBuffer {
-        debug_assert_eq!(len % DISK_BLOCK_BYTES, 0);
-        RealBuffer(self.file.alloc_dma_buffer(len))
-    }
-
-    async fn write_at(&self, buffer: Rc<RealBuffer>, position: u64) -> io::Result<()> {
-        let wanted = buffer.0.len();
-        let descriptor = Descriptor(Rc::clone(&self.file));
-        let (written, _) = ring::current()?
-            .write_at(descriptor, buffer, position)
-            .await;
-        check_written(written?, wanted, position)
-    }
-
-    async fn write_durably_at(
-        &self,
-        buffer: Rc<RealBuffer>,
-        len: usize,
-        position: u64,
-    ) -> io::Result<Duration> {
-        let descriptor = Descriptor(Rc::clone(&self.file));
-        let ring = ring::current()?;
-        let started = Instant::now();
-        let (written, _) = ring
-            .write_durably_at(descriptor, buffer, len, position)
-            .await;
-        let took = started.elapsed();
-        pace::flushed(len, took);
-        check_written(written?, len, position)?;
-        Ok(took)
-    }
-
-    async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
-        let wanted = pieces.iter().map(Bytes::len).sum();
-        let descriptor = Descriptor(Rc::clone(&self.file));
-        let ring = ring::current()?;
-        let (written, _) = ring.writev_at(descriptor, pieces, position).await;
-        check_written(written?, wanted, position)
-    }
-
-    async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
-        let block = DISK_BLOCK_BYTES as u64;
-        let first = position - position % block;
-        let skip = (position - first) as usize;
-        let buffer = self.allocate((skip + len).next_multiple_of(DISK_BLOCK_BYTES));
-        let descriptor = Descriptor(Rc::clone(&self.file));
-        let (read, blocks) = ring::current()?.read_at(descriptor, buffer, first).await;
-        let end = (skip + len).min(read?);
-        Ok(RealBytes {
-            start: skip.min(end),
-            end,
-            blocks,
-        })
-    }
-
-    async fn sync_data(&self) -> io::Result<()> {
-        let descriptor = Descriptor(Rc::clone(&self.file));
-        ring::current()?.sync_data(descriptor).await
-    }
-
-    async fn preallocate(&self, len: u64) -> io::Result<()> {
-        Ok(executor::by_runtime(self.file.pre_allocate(len, false)).await?)
-    }
-
-    async fn truncate(&self, len: u64) -> io::Result<()> {
-        Ok(executor::by_runtime(self.file.truncate(len)).await?)
-    }
-
-    async fn size(&self) -> io::Result<u64> {
-        Ok(executor::by_runtime(self.file.file_size()).await?)
-    }
-
-    fn share(&self) -> io::Result<RealShared> {
-        let duplicate = OwnedDmaFile::from(self.file.dup()?);
-        Ok(RealShared(Arc::new(SharedFile {
-            file: Mutex::new(duplicate),
-            splice_source: OnceLock::new(),
-        })))
-    }
-
-    fn splice_source(shared: &RealShared) -> Option<SpliceSource> {
-        let source = &shared.0.splice_source;
-        source
-            .get_or_init(|| shared.0.open_splice_source().ok())
-            .clone()
-    }
-
-    fn from_shared(shared: &RealShared) -> io::Result<Self> {
-        let owned = shared
-            .0
-            .file
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .dup()?;
-        Ok(Self {
-            file: Rc::new(DmaFile::from(owned)),
-        })
-    }
 }

@@ -30,9 +30,12 @@ mod watch;
 mod tests;
 
 use std::cell::{Cell, RefCell};
+use std::ffi::CString;
 use std::future::Future;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,9 +47,10 @@ use glommio::io::BufferedFile;
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{opcode, squeue};
 use rustix::event::EventfdFlags;
+use rustix::fs::OFlags;
 
 use super::executor;
-use super::local::{Notify, Permit, Semaphore};
+use super::local::{Notify, Permit, Semaphore, oneshot};
 use crate::observability::RingUsage;
 use bell::Bell;
 use memory::Gathered;
@@ -346,6 +350,37 @@ impl Ring {
         // SAFETY: the operation owns the descriptor and names no memory.
         let (result, _) = unsafe { self.run(entry, descriptor) }.await;
         self.flushes.set(self.flushes.get() + 1);
+        result.map(|_| ())
+    }
+
+    /// Opens a file, which is closed on exec. A new one may be read and written as the umask allows.
+    pub(super) async fn open(self: &Rc<Self>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+        let path = CString::new(path.as_os_str().as_bytes())?;
+        let entry = opcode::OpenAt::new(Fd(libc::AT_FDCWD), path.as_ptr())
+            .flags((flags | OFlags::CLOEXEC).bits().cast_signed())
+            .mode(0o666)
+            .build();
+        let (ring, (sender, opened)) = (Rc::clone(self), oneshot());
+        // In a task of its own: an abandoned operation would leak the descriptor.
+        executor::spawn_local(async move {
+            // SAFETY: the operation owns the path, whose bytes are on the heap.
+            let (result, _) = unsafe { ring.run(entry, path) }.await;
+            // SAFETY: the kernel has just made the descriptor, and nothing else knows it.
+            let _ = sender.send(result.map(|fd| unsafe { OwnedFd::from_raw_fd(fd as RawFd) }));
+        })
+        .detach();
+        opened.await.map_err(io::Error::other)?
+    }
+
+    /// Reserves a file's first `len` bytes, and extends it to them (fallocate(2)).
+    pub(super) async fn allocate(
+        self: &Rc<Self>,
+        descriptor: impl AsFd + 'static,
+        len: u64,
+    ) -> io::Result<()> {
+        let entry = opcode::Fallocate::new(Fd(descriptor.as_fd().as_raw_fd()), len).build();
+        // SAFETY: the operation owns the descriptor and names no memory.
+        let (result, _) = unsafe { self.run(entry, descriptor) }.await;
         result.map(|_| ())
     }
 

@@ -48,7 +48,7 @@ pub struct ShardsSetup {
     pub listeners: Vec<BoundListener>,
     pub open_files: OpenFiles,
     pub metrics: Vec<Arc<ShardMetrics>>,
-    /// A file of the data directory that is not empty.
+    /// A file of the data directory, to check it for direct I/O.
     pub probe_file: PathBuf,
 }
 

@@ -71,7 +71,7 @@ pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
         ),
         (
             "open files",
-            "up to 16,384 segments stay open, with three files each, and each connection is one more",
+            "up to 16,384 segments stay open, with two files each, and each connection is one more",
             seen.limits()
                 .map(|it| process::open_files(it.max_open_files)),
         ),

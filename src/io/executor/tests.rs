@@ -97,14 +97,13 @@ fn a_core_that_does_not_exist_is_refused() {
 }
 
 #[test]
-fn an_empty_first_file_is_refused() {
-    let file = tempfile::NamedTempFile::new().expect("a file in the temporary directory");
+fn a_first_file_without_direct_io_is_refused() {
     let mut with_file = settings("first", cores()[0]);
-    with_file.first_file = Some(file.path().to_owned());
+    with_file.first_file = Some("/proc/version".into());
     let error = spawn_pinned(with_file, || async {})
         .and_then(ExecutorHandle::join)
-        .expect_err("the file is empty");
-    assert!(error.to_string().contains("it is empty"), "{error}");
+        .expect_err("procfs has no direct I/O");
+    assert!(error.to_string().contains("O_DIRECT"), "{error}");
 }
 
 #[test]

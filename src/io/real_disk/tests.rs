@@ -12,10 +12,9 @@ fn on_an_executor<F: Future<Output = ()> + 'static>(
 }
 
 #[test]
-fn an_empty_probe_file_is_refused() {
-    on_an_executor(|dir| async move {
-        std::fs::write(dir.join("empty"), []).unwrap();
-        let error = RealDisk::new(&dir.join("empty")).await.unwrap_err();
+fn a_probe_file_without_direct_io_is_refused() {
+    on_an_executor(|_| async move {
+        let error = RealDisk::new("/proc/version".as_ref()).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
     });
 }

@@ -227,7 +227,7 @@ impl<F: DiskFile> Segment<F> {
     }
 
     /// Lets nobody open the file any more. When it resolves, no open is in progress, so that the
-    /// name may go: the runtime looks at the path again while it opens a file, and must find it.
+    /// name may go.
     pub async fn doom(&self) {
         self.is_doomed.set(true);
         while self.opening.get() > 0 {

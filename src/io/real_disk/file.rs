@@ -1,0 +1,247 @@
+//! A file with direct I/O through the executor's ring.
+//!
+//! Deliberately absent: glommio's `DmaFile`. Opening one looks its device up in sysfs, and panics where device 259:0
+//! is a partition, as on many NVMe hosts.
+
+use std::io;
+use std::ops::{Deref, DerefMut};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use glommio::io::DmaBuffer;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+
+use super::{blocking, with_path};
+use crate::base::limits::DISK_BLOCK_BYTES;
+use crate::io::disk::{DiskFile, OpenMode};
+use crate::io::pace;
+use crate::io::ring::{self, StableBytes, StableBytesMut};
+use crate::io::splice::SpliceSource;
+
+/// A segment file, opened with O_DIRECT.
+#[derive(Debug)]
+pub struct RealFile(Arc<SharedFile>);
+
+impl RealFile {
+    pub(super) async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
+        let flags = match mode {
+            OpenMode::Existing => OFlags::RDWR,
+            OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
+        };
+        let opened = async {
+            let descriptor = ring::current()?.open(path, flags).await?;
+            bypass_page_cache(&descriptor)?;
+            Ok(descriptor)
+        };
+        let descriptor = opened.await.map_err(|error| with_path(path, error))?;
+        Ok(Self(Arc::new(SharedFile {
+            descriptor: Arc::new(descriptor),
+            splice_source: OnceLock::new(),
+        })))
+    }
+
+    /// Keeps the file open while the kernel uses it.
+    fn descriptor(&self) -> Arc<OwnedFd> {
+        Arc::clone(&self.0.descriptor)
+    }
+}
+
+/// Fails unless the file exists and can be read directly. Blocks.
+pub(in crate::io) fn check_direct_io(path: &Path) -> io::Result<()> {
+    bypass_page_cache(&std::fs::File::open(path)?.into())
+}
+
+fn bypass_page_cache(descriptor: &OwnedFd) -> io::Result<()> {
+    // Before Linux 6.6 tmpfs refuses the flag. It has no device that the cache could hide.
+    let is_tmpfs = || rustix::fs::fstatfs(descriptor).is_ok_and(|it| it.f_type == libc::TMPFS_MAGIC);
+    match rustix::fs::fcntl_setfl(descriptor, OFlags::DIRECT) {
+        Err(Errno::INVAL) if is_tmpfs() => Ok(()),
+        set => Ok(set?),
+    }
+}
+
+fn check_written(written: usize, wanted: usize, position: u64) -> io::Result<()> {
+    pace::written(written);
+    if written == wanted {
+        return Ok(());
+    }
+    Err(io::Error::new(
+        io::ErrorKind::StorageFull,
+        format!("the device took {written} of {wanted} bytes at {position}"),
+    ))
+}
+
+/// Memory for one direct write or read.
+#[derive(Debug)]
+pub struct RealBuffer(DmaBuffer);
+
+impl Deref for RealBuffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+impl DerefMut for RealBuffer {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        self.0.as_bytes_mut()
+    }
+}
+
+#[allow(unsafe_code)]
+// SAFETY: the bytes are the runtime's, outside of the buffer's handle.
+unsafe impl StableBytes for RealBuffer {
+    fn stable_bytes(&self) -> (*const u8, usize) {
+        let bytes = self.0.as_bytes();
+        (bytes.as_ptr(), bytes.len())
+    }
+}
+
+#[allow(unsafe_code)]
+// SAFETY: as above, and they belong to this handle alone.
+unsafe impl StableBytesMut for RealBuffer {
+    fn stable_bytes_mut(&mut self) -> (*mut u8, usize) {
+        let bytes = self.0.as_bytes_mut();
+        (bytes.as_mut_ptr(), bytes.len())
+    }
+}
+
+/// What a direct read brought, without the bytes that alignment added.
+#[derive(Debug)]
+pub struct RealBytes {
+    blocks: RealBuffer,
+    start: usize,
+    end: usize,
+}
+
+impl Deref for RealBytes {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        self.blocks.get(self.start..self.end).unwrap_or(&[])
+    }
+}
+
+/// An open file that may cross to another core: the descriptor is closed with the last clone.
+#[derive(Debug, Clone)]
+pub struct RealShared(Arc<SharedFile>);
+
+#[derive(Debug)]
+struct SharedFile {
+    descriptor: Arc<OwnedFd>,
+    /// Opened at the first use; nothing where that failed.
+    splice_source: OnceLock<Option<SpliceSource>>,
+}
+
+impl SharedFile {
+    /// The same file once more, without O_DIRECT: only such a descriptor is spliced from the page
+    /// cache. Nothing of the file is read by it.
+    fn open_splice_source(&self) -> io::Result<SpliceSource> {
+        let path = format!("/proc/self/fd/{}", self.descriptor.as_raw_fd());
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let descriptor = rustix::fs::open(path, flags, Mode::empty())?;
+        Ok(SpliceSource::new(descriptor))
+    }
+}
+
+impl DiskFile for RealFile {
+    type Buffer = RealBuffer;
+    type Bytes = RealBytes;
+    type Shared = RealShared;
+
+    fn allocate(&self, len: usize) -> RealBuffer {
+        debug_assert_eq!(len % DISK_BLOCK_BYTES, 0);
+        RealBuffer(glommio::allocate_dma_buffer_global(len))
+    }
+
+    async fn write_at(&self, buffer: Rc<RealBuffer>, position: u64) -> io::Result<()> {
+        let wanted = buffer.0.len();
+        let descriptor = self.descriptor();
+        let (written, _) = ring::current()?
+            .write_at(descriptor, buffer, position)
+            .await;
+        check_written(written?, wanted, position)
+    }
+
+    async fn write_durably_at(
+        &self,
+        buffer: Rc<RealBuffer>,
+        len: usize,
+        position: u64,
+    ) -> io::Result<Duration> {
+        let descriptor = self.descriptor();
+        let ring = ring::current()?;
+        let started = Instant::now();
+        let (written, _) = ring
+            .write_durably_at(descriptor, buffer, len, position)
+            .await;
+        let took = started.elapsed();
+        pace::flushed(len, took);
+        check_written(written?, len, position)?;
+        Ok(took)
+    }
+
+    async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
+        let wanted = pieces.iter().map(Bytes::len).sum();
+        let descriptor = self.descriptor();
+        let ring = ring::current()?;
+        let (written, _) = ring.writev_at(descriptor, pieces, position).await;
+        check_written(written?, wanted, position)
+    }
+
+    async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
+        let block = DISK_BLOCK_BYTES as u64;
+        let first = position - position % block;
+        let skip = (position - first) as usize;
+        let buffer = self.allocate((skip + len).next_multiple_of(DISK_BLOCK_BYTES));
+        let descriptor = self.descriptor();
+        let (read, blocks) = ring::current()?.read_at(descriptor, buffer, first).await;
+        let end = (skip + len).min(read?);
+        Ok(RealBytes {
+            start: skip.min(end),
+            end,
+            blocks,
+        })
+    }
+
+    async fn sync_data(&self) -> io::Result<()> {
+        let descriptor = self.descriptor();
+        ring::current()?.sync_data(descriptor).await
+    }
+
+    async fn preallocate(&self, len: u64) -> io::Result<()> {
+        ring::current()?.allocate(self.descriptor(), len).await
+    }
+
+    async fn truncate(&self, len: u64) -> io::Result<()> {
+        let descriptor = self.descriptor();
+        blocking(move || Ok(rustix::fs::ftruncate(descriptor, len)?)).await
+    }
+
+    async fn size(&self) -> io::Result<u64> {
+        // The inode of an open file is in memory.
+        let size = rustix::fs::fstat(&self.0.descriptor)?.st_size;
+        u64::try_from(size).map_err(io::Error::other)
+    }
+
+    fn share(&self) -> io::Result<RealShared> {
+        Ok(RealShared(Arc::clone(&self.0)))
+    }
+
+    fn splice_source(shared: &RealShared) -> Option<SpliceSource> {
+        let source = &shared.0.splice_source;
+        source
+            .get_or_init(|| shared.0.open_splice_source().ok())
+            .clone()
+    }
+
+    fn from_shared(shared: &RealShared) -> io::Result<Self> {
+        Ok(Self(Arc::clone(&shared.0)))
+    }
+}
