@@ -33,10 +33,16 @@ pub async fn describe_log_dirs(
 ) -> DescribeLogDirsResponse {
     let dir = log_dir(broker);
     let described = DescribeLogDirsResult::default().with_log_dir(text(&dir.to_string_lossy()));
+    // What is still free then is the reserve, which no new replica may use.
+    let is_full = broker.image().is_disk_full(broker.config().node_id);
     let described = match broker.shard().partitions().space().await {
         Ok(space) => described
             .with_total_bytes(saturated(space.total_bytes))
-            .with_usable_bytes(saturated(space.free_bytes))
+            .with_usable_bytes(if is_full {
+                0
+            } else {
+                saturated(space.free_bytes)
+            })
             .with_topics(partition_sizes(broker, request).await),
         Err(error) => {
             warn!(%error, dir = %dir.display(), "cannot ask for the free space");

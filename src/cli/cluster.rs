@@ -11,6 +11,7 @@ use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_line, printable};
 use super::reassign::report::{Move, running_text};
 use super::reassign::watch;
+use crate::client::reassignments::Reassignments;
 use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
 use cores::{AdminOffline, AdminStatus, Node, fetch_status, fetch_status_with_stop_checks};
 use replication::Replication;
@@ -170,7 +171,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         }
         None => (None, Vec::new(), None),
     };
-    let mut report = report(&info, node, offline);
+    let mut report = report(&info, node, offline, running.as_ref());
     report.reassignments = running.map(|it| watch::progress(&info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
@@ -201,7 +202,12 @@ fn find_node(
         .map(|status| (guess, status)))
 }
 
-fn report(info: &ClusterInfo, node: Option<Node>, told: Vec<AdminOffline>) -> Report {
+fn report(
+    info: &ClusterInfo,
+    node: Option<Node>,
+    told: Vec<AdminOffline>,
+    moves: Option<&Reassignments>,
+) -> Report {
     let partitions = || {
         let of_topic = |topic: &'_ TopicInfo| topic.name.clone();
         info.topics
@@ -222,7 +228,9 @@ fn report(info: &ClusterInfo, node: Option<Node>, told: Vec<AdminOffline>) -> Re
     let under_replicated: Vec<Trouble> = partitions()
         .filter(|(_, partition)| partition.leader.is_some())
         .filter_map(|(topic, partition)| {
-            let behind = partition.replicas.iter();
+            let moving = moves.and_then(|it| it.get(&(topic.clone(), partition.index)));
+            // A replica that is being added is not missing.
+            let behind = moving.map_or(&partition.replicas, |it| &it.original).iter();
             let behind: Vec<String> = behind
                 .filter(|replica| !partition.in_sync.contains(replica))
                 .map(ToString::to_string)
@@ -409,7 +417,7 @@ mod tests {
             partition: "t-4".to_owned(),
             reason: "its file is damaged".to_owned(),
         };
-        let report = report(&info, None, vec![told]);
+        let report = report(&info, None, vec![told], None);
         let text = |troubles: &[Trouble]| {
             let lines: Vec<String> = troubles
                 .iter()
@@ -433,7 +441,7 @@ mod tests {
 
     #[test]
     fn without_the_admin_http_nothing_is_called_healthy() {
-        let report = report(&ClusterInfo::default(), None, Vec::new());
+        let report = report(&ClusterInfo::default(), None, Vec::new(), None);
         assert_eq!(report.is_healthy, None);
         let text = report.text(false);
         assert!(text.ends_with("give --admin HOST:PORT"), "{text}");

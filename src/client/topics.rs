@@ -164,6 +164,11 @@ impl Client {
 
     /// Where the broker has its partitions, and how large they are; none where it does not tell.
     pub fn log_dirs(&mut self) -> Result<Option<LogDirs>, ClientError> {
+        Ok(self.log_dirs_and_fullness()?.map(|(dirs, _)| dirs))
+    }
+
+    /// The same, and whether no directory has usable space.
+    pub(crate) fn log_dirs_and_fullness(&mut self) -> Result<Option<(LogDirs, bool)>, ClientError> {
         if !self.offers(ApiKey::DescribeLogDirs) {
             return Ok(None);
         }
@@ -236,14 +241,14 @@ fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, 
 }
 
 /// DescribeLogDirs 1 to 4. A folder with an error has no partitions.
-fn read_log_dirs(body: &[u8], version: i16) -> Result<LogDirs, WireError> {
+fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, bool), WireError> {
     let flexible = version >= 2;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
     if version >= 3 {
         reader.read_i16()?; // error of the whole
     }
-    let mut dirs = LogDirs::default();
+    let (mut dirs, mut is_full) = (LogDirs::default(), version >= 4);
     for _ in 0..reader.read_count(flexible, 4)? {
         reader.read_i16()?;
         dirs.paths.push(reader.read_string(flexible)?.to_owned());
@@ -263,11 +268,12 @@ fn read_log_dirs(body: &[u8], version: i16) -> Result<LogDirs, WireError> {
             reader.skip_tagged_fields(flexible)?;
         }
         if version >= 4 {
-            reader.take(16)?; // bytes of the file system, and those free
+            reader.read_i64()?; // bytes of the file system
+            is_full &= reader.read_i64()? == 0;
         }
         reader.skip_tagged_fields(flexible)?;
     }
-    Ok(dirs)
+    Ok((dirs, is_full))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use crate::harness::node::ADMIN_PORT;
 use crate::harness::{Cluster, wait_for, wait_until};
 
 /// The error has the reasons.
-fn can_stop(cluster: &Cluster, asked: i32, node: i32) -> Result<(), String> {
+pub fn can_stop(cluster: &Cluster, asked: i32, node: i32) -> Result<(), String> {
     let line = format!(
         "cluster status --admin {} --can-stop {node}",
         cluster[asked].address(ADMIN_PORT)

@@ -244,6 +244,13 @@ fn full_disks_hand_over_and_stay_readable_and_return() {
     wait_until("another leader", || cluster.leader("t").id != 1);
     cluster.wait_state("t", cluster.leader("t").id, &[2, 3]);
     cluster.write("t", "a");
+    cluster.create("single", &[2], &[]);
+    let planned = cluster.json("topic alter single --replication-factor 2 --dry-run");
+    assert_eq!(
+        planned["moves"][0]["to"],
+        serde_json::json!([2, 3]),
+        "{planned}"
+    );
     cluster[2].fill_disk();
     cluster.wait_state("t", 3, &[2, 3]);
     cluster[3].fill_disk();

@@ -29,6 +29,8 @@ pub struct Node {
     pub rack: Option<String>,
     pub is_up: bool,
     pub is_cordoned: bool,
+    /// Its disk is, so the controller would refuse a move to it.
+    pub is_full: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -44,7 +46,7 @@ pub struct Partition {
 
 impl Node {
     fn takes_replicas(&self) -> bool {
-        self.is_up && !self.is_cordoned
+        self.is_up && !self.is_cordoned && !self.is_full
     }
 }
 
@@ -60,7 +62,7 @@ impl Partition {
     }
 }
 
-/// Leaves alone the partitions that are moving or offline, and the replicas on cordoned nodes.
+/// Leaves alone the partitions that are moving or offline, and the replicas on cordoned or full nodes.
 pub fn rebalance(layout: &Layout) -> Result<Plan, String> {
     for (id, node) in &layout.nodes {
         if !node.is_up

@@ -52,17 +52,16 @@ impl Snapshot {
                     rack: broker.rack,
                     is_up: !broker.is_fenced,
                     is_cordoned,
+                    is_full: false,
                 },
             );
         }
         let mut sizes = PartitionSizes::new();
         for broker in &info.brokers {
-            for (name, size) in cluster
-                .broker(&broker.address)?
-                .log_dirs()?
-                .unwrap_or_default()
-                .sizes
-            {
+            let described = cluster.broker(&broker.address)?.log_dirs_and_fullness()?;
+            let (dirs, is_full) = described.unwrap_or_default();
+            layout.nodes.entry(broker.id).or_default().is_full = is_full;
+            for (name, size) in dirs.sizes {
                 let largest = sizes.entry(name).or_default();
                 *largest = size.max(*largest);
             }

@@ -20,6 +20,9 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// Sizes only show progress, so a broker that is slow to tell them is skipped.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// For so long nothing may be copied or finished before the user is told.
+const STALL_NOTICE_AFTER: Duration = Duration::from_secs(10);
+
 /// Returns when none of these partitions is moving.
 pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failure> {
     let bar = progress_bar();
@@ -30,6 +33,7 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
         interrupt::die_of(signal)
     })?;
     let (mut synced_at, mut reported_down) = (Instant::now(), BTreeSet::new());
+    let (mut measured_at, mut stall) = (Instant::now(), Stall::default());
     loop {
         let started = Instant::now();
         let (running, brokers) = cluster.with_failover(|it| {
@@ -57,11 +61,17 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
                 });
             }
         }
-        if !bar.is_hidden() {
+        if !bar.is_hidden() || measured_at.elapsed() >= SYNC_INTERVAL {
             let moves = progress(&brokers, awaited);
+            measured_at = Instant::now();
+            let copied_bytes = moves.iter().filter_map(|it| it.copied_bytes).sum();
+            if stall.is_due((running.len(), copied_bytes), measured_at) {
+                let notice = explain_stall(cluster, &running)?;
+                bar.suspend(|| tell(&notice));
+            }
             let is_first = bar.length() == Some(0);
             bar.set_length(moves.iter().map(|it| it.copy_bytes).sum());
-            bar.set_position(moves.iter().filter_map(|it| it.copied_bytes).sum());
+            bar.set_position(copied_bytes);
             if is_first {
                 // What was copied earlier must not count towards the rate.
                 bar.reset_eta();
@@ -71,6 +81,50 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
         // A large cluster is asked less often.
         std::thread::sleep(started.elapsed().clamp(POLL_INTERVAL, SYNC_INTERVAL));
     }
+}
+
+/// Notices once that the moves stand still.
+#[derive(Default)]
+struct Stall {
+    /// Running moves and copied bytes.
+    progress: (usize, u64),
+    notice_at: Option<Instant>,
+}
+
+impl Stall {
+    fn is_due(&mut self, progress: (usize, u64), now: Instant) -> bool {
+        if std::mem::replace(&mut self.progress, progress) != progress {
+            self.notice_at = Some(now + STALL_NOTICE_AFTER);
+        }
+        self.notice_at.take_if(|at| *at <= now).is_some()
+    }
+}
+
+fn explain_stall(cluster: &mut Cluster, running: &Reassignments) -> Result<String, Failure> {
+    let info = cluster.with_failover(|it| it.info())?;
+    let is_leaderless = |(topic, index): &&TopicPartition| {
+        let mut partitions = info
+            .topics
+            .iter()
+            .filter(|it| it.name == *topic)
+            .flat_map(|it| &it.partitions);
+        partitions.any(|it| it.index == *index && it.leader.is_none())
+    };
+    let (example, cause) = match running.keys().find(is_leaderless) {
+        Some(name) => (
+            Some(name),
+            "it has no leader to copy from; `ringmain cluster status` says why",
+        ),
+        None => (
+            running.keys().next(),
+            "check the throttle, and `ringmain cluster status` and the nodes' logs for a full disk or a damaged replica",
+        ),
+    };
+    let example = example.map_or(String::new(), |(topic, index)| format!("{topic}-{index}"));
+    Ok(format!(
+        "no progress with {}, such as that of {example}: {cause}",
+        counted(running.len() as u64, "move")
+    ))
 }
 
 fn still_running(
@@ -161,4 +215,18 @@ pub fn verify(cluster: &mut Cluster, ended: &Reassignments) -> Result<(), Failur
             counted(missed.len() as u64, "move")
         )))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stall_is_noticed_once() {
+        let (mut stall, start) = (Stall::default(), Instant::now());
+        let steps = [(0, 5), (9, 5), (10, 5), (30, 5), (31, 6), (40, 6), (41, 6)];
+        let due = steps
+            .map(|(second, bytes)| stall.is_due((1, bytes), start + Duration::from_secs(second)));
+        assert_eq!(due, [false, false, true, false, false, false, true]);
+    }
 }

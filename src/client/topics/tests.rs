@@ -94,7 +94,7 @@ fn folders_and_sizes_are_read_without_those_of_moves() {
         .with_topics(vec![topic]);
     let response = DescribeLogDirsResponse::default().with_results(vec![folder]);
     for version in 1..=4 {
-        let dirs = read_log_dirs(&encoded(&response, version), version).unwrap();
+        let (dirs, _) = read_log_dirs(&encoded(&response, version), version).unwrap();
         let wanted = PartitionSizes::from([(("a-topic".to_owned(), 3), 500)]);
         assert_eq!(dirs.sizes, wanted, "version {version}");
         assert_eq!(dirs.paths, ["/data"], "version {version}");

@@ -308,7 +308,14 @@ impl Controller {
         if self.clock <= self.rebalanced_at + self.settings.leader_rebalance_interval? {
             return None;
         }
-        let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None);
+        let (mut partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None);
+        let is_damaged = |key: &PartitionKey, node| {
+            self.sessions
+                .get(&node)
+                .is_some_and(|it| it.damaged.contains(key))
+        };
+        // It would be taken out of the ISR as soon as it leads.
+        partitions.retain(|key, draft| !is_damaged(key, draft.partition.leader));
         let partitions = partitions.truncated();
         let entries = partitions.entries();
         if entries.is_empty() {

@@ -75,7 +75,7 @@ impl Failover<'_> {
                 }
             }
             draft.begin_rebuilds(&former, self.is_intact(key, draft.partition.leader));
-            draft.finish_reassignment();
+            draft.finish_reassignment(|node| self.is_intact(key, node));
             if draft.partition != *partition || draft.replica_states != former {
                 drafts.insert(key, draft);
             }

@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
 use super::workload::EVENTS;
+use crate::can_stop::can_stop;
 use crate::harness::disk::{FIRST_RECORD, flip};
 use crate::harness::network::Network;
 use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
@@ -32,7 +33,7 @@ pub enum Fault {
     FullDisk,
     /// Every partition moves twice, and a node is killed during the second move.
     Reassign,
-    /// Each node is stopped and started in turn.
+    /// Each node is stopped and started in turn, as soon as `cluster status` allows it.
     RollingRestart,
     /// The largest minority loses the other nodes. Clients reach both sides, as in all cuts.
     Split,
@@ -112,7 +113,7 @@ impl Fault {
             }
             Self::RollingRestart => {
                 for id in nodes {
-                    cluster.wait_healthy();
+                    wait_for("a safe stop", || can_stop(cluster, *id, *id));
                     cluster[*id].stop();
                     cluster[*id].start();
                 }

@@ -34,6 +34,7 @@ use workload::{COMPACTED, EVENTS, PARTITIONS, Worker, Workers};
 const SETTINGS: &[(&str, &str)] = &[
     ("broker.heartbeat.interval.ms", "200"),
     ("broker.session.timeout.ms", "1500"),
+    ("leader.imbalance.check.interval.seconds", "5"),
     ("replica.lag.time.max.ms", "2000"),
     ("ringmain.scrub.bytes.per.second", "134217728"),
     ("group.consumer.heartbeat.interval.ms", "500"),

@@ -18,6 +18,7 @@ fn layout(nodes: i32, racks: i32, used: usize, factor: usize, sizes: &[u64]) -> 
                 rack: Some(format!("r{}", id % racks)),
                 is_up: true,
                 is_cordoned: false,
+                is_full: false,
             },
         )
     };

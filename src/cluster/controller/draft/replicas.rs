@@ -39,11 +39,12 @@ impl PartitionDraft {
         self.replica_states.reassignment = Some(Reassignment { original, target });
         self.set_replicas(replicas);
         self.replica_change = Some("reassignment started");
-        self.finish_reassignment();
+        // Only the active controller knows which replicas are damaged.
+        self.finish_reassignment(|_| false);
     }
 
     /// Does nothing while the target cannot do without the other replicas.
-    pub fn finish_reassignment(&mut self) {
+    pub fn finish_reassignment(&mut self, is_intact: impl Fn(NodeId) -> bool) {
         let (partition, configured_min) = (&self.partition, self.configured_min_in_sync);
         let is_ready = |it: &mut Reassignment| {
             let in_sync = it.target.iter().filter(|node| partition.isr.contains(node));
@@ -54,7 +55,8 @@ impl PartitionDraft {
             } else {
                 configured_min.min(it.target.len())
             };
-            in_sync.count() >= required
+            (required == 0 || in_sync.clone().any(|node| is_intact(*node)))
+                && in_sync.count() >= required
                 && it
                     .target
                     .iter()

@@ -159,6 +159,11 @@ impl Cluster {
         assert_eq!(self.settle(), 1);
     }
 
+    pub fn damage(&mut self, node: i32) {
+        self.running.get_mut(&node).unwrap().damaged.push(KEY);
+        self.heartbeat(node, |_| {});
+    }
+
     pub fn pass_seconds(&mut self, seconds: u64) {
         for _ in 0..2 * seconds {
             self.controller.advance(Duration::from_millis(500));

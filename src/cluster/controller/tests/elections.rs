@@ -128,6 +128,17 @@ fn leadership_returns_to_the_preferred_replica_at_the_next_check() {
 }
 
 #[test]
+fn leadership_does_not_return_to_a_damaged_replica() {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.start(1, |_| {});
+    cluster.send(cluster.isr_change(&[1, 2, 3]));
+    cluster.kill(3);
+    cluster.damage(1);
+    cluster.pass_seconds(301);
+    cluster.expect(2, &[1, 2], &[]);
+}
+
+#[test]
 fn elections_on_request_say_why_they_fail() {
     use ElectionResult::*;
     use ElectionType::*;

@@ -80,6 +80,25 @@ fn no_replica_goes_while_the_target_is_below_its_minimum() {
 }
 
 #[test]
+fn no_replica_goes_while_the_target_has_only_damaged_ones() {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.kill(3);
+    cluster.damage(2);
+    cluster.reassign(Some(&[2])).unwrap();
+    cluster.expect_replicas(&[2, 1, 3], true);
+    cluster.reassign(Some(&[1])).unwrap();
+    cluster.expect_replicas(&[1], false);
+}
+
+#[test]
+fn dropping_the_last_listed_replica_completes() {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.pass_seconds(1);
+    cluster.reassign(Some(&[1, 2])).unwrap();
+    cluster.expect_replicas(&[1, 2], false);
+}
+
+#[test]
 fn a_cancellation_restores_the_replicas_unless_that_loses_the_last_copy() {
     let mut cluster = Cluster::new(&[1]);
     assert_eq!(cluster.reassign(None), Err(ReassignError::NotInProgress));
