@@ -92,6 +92,7 @@ impl SimDisk {
                 reached: 0,
                 flushes_reach_others: true,
                 capacity_bytes: None,
+                copies_on_write: false,
                 free_bytes: u64::MAX,
                 flushes_lie: false,
                 writes_lie: false,
@@ -144,6 +145,12 @@ impl SimDisk {
     /// Files that would be larger together fail to grow.
     pub fn set_capacity(&self, capacity_bytes: Option<u64>) {
         self.lock().capacity_bytes = capacity_bytes;
+    }
+
+    /// Lets overwrites fail on a full disk too, as on btrfs, or on XFS after a reflink copy.
+    #[cfg(test)]
+    pub(crate) fn set_copies_on_write(&self, copies: bool) {
+        self.lock().copies_on_write = copies;
     }
 
     /// What [`Disk::space`] reports until the next crash or kill. Writes do not depend on it.

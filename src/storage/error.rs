@@ -85,3 +85,10 @@ pub(crate) fn is_unreadable(error: &io::Error) -> bool {
         .iter()
         .any(|errno| text.ends_with(&errno.to_string()))
 }
+
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}

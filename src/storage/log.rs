@@ -107,7 +107,7 @@ pub struct CoreStorage<D: Disk> {
     staging: Semaphore,
     /// Writes into segments.
     in_flight: InFlight,
-    noted_keys_bytes: Rc<Cell<usize>>,
+    noted_keys: Rc<keys::KeyMemory>,
     unwritten_bytes: Cell<usize>,
     /// What stored batches decompressed to on the executor since that last yielded for it.
     expanded_bytes: Cell<usize>,
@@ -164,7 +164,7 @@ impl<D: Disk> CoreStorage<D> {
             stirred: RefCell::default(),
             staging: Semaphore::new(STAGED_AT_A_TIME),
             in_flight: InFlight::default(),
-            noted_keys_bytes: Rc::default(),
+            noted_keys: Rc::default(),
             unwritten_bytes: Cell::new(0),
             expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),
@@ -179,6 +179,10 @@ impl<D: Disk> CoreStorage<D> {
     /// What logs that are opened from now on have for [`LogConfig::direct_bytes_min`].
     pub fn set_direct_bytes_min(&self, bytes: usize) {
         self.direct_bytes_min.set(bytes);
+    }
+
+    pub(crate) fn set_noted_keys_bytes_max(&self, bytes: usize) {
+        self.noted_keys.bytes_max.set(bytes);
     }
 
     pub fn direct_bytes_min(&self) -> usize {
@@ -708,8 +712,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 }
                 // What waits for the commit log may wait for long.
                 let commit_log = self.inner.core.commit_log();
-                let is_stuck = state.commit.is_waiting
-                    && commit_log.is_some_and(|commit_log| commit_log.is_out_of_space());
+                let is_stuck = commit_log.is_some_and(|log| {
+                    (state.commit.is_waiting && log.is_out_of_space())
+                        || (state.commit.due_acks > 0 && log.is_write_stuck())
+                });
                 is_stuck.then_some(Err(LogError::StorageFull))
             })
             .await

@@ -15,7 +15,7 @@ use kafka_protocol::messages::delete_records_request::{
 };
 use tempfile::TempDir;
 
-use crate::power::filesystem::{Kind, Mounted, is_unavailable};
+use crate::power::filesystem::{Kind, Mounted, XFS_BYTES_MIN, is_unavailable, lacks_xfs};
 use crate::support::batch::{Batch, Record};
 use crate::support::calls::{
     EARLIEST, LATEST, create_topic, create_topic_with, delete_topic, fetch_all, list_offsets, name,
@@ -51,11 +51,15 @@ impl Full {
     }
 
     fn start_with(config: &str) -> Self {
+        Self::start_on(Kind::Fresh, DISK_BYTES, config)
+    }
+
+    fn start_on(kind: Kind, disk_bytes: u64, config: &str) -> Self {
         let home = temp_dir();
         let image = home.path().join("image");
         let file = File::create(&image).expect("the image");
-        file.set_len(DISK_BYTES).expect("its size");
-        let mounted = Mounted::new(&image, Kind::Fresh, false);
+        file.set_len(disk_bytes).expect("its size");
+        let mounted = Mounted::new(&image, kind, false);
         let settings = Settings::default()
             .config(config)
             .data_dir(&mounted.path().join("data"));
@@ -230,6 +234,55 @@ fn a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space() {
         resume(&mut wire, &mut kept);
         check_all(&mut wire, &kept);
     }
+}
+
+#[test]
+fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
+    let test = "a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends";
+    if is_skipped(test) || lacks_xfs(test) {
+        return;
+    }
+    let full = Full::start_on(Kind::FreshXfs, XFS_BYTES_MIN, CONFIG);
+    let mut wire = full.broker.wire();
+    create_topic(&mut wire, "t", 2);
+    let mut logs = Log::all("t", 2);
+    resume(&mut wire, &mut logs);
+    // The broker notices a full disk within a second, and then refuses appends before it writes them.
+    let mut round = 0;
+    eventually("a commit log without space", PATIENCE, || {
+        round += 1;
+        let mut copy = std::process::Command::new("cp");
+        copy.args(["-a", "--reflink=always"])
+            .arg(full.broker.data_dir());
+        assert!(
+            copy.arg(full.mounted.path().join(format!("copy-{round}")))
+                .status()
+                .unwrap()
+                .success()
+        );
+        let ballast = full.fill_up(0);
+        while logs[0].append(&mut wire, (4, 10_000)) {}
+        let mut create = std::process::Command::new(crate::support::RINGMAIN);
+        create.args([
+            "topic",
+            "create",
+            &format!("other-{round}"),
+            "--bootstrap",
+            &full.broker.bootstrap(),
+        ]);
+        // It may be refused, but must not end the broker.
+        create.output().unwrap();
+        logs[1].check(&mut wire);
+        remove(&ballast);
+        resume(&mut wire, &mut logs);
+        full.broker
+            .stderr()
+            .contains("no space to overwrite the commit log")
+    });
+    check_all(&mut wire, &logs);
+    let mut full = full;
+    full.broker.kill_and_restart();
+    check_all(&mut full.broker.wire(), &logs);
 }
 
 #[test]

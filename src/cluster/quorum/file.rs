@@ -202,6 +202,11 @@ impl<F: MetadataFiles> QuorumFile<F> {
                 tracing::warn!(path = %path.display(), position = end, bytes = last + 1, "dropping an incomplete last write of the metadata");
                 file.write_all_at(&vec![0; last + 1], end)?;
             }
+            // After a copy of the directory, the zeros may share their blocks and so reserve nothing.
+            match file.write_all_at(&vec![0; bytes.len() - contents.end], end) {
+                Err(error) if !is_disk_full(&error) => return Err(error),
+                _ => {}
+            }
             // A killed process may have left a frame, or the rename, unflushed.
             file.sync_data()?;
             files.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
@@ -221,6 +226,20 @@ impl<F: MetadataFiles> QuorumFile<F> {
     /// Makes sure that entries of so many bytes can be written. Only essential ones get the second half of the reserve.
     pub fn reserve(&mut self, bytes: usize, is_essential: bool) -> Result<(), StoreError> {
         let (needed, reserve) = (self.end + bytes as u64, reserve_bytes(self.policy));
+        // Where a copy or snapshot shares the blocks, overwriting them takes space too.
+        let overwritten = (needed + reserve / 16).min(self.allocated) - self.end;
+        match self
+            .file
+            .write_all_at(&vec![0; overwritten as usize], self.end)
+        {
+            Ok(()) => {}
+            Err(error) if is_disk_full(&error) => {
+                return Err(StoreError::DiskFull {
+                    path: self.path.clone(),
+                });
+            }
+            Err(error) => return Err(io_error("write to", &self.path, error)),
+        }
         if self.allocated >= needed + reserve / 2 {
             return Ok(());
         }

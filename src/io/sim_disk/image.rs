@@ -29,6 +29,8 @@ pub(super) struct SimState {
     pub(super) reached: u64,
     pub(super) flushes_reach_others: bool,
     pub(super) capacity_bytes: Option<u64>,
+    /// An overwrite needs as much free space as it writes.
+    pub(super) copies_on_write: bool,
     pub(super) free_bytes: u64,
     pub(super) flushes_lie: bool,
     pub(super) writes_lie: bool,
@@ -177,6 +179,12 @@ impl SimState {
         let then = match kind {
             ChangeKind::Write { position, bytes } => now.max(position + bytes.len() as u64),
             ChangeKind::Size(len) => *len,
+        };
+        let then = match kind {
+            ChangeKind::Write { bytes, .. } if self.copies_on_write => {
+                then.max(now + bytes.len() as u64)
+            }
+            _ => then,
         };
         if then > now && others + then > capacity_bytes {
             return Err(io::ErrorKind::StorageFull.into());

@@ -17,6 +17,7 @@ use crate::base::Offset;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::io::disk::{Disk, DiskFile, Spawn, local_task};
 use crate::io::local::{Gate, Notify, OneshotSender, oneshot};
+use crate::storage::error::is_full;
 
 #[cfg(test)]
 mod tests;
@@ -141,6 +142,10 @@ struct State {
     is_releasing: bool,
     /// The last attempt to free a file failed.
     release_failed: bool,
+    /// A group found no space, as an overwrite can on a file system that shares or copies blocks.
+    is_write_stuck: bool,
+    /// False during startup, when nothing would end a wait for space.
+    is_retried: bool,
     is_stopping: bool,
     has_failed: bool,
 }
@@ -163,7 +168,7 @@ pub struct CommitLog<D: Disk> {
     state: RefCell<State>,
     /// Memory of groups, while none is written.
     buffer: RefCell<Option<Rc<Buffer<D>>>>,
-    /// Rings when a file became free.
+    /// Rings when a file became free, or a write that found no space is to be tried again.
     freed: Notify,
     /// Open while there is nothing to write.
     idle: Gate,
@@ -230,6 +235,8 @@ impl<D: Disk> CommitLog<D> {
                 runs: false,
                 is_releasing: false,
                 release_failed: false,
+                is_write_stuck: false,
+                is_retried: false,
                 is_stopping: false,
                 has_failed: false,
             }),
@@ -340,16 +347,12 @@ impl<D: Disk> CommitLog<D> {
                 }
                 self.has_arrivals.set(false);
             }
-            let Some(group) = self.next_group(&mut buffer).await else {
+            let Some(mut group) = self.next_group(&mut buffer).await else {
                 *self.buffer.borrow_mut() = Some(buffer);
                 return Ok(());
             };
             if group.len > 0 {
-                self.between_groups.close();
-                let written = self.write(&group, &buffer).await;
-                is_awaited = self.between_groups.waiters() > 0;
-                self.between_groups.open();
-                written?;
+                is_awaited = self.write_when_there_is_space(&mut group, &buffer).await?;
             }
             for (member, ack) in group.answers.acks {
                 member.committed(ack);
@@ -482,15 +485,20 @@ impl<D: Disk> CommitLog<D> {
         state.position + self.group_bytes_max as u64 <= self.file_bytes
     }
 
-    /// Whether groups wait for a file to become free.
+    /// Whether groups wait for a file to become free, or for space on the device.
     pub fn is_short_of_room(&self) -> bool {
         let state = self.state.borrow();
-        state.files.len() == self.files.len() && !self.has_room(&state)
+        state.is_write_stuck || (state.files.len() == self.files.len() && !self.has_room(&state))
     }
 
-    /// Whether groups wait for a file that cannot become free at present.
+    /// Whether they wait for what cannot come until the device has space.
     pub fn is_out_of_space(&self) -> bool {
-        self.state.borrow().release_failed && self.is_short_of_room()
+        self.is_write_stuck() || (self.state.borrow().release_failed && self.is_short_of_room())
+    }
+
+    /// Whether that holds for the group that was formed last, too.
+    pub(crate) fn is_write_stuck(&self) -> bool {
+        self.state.borrow().is_write_stuck
     }
 
     fn tell_those_who_wait(&self) {
@@ -510,6 +518,54 @@ impl<D: Disk> CommitLog<D> {
 
     fn physical(&self, number: u64) -> usize {
         (number % self.files.len() as u64) as usize
+    }
+
+    /// Repeats a write that found no space at each [`retry`](Self::retry), from the first one until the log stops. That is
+    /// safe because nothing in these blocks was acknowledged. Returns whether readers waited for the write.
+    async fn write_when_there_is_space(
+        &self,
+        group: &mut FormedGroup,
+        buffer: &Rc<Buffer<D>>,
+    ) -> io::Result<bool> {
+        loop {
+            self.between_groups.close();
+            let written = self.write(group, buffer).await;
+            let is_awaited = self.between_groups.waiters() > 0;
+            self.between_groups.open();
+            let (is_stuck, was_stuck) = {
+                let mut state = self.state.borrow_mut();
+                let is_stuck =
+                    written.as_ref().is_err_and(is_full) && state.is_retried && !state.is_stopping;
+                (
+                    is_stuck,
+                    std::mem::replace(&mut state.is_write_stuck, is_stuck),
+                )
+            };
+            if !is_stuck {
+                return written.map(|()| is_awaited);
+            }
+            if !was_stuck {
+                tracing::warn!(
+                    "no space to overwrite the commit log, whose blocks a copy or snapshot may share; appends are refused until there is"
+                );
+            }
+            let retried = self.freed.notified();
+            // Deletions and checkpoints make space, so they must not wait for this group.
+            group.answers.controls.clear();
+            self.tell_those_who_wait();
+            let waiting: Vec<_> = self.state.borrow().waiting.iter().cloned().collect();
+            for member in group
+                .answers
+                .acks
+                .iter()
+                .map(|(member, _)| member)
+                .chain(&waiting)
+            {
+                member.out_of_space();
+                Rc::clone(member).no_room();
+            }
+            retried.await;
+        }
     }
 
     /// Resolves when the group is on stable media.
@@ -562,8 +618,12 @@ impl<D: Disk> CommitLog<D> {
         }));
     }
 
-    /// Tries again to free files, where that failed before.
+    /// Tries again to write a group or to free files, where that failed before.
     pub fn retry(self: &Rc<Self>) {
+        self.state.borrow_mut().is_retried = true;
+        if self.is_write_stuck() {
+            self.freed.notify_all();
+        }
         let all_are_used = self.state.borrow().files.len() == self.files.len();
         if all_are_used {
             self.start_releasing();
@@ -642,6 +702,10 @@ impl<D: Disk> CommitLog<D> {
     /// Lets no file become free any more. When it resolves, no checkpoint is asked for either. The
     /// members are to be closed then.
     pub async fn stop(&self) {
+        if self.is_write_stuck() {
+            // Its last attempt: a release may be waiting for it.
+            self.freed.notify_all();
+        }
         loop {
             let ended = self.freed.notified();
             {

@@ -148,7 +148,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if state.config.is_compacted {
             let noted_keys = &mut *segment.noted_keys.borrow_mut();
             if position == 0 {
-                *noted_keys = Some(NotedKeys::new(&self.core.noted_keys_bytes));
+                *noted_keys = Some(NotedKeys::new(&self.core.noted_keys));
             }
             noted_keys.take_if(|noted_keys| !noted_keys.note_batch(&batch.bytes));
         }

@@ -96,7 +96,7 @@ pub struct NotedKeys {
     /// Oldest first.
     pub stretches: Vec<Stretch>,
     /// What those of all segments of the core take.
-    core_bytes: Rc<Cell<usize>>,
+    memory: Rc<KeyMemory>,
 }
 
 /// The keys of some neighbouring batches.
@@ -106,11 +106,27 @@ pub struct Stretch {
     pub end: Offset,
 }
 
+/// What the noted keys of a core take, and may take.
+#[derive(Debug)]
+pub struct KeyMemory {
+    bytes: Cell<usize>,
+    pub bytes_max: Cell<usize>,
+}
+
+impl Default for KeyMemory {
+    fn default() -> Self {
+        Self {
+            bytes: Cell::new(0),
+            bytes_max: Cell::new(NOTED_KEYS_BYTES_MAX),
+        }
+    }
+}
+
 impl NotedKeys {
-    pub fn new(core_bytes: &Rc<Cell<usize>>) -> Self {
+    pub fn new(memory: &Rc<KeyMemory>) -> Self {
         Self {
             stretches: Vec::new(),
-            core_bytes: Rc::clone(core_bytes),
+            memory: Rc::clone(memory),
         }
     }
 
@@ -149,8 +165,8 @@ impl NotedKeys {
         }
         stretch.end = header.next_offset();
         let bytes = (stretch.keys.len() - count_before) * size_of::<NotedKey>();
-        self.core_bytes.set(self.core_bytes.get() + bytes);
-        is_sound && self.core_bytes.get() <= NOTED_KEYS_BYTES_MAX
+        self.memory.bytes.set(self.memory.bytes.get() + bytes);
+        is_sound && self.memory.bytes.get() <= self.memory.bytes_max.get()
     }
 }
 
@@ -158,7 +174,7 @@ impl Drop for NotedKeys {
     fn drop(&mut self) {
         let count: usize = self.stretches.iter().map(|it| it.keys.len()).sum();
         let bytes = count * size_of::<NotedKey>();
-        self.core_bytes.set(self.core_bytes.get() - bytes);
+        self.memory.bytes.set(self.memory.bytes.get() - bytes);
     }
 }
 
@@ -276,20 +292,20 @@ mod tests {
             builder.push(TimestampMs(0), Some(b"key"), Some(b"value"), &[]);
             builder.build(compression)
         };
-        let core_bytes = Rc::default();
+        let memory = Rc::default();
         for (compression, attributes, is_noted, noted) in [
             (Compression::None, 0, true, 1),
             (Compression::Lz4, 0, false, 0),
             (Compression::None, Attributes::TRANSACTIONAL, false, 0),
             (Compression::None, Attributes::CONTROL, true, 0),
         ] {
-            let mut keys = NotedKeys::new(&core_bytes);
+            let mut keys = NotedKeys::new(&memory);
             let batch = batch(compression, attributes);
             assert_eq!(keys.note_batch(&batch), is_noted, "{attributes}");
             let count: usize = keys.stretches.iter().map(|it| it.keys.len()).sum();
             assert_eq!(count, noted);
         }
-        assert_eq!(core_bytes.get(), 0);
+        assert_eq!(memory.bytes.get(), 0);
     }
 
     #[test]

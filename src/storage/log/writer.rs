@@ -29,6 +29,7 @@ use crate::base::Offset;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::storage::commit::format::{EntryPlace, Reference};
 use crate::storage::derived::DerivedState;
+use crate::storage::error::is_full;
 use crate::storage::tail::Chunk;
 
 /// Writes and flushes until nothing is pending.
@@ -71,13 +72,6 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
 /// write.
 async fn flush_once<F: DiskFile>(file: &F) -> io::Result<()> {
     file.sync_data().await.map_err(io::Error::other)
-}
-
-pub(super) fn is_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
 }
 
 /// Batches of one segment that one write takes, or what is missing of them.
@@ -383,7 +377,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         end: u64,
     ) -> io::Result<()> {
         let allocated_bytes = segment.allocated_bytes.get();
-        if end <= allocated_bytes {
+        // A log that is closing would only give the space back.
+        if end <= allocated_bytes || self.state.borrow().drains {
             return Ok(());
         }
         let wanted = {

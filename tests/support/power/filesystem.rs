@@ -13,6 +13,8 @@ use super::Random;
 use super::device::Device;
 use crate::support::{skip, temp_dir};
 
+pub const XFS_BYTES_MIN: u64 = 320 << 20;
+
 /// True, after a word on stderr, where this machine cannot run the test.
 ///
 /// # Panics
@@ -37,6 +39,19 @@ fn try_loop_device() -> Result<(), String> {
     Mounted::try_new(&file, Kind::Fresh, false).map(drop)
 }
 
+/// The same for XFS.
+pub fn lacks_xfs(test: &str) -> bool {
+    let home = temp_dir();
+    let file = home.path().join("image");
+    File::create(&file)
+        .and_then(|file| file.set_len(XFS_BYTES_MIN))
+        .expect("an image");
+    let tried = Mounted::try_new(&file, Kind::FreshXfs, false).map(drop);
+    tried
+        .inspect_err(|reason| skip::unsupported(test, reason))
+        .is_err()
+}
+
 fn try_fuse() -> Result<(), String> {
     let device = Device::attach(vec![0; 4096], Random::new(1));
     device
@@ -48,6 +63,8 @@ fn try_fuse() -> Result<(), String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Fresh,
+    /// Formatted as XFS with reflinks instead, which takes 300 MB or more.
+    FreshXfs,
     /// Mounting replays its journal.
     Used,
 }
@@ -75,13 +92,27 @@ impl Mounted {
             command.args(["-q", "-F", "-b", "4096", "-m", "0", "-J", "size=4"]);
             run(command.args(["-E", options]).arg(&device.path))?;
         }
+        if kind == Kind::FreshXfs {
+            run(Command::new("mkfs.xfs")
+                .args(["-q", "-K", "-m", "reflink=1"])
+                .arg(&device.path))?;
+        }
         let mut mounted = Self {
             dir: temp_dir(),
             is_mounted: false,
             device,
         };
         let mut command = Command::new("mount");
-        command.args(["-t", "ext4"]).arg(&mounted.device.path);
+        command
+            .args([
+                "-t",
+                if kind == Kind::FreshXfs {
+                    "xfs"
+                } else {
+                    "ext4"
+                },
+            ])
+            .arg(&mounted.device.path);
         run(command.arg(mounted.dir.path()))?;
         mounted.is_mounted = true;
         Ok(mounted)

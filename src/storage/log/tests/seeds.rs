@@ -86,7 +86,9 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
             }
             34..35 => {
                 let full = random.percent(50).then(|| disk.used_bytes() + 8192);
-                disk.set_capacity(full);
+                let copies = random.percent(40);
+                disk.set_copies_on_write(copies);
+                disk.set_capacity(full.map(|it| if copies { it - random.below(8192) } else { it }));
             }
             35..37 => {
                 let core = random.below(node.cores.len() as u64) as usize;
