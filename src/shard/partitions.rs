@@ -32,7 +32,7 @@ use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
 use crate::storage::commit::LoggedEntries;
-use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot};
+use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot, StartupReader};
 use crate::storage::{CoreStorage, Log};
 
 pub use crate::storage::log_manager::Found;
@@ -86,7 +86,8 @@ impl Found {
         shard: ShardId,
         shard_count: u16,
     ) -> Result<Self, String> {
-        Self::read_placed(disk, data_dir, shard, shard_count, placement::shard_of).await
+        let reader = StartupReader::new(data_dir, shard_count, placement::shard_of);
+        reader.read(disk, shard, None).await
     }
 }
 

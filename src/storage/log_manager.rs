@@ -6,6 +6,7 @@
 
 mod checkpoints;
 pub(crate) mod damaged;
+mod reading;
 pub(crate) mod salvage;
 mod startup;
 mod unassigned;
@@ -29,6 +30,7 @@ use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, Top
 use crate::io::disk::{Disk, LocalTask, local_task};
 use crate::io::local::{Semaphore, oneshot};
 use checkpoints::Checkpoints;
+pub(crate) use reading::StartupReader;
 pub use startup::Found;
 
 /// An ownership epoch is a run's generation and, in so many low bits, the moves of the partition in it.

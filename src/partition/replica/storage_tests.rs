@@ -17,7 +17,7 @@ use crate::protocol::builder::BatchBuilder;
 use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::storage::BatchView;
 use crate::storage::log_manager::{
-    Found, LogManager, ManagedLog, ManagerSetup, PartitionKey, Placement, Slot,
+    LogManager, ManagedLog, ManagerSetup, PartitionKey, Placement, Slot, StartupReader,
 };
 
 const NOW: TimestampMs = TimestampMs(1_000);
@@ -97,8 +97,9 @@ impl Node {
         disk.sync_dir(Path::new("/")).await?;
         let mut cores = Vec::new();
         for shard in (0..shard_count).map(ShardId) {
-            let mut found =
-                Found::read_placed(disk, Path::new(DATA), shard, shard_count, LAST_CORE).await?;
+            let mut found = StartupReader::new(Path::new(DATA), shard_count, LAST_CORE)
+                .read(disk, shard, None)
+                .await?;
             let storage = CoreStorage::new(disk.clone(), executor.spawn(), 2_000, 100_000, 3);
             storage.set_direct_bytes_min(3_000);
             let manager = ManagerSetup {

@@ -22,7 +22,9 @@ use crate::partition::repair::{Repairs, folders_of};
 use crate::partition::replayed::Replayed;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
-use crate::storage::log_manager::{Found, LogManager, ManagedLog, ManagerSetup, PartitionKey};
+use crate::storage::log_manager::{
+    Found, LogManager, ManagedLog, ManagerSetup, PartitionKey, StartupReader,
+};
 use crate::storage::{CoreStorage, Log, lost};
 
 pub const DATA_DIR: &str = "/data";
@@ -157,17 +159,10 @@ impl Broker {
         self.disk.sync_dir(Path::new("/")).await.unwrap();
         self.sweep_unassigned(image).await;
         let shard_count = world.pick(&[1, 1, 2]);
+        let reader = StartupReader::new(data_dir, shard_count, placement);
         for shard in (0..shard_count).map(ShardId) {
-            let mut found = Found::read_or_salvage(
-                &self.disk,
-                data_dir,
-                shard,
-                shard_count,
-                placement,
-                Some(folders_of(image, self.node)),
-            )
-            .await
-            .unwrap();
+            let replicas = Some(folders_of(image, self.node));
+            let mut found = reader.read(&self.disk, shard, replicas).await.unwrap();
             let tail_bytes = world.pick(&[1_000, 100_000]);
             let storage = CoreStorage::new(
                 self.disk.clone(),

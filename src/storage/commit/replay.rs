@@ -15,14 +15,14 @@ use bytes::Bytes;
 
 use super::files::file_paths;
 use super::format::{Entry, EntryKind, FileHeader, GroupHeader, HeaderFault, decode_entries};
-use super::kept::read_entries;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::base::{PartitionIndex, ShardId, TopicId};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::checkpoint::{MergedCheckpoint, core_dirs};
-use crate::storage::core_folders;
+use crate::storage::checkpoint::MergedCheckpoint;
+use survey::Survey;
 
 pub(crate) mod remains;
+pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -60,7 +60,7 @@ pub struct LoggedEntries {
 }
 
 impl LoggedEntries {
-    fn put_in_order(&mut self) {
+    pub(crate) fn put_in_order(&mut self) {
         for entries in self.partitions.values_mut() {
             // Stable: within an ownership the order is that of the log.
             entries.sort_by_key(|entry| entry.place.ownership);
@@ -73,18 +73,27 @@ impl LoggedEntries {
         }
     }
 
-    fn take(&mut self, entries: Vec<Entry>, is_wanted: &impl Fn(TopicId, PartitionIndex) -> bool) {
-        for mut entry in entries {
+    pub(crate) fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        for entry in entries {
             let key = (entry.place.topic_id, entry.place.partition);
-            if is_wanted(key.0, key.1) {
-                // They are a part of a window, and would keep all of it in memory.
-                if let EntryKind::Inline(batches) = &mut entry.kind {
-                    *batches = Bytes::copy_from_slice(batches);
-                }
-                self.partitions.entry(key).or_default().push(entry);
-            }
+            self.partitions.entry(key).or_default().push(entry);
         }
     }
+
+    fn take(&mut self, entries: Vec<Entry>, is_wanted: &impl Fn(TopicId, PartitionIndex) -> bool) {
+        let wanted = entries
+            .into_iter()
+            .filter(|it| is_wanted(it.place.topic_id, it.place.partition));
+        self.add(wanted.map(detached));
+    }
+}
+
+/// The entry with a copy of its batches. They are a part of a window, and would keep all of it in memory.
+fn detached(mut entry: Entry) -> Entry {
+    if let EntryKind::Inline(batches) = &mut entry.kind {
+        *batches = Bytes::copy_from_slice(batches);
+    }
+    entry
 }
 
 /// Reads what all commit logs of a data directory hold of the partitions that `is_wanted` names.
@@ -101,71 +110,17 @@ pub async fn read_all<D: Disk>(
     shard_count: u16,
     is_wanted: impl Fn(TopicId, PartitionIndex) -> bool,
 ) -> Result<LoggedEntries, ReplayError> {
-    let failed = |source| ReplayError::Io {
-        dir: data_dir.to_owned(),
-        source,
+    let survey = Survey::read(disk, data_dir, checkpoints, shard_count).await?;
+    let mut merged = LoggedEntries {
+        generation: survey.generation,
+        ..LoggedEntries::default()
     };
-    let mut logs = Vec::new();
-    for dir in core_dirs(disk, data_dir).await.map_err(failed)? {
-        logs.push((dir.clone(), headers(disk, &dir).await?));
-    }
-    let is_spread = logs
-        .iter()
-        .flat_map(|(_, headers)| headers)
-        .any(|(_, header)| header.shard_count != shard_count);
-    let mut merged = LoggedEntries::default();
-    for (dir, _) in &logs {
-        // Of a start that was interrupted. Its commit logs have the same again, or nothing.
-        let carried = read_entries(disk, dir).await.map_err(failed)?;
-        merged.take(carried, &is_wanted);
-    }
-    for (dir, headers) in logs {
-        let generation = headers.iter().map(|(_, header)| header.generation).max();
-        let Some(generation) = generation else {
-            continue;
-        };
-        merged.generation = merged.generation.max(generation);
-        let is_host = checkpoints
-            .guests_from
-            .get(&dir)
-            .is_none_or(|guests| guests.contains(&shard));
-        let owner = core_folders::shard_of(&dir);
-        if !is_spread && owner != Some(shard) && !is_host {
-            continue;
-        }
-        if let Some((file, header)) = headers.iter().find(|(_, it)| Some(it.shard) != owner) {
-            return Err(ReplayError::Damaged {
-                file: file.clone(),
-                position: 0,
-                reason: format!("it is of core {}", header.shard),
-            });
-        }
-        // Where a start was interrupted, files of the former run may stand beside those of the new
-        // one: by then all that they say was in the segments, or carried over.
-        let files: Vec<(PathBuf, u64)> = headers
-            .into_iter()
-            .filter(|(_, header)| header.generation == generation)
-            .map(|(file, header)| (file, header.log_id))
-            .collect();
-        let is_there = |file: &PathBuf| files.iter().any(|(there, _)| there == file);
-        let missing = file_paths(&dir).find(|file| !is_there(file));
-        let released = match checkpoints.released_groups.get(&dir) {
-            // The same.
-            Some((released_in, _)) if *released_in > generation => continue,
-            Some((released_in, group)) if *released_in == generation => Some(*group),
-            Some(_) => Some(0),
-            None => None,
-        };
-        let log = read_log(disk, files, released).await?;
-        if let Some(file) = missing.filter(|_| log.has_groups) {
-            return Err(ReplayError::Damaged {
-                file,
-                position: 0,
-                reason: "it is missing, or of a former run, and the others are in use".to_owned(),
-            });
-        }
+    let is_wanted = |entry: &Entry| is_wanted(entry.place.topic_id, entry.place.partition);
+    merged.add(survey.carried.into_iter().filter(is_wanted));
+    for log in survey.logs.iter().filter(|log| log.may_hold(shard)) {
+        let log = log.read(disk).await?;
         merged.torn_groups += log.torn_groups;
-        merged.take(log.entries, &is_wanted);
+        merged.add(log.entries.into_iter().filter(is_wanted));
     }
     merged.put_in_order();
     Ok(merged)
@@ -208,9 +163,10 @@ async fn headers<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(PathBuf, FileHead
 }
 
 /// The groups of one log.
-struct OneLog {
-    entries: Vec<Entry>,
-    torn_groups: usize,
+#[derive(Default)]
+pub(crate) struct OneLog {
+    pub entries: Vec<Entry>,
+    pub torn_groups: usize,
     /// All files were made before the first group was written.
     has_groups: bool,
 }
@@ -238,7 +194,11 @@ async fn read_log<D: Disk>(
 ) -> Result<OneLog, ReplayError> {
     let mut chains: Vec<Chain> = Vec::new();
     for (file, log_id) in files {
-        chains.push(read_file(disk, &file, log_id).await?);
+        let mut chain = read_file(disk, &file, log_id).await?;
+        if released.is_some_and(|released| chain.last <= released) {
+            chain.entries = Vec::new();
+        }
+        chains.push(chain);
     }
     let has_groups = chains.iter().any(|chain| chain.first > 0);
     // Without a checkpoint, the oldest files that are whole tell what was not released.
@@ -344,7 +304,7 @@ async fn read_file<D: Disk>(disk: &D, path: &Path, log_id: u64) -> Result<Chain,
             file: path.to_owned(),
             reason: format!("group {} has {fault}", header.sequence),
         })?;
-        chain.entries.extend(entries);
+        chain.entries.extend(entries.into_iter().map(detached));
     }
     Ok(chain)
 }

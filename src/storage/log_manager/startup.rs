@@ -3,17 +3,16 @@
 //!
 //! | phase | calls | afterwards |
 //! |---|---|---|
-//! | 1 | [`Found::read_placed`], `open_all`, `finish_recovery` | the old commit logs' batches are in flushed segments or spill files |
+//! | 1 | [`StartupReader::read`](super::StartupReader::read), `open_all`, `finish_recovery` | the old commit logs' batches are in flushed segments or spill files |
 //! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this run |
 //! | 3 | `start_commit_log` | the old checkpoints and commit logs are gone |
 
 use std::io;
-use std::path::Path;
 use std::rc::Rc;
 
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
-use super::{LogManager, ManagedLog, Offline, PartitionKey, Placement, Slot, salvage};
+use super::{LogManager, ManagedLog, Offline, PartitionKey, Slot};
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::base::{Offset, ShardId};
 use crate::io::disk::Disk;
@@ -21,7 +20,7 @@ use crate::storage::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
 use crate::storage::commit::format::{Entry, EntryKind};
 use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged};
 use crate::storage::commit::log::LocalResult;
-use crate::storage::commit::{CommitLog, LoggedEntries, replay};
+use crate::storage::commit::{CommitLog, LoggedEntries};
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::replace_file;
 
@@ -33,58 +32,6 @@ pub struct Found {
 }
 
 impl Found {
-    /// Reads what all cores left for this shard.
-    ///
-    /// # Errors
-    /// One line that says what is wrong and what to do.
-    pub(crate) async fn read_placed<D: Disk>(
-        disk: &D,
-        data_dir: &Path,
-        shard: ShardId,
-        shard_count: u16,
-        placement: Placement,
-    ) -> Result<Self, String> {
-        Self::read_or_salvage(disk, data_dir, shard, shard_count, placement, None).await
-    }
-
-    /// The same. With the folder names of this node's replicas, a damaged commit log is [salvaged](salvage).
-    pub(crate) async fn read_or_salvage<D: Disk>(
-        disk: &D,
-        data_dir: &Path,
-        shard: ShardId,
-        shard_count: u16,
-        placement: Placement,
-        replicas: Option<Vec<(PartitionKey, String)>>,
-    ) -> Result<Self, String> {
-        let checkpoints = checkpoint::read_all(disk, data_dir)
-            .await
-            .map_err(|error| error.to_string())?;
-        for (file, reason) in &checkpoints.damaged {
-            warn!(file = %file.display(), reason, "ignoring a damaged checkpoint: its partitions are scanned whole");
-        }
-        let is_own = |topic_id, partition| placement(topic_id, partition, shard_count) == shard;
-        let read = replay::read_all(disk, data_dir, &checkpoints, shard, shard_count, is_own).await;
-        if let Some(mut replicas) = replicas
-            && let Some(damage) = read.as_ref().err().and_then(salvage::describe)
-        {
-            replicas.retain(|(key, _)| is_own(key.topic_id, key.partition));
-            let salvaged = salvage::recover(disk, data_dir, checkpoints, &replicas, &damage).await;
-            return salvaged
-                .map_err(|error| format!("{damage}, and its records cannot be saved: {error}"));
-        }
-        let logged = read.map_err(|error| error.to_string())?;
-        if logged.torn_groups > 0 {
-            info!(
-                groups = logged.torn_groups,
-                "the commit log ends in groups that were never acknowledged"
-            );
-        }
-        Ok(Self {
-            checkpoints,
-            logged,
-        })
-    }
-
     /// Of the last run.
     pub fn generation(&self) -> u64 {
         self.checkpoints.generation.max(self.logged.generation)
@@ -236,7 +183,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             before_reuse,
         )
         .await?;
-        storage.set_commit_log(commit_log);
+        storage.set_commit_log(Rc::clone(&commit_log));
         storage.set_reserve(setup.reserve_bytes);
         storage.check_space(&setup.data_dir, 0).await;
         // All at once, so that they share a few flushes.
@@ -245,6 +192,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         for logged in self.run_all(logging.len(), logging).await {
             logged?;
         }
+        // From here on the caller ticks.
+        commit_log.retry();
         forget_carried(&storage.disk, &core_dir).await?;
         if setup.shard == ShardId(0) {
             checkpoint::remove_others(&storage.disk, &setup.data_dir, setup.shard_count.into())

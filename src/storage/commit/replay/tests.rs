@@ -169,6 +169,17 @@ fn numbers(found: &LoggedEntries, topic_id: TopicId) -> Vec<u32> {
     numbers.map(|entry| entry.place.position).collect()
 }
 
+#[test]
+fn a_log_ahead_of_its_checkpoint_is_skipped_only_if_it_is_unused() {
+    let mut dir = Dir::new();
+    dir.log(0, 1, 6).write(0, 1, 6, &groups(1, 2));
+    dir.release(0, 5, 9);
+    assert_eq!(numbers(&dir.read().unwrap(), TOPIC), [1, 2]);
+    dir.log(0, 1, 7);
+    let found = dir.release(0, 6, 0).read().unwrap();
+    assert_eq!((numbers(&found, TOPIC), found.generation), (vec![], 7));
+}
+
 #[track_caller]
 fn expect_damage(found: Result<LoggedEntries, ReplayError>, file: &Path, position: u64) {
     let error = found.expect_err("damage");

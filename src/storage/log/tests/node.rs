@@ -12,7 +12,7 @@ use crate::base::{ShardId, TopicId};
 use crate::io::local::oneshot;
 use crate::io::sim_disk::{SimDisk, SimRandom};
 use crate::storage::log_manager::{
-    Found, LogManager, ManagedLog, ManagerSetup, PartitionKey, Slot, moves_of,
+    LogManager, ManagedLog, ManagerSetup, PartitionKey, Slot, StartupReader, moves_of,
 };
 use crate::storage::partition_files::create_partition_dir;
 
@@ -162,12 +162,19 @@ impl Node {
             partitions: Vec::new(),
             ticks: Cell::new(0),
         };
+        let reader = StartupReader::new(Path::new(DATA_DIR), core_count as u16, placement);
         for shard in 0..core_count {
             let storage = CoreStorage::new(disk.clone(), spawn.clone(), 5_000, 100_000, 3);
             storage.flaw.set(flaw);
             let own: Vec<_> = (shard..partition_count).step_by(core_count).collect();
-            let core =
-                Core::recover(storage, ShardId(shard as u16), core_count as u16, &own).await?;
+            let core = Core::recover(
+                storage,
+                &reader,
+                ShardId(shard as u16),
+                core_count as u16,
+                &own,
+            )
+            .await?;
             for partition in own {
                 match core.manager.get(key(partition)).expect("it was opened") {
                     Slot::Online(Opened {
@@ -289,13 +296,13 @@ impl Node {
 impl Core {
     async fn recover(
         storage: Rc<CoreStorage<SimDisk>>,
+        reader: &StartupReader,
         shard: ShardId,
         shard_count: u16,
         partitions: &[usize],
     ) -> Result<Self, String> {
         let data_dir = PathBuf::from(DATA_DIR);
-        let mut found =
-            Found::read_placed(&storage.disk, &data_dir, shard, shard_count, placement).await?;
+        let mut found = reader.read(&storage.disk, shard, None).await?;
         if !found.checkpoints.damaged.is_empty() {
             return Err(format!(
                 "damaged checkpoints: {:?}",

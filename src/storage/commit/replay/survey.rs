@@ -1,0 +1,148 @@
+//! Decides from headers and checkpoints which commit logs a startup must read, and for which shards.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::{BLOCK, OneLog, ReplayError, headers, read_log};
+use crate::base::ShardId;
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::storage::checkpoint::{MergedCheckpoint, core_dirs};
+use crate::storage::commit::files::file_paths;
+use crate::storage::commit::format::{Entry, FileHeader, GROUP_HEADER_BYTES, GroupHeader};
+use crate::storage::commit::kept::read_entries;
+use crate::storage::core_folders;
+
+/// The commit logs of a data directory, unread.
+pub(crate) struct Survey {
+    /// The greatest of any file.
+    pub generation: u64,
+    /// What an interrupted startup kept in the cores' folders. Its commit logs have the same again, or nothing.
+    pub carried: Vec<Entry>,
+    pub logs: Vec<FormerLog>,
+}
+
+/// One core's commit log.
+pub(crate) struct FormerLog {
+    dir: PathBuf,
+    headers: Vec<(PathBuf, FileHeader)>,
+    generation: u64,
+    /// The generation of the core's checkpoint, and the last group that it released.
+    checkpoint: Option<(u64, u64)>,
+    /// The shards on which its partitions start; `None` where it may be any.
+    shards: Option<BTreeSet<ShardId>>,
+}
+
+impl Survey {
+    pub async fn read<D: Disk>(
+        disk: &D,
+        data_dir: &Path,
+        checkpoints: &MergedCheckpoint,
+        shard_count: u16,
+    ) -> Result<Self, ReplayError> {
+        let failed = |source| ReplayError::Io {
+            dir: data_dir.to_owned(),
+            source,
+        };
+        let (mut carried, mut logs) = (Vec::new(), Vec::new());
+        let dirs = core_dirs(disk, data_dir).await.map_err(failed)?;
+        for dir in &dirs {
+            let headers = headers(disk, dir).await?;
+            if let Some(generation) = headers.iter().map(|(_, it)| it.generation).max() {
+                let mut shards = checkpoints.guests_from.get(dir).cloned();
+                shards
+                    .iter_mut()
+                    .for_each(|it| it.extend(core_folders::shard_of(dir)));
+                logs.push(FormerLog {
+                    dir: dir.clone(),
+                    headers,
+                    generation,
+                    checkpoint: checkpoints.released_groups.get(dir).copied(),
+                    shards,
+                });
+            }
+        }
+        for dir in &dirs {
+            carried.extend(read_entries(disk, dir).await.map_err(failed)?);
+        }
+        let mut all_headers = logs.iter().flat_map(|log| &log.headers);
+        if all_headers.any(|(_, header)| header.shard_count != shard_count) {
+            logs.iter_mut().for_each(|log| log.shards = None);
+        }
+        Ok(Self {
+            generation: logs.iter().map(|log| log.generation).max().unwrap_or(0),
+            carried,
+            logs,
+        })
+    }
+}
+
+impl FormerLog {
+    /// Whether it may have entries of partitions that start on the shard.
+    pub fn may_hold(&self, shard: ShardId) -> bool {
+        self.shards.as_ref().is_none_or(|it| it.contains(&shard))
+    }
+
+    /// # Errors
+    /// It is damaged where it was acknowledged, or cannot be read.
+    pub async fn read<D: Disk>(&self, disk: &D) -> Result<OneLog, ReplayError> {
+        let owner = core_folders::shard_of(&self.dir);
+        if let Some((file, header)) = self.headers.iter().find(|(_, it)| Some(it.shard) != owner) {
+            return Err(ReplayError::Damaged {
+                file: file.clone(),
+                position: 0,
+                reason: format!("it is of core {}", header.shard),
+            });
+        }
+        // Where a start was interrupted, files of the former run may stand beside those of the new
+        // one: by then all that they say was in the segments, or carried over.
+        let current = self
+            .headers
+            .iter()
+            .filter(|(_, it)| it.generation == self.generation);
+        let files: Vec<(PathBuf, u64)> = current
+            .map(|(file, it)| (file.clone(), it.log_id))
+            .collect();
+        let released = match self.checkpoint {
+            // The same.
+            Some((generation, _)) if generation > self.generation => return Ok(OneLog::default()),
+            Some((generation, group)) if generation == self.generation => Some(group),
+            // A run writes its checkpoint before its headers. Only a clean stop leaves them a generation ahead.
+            Some((generation, _))
+                if generation + 1 == self.generation && are_unused(disk, &files).await =>
+            {
+                return Ok(OneLog::default());
+            }
+            Some(_) => Some(0),
+            None => None,
+        };
+        let missing =
+            file_paths(&self.dir).find(|file| files.iter().all(|(there, _)| there != file));
+        let log = read_log(disk, files, released).await?;
+        match missing.filter(|_| log.has_groups) {
+            None => Ok(log),
+            Some(file) => Err(ReplayError::Damaged {
+                file,
+                position: 0,
+                reason: "it is missing, or of a former run, and the others are in use".to_owned(),
+            }),
+        }
+    }
+}
+
+/// Whether no file begins with a group of its log. That tells a clean stop from a checkpoint that was lost.
+async fn are_unused<D: Disk>(disk: &D, files: &[(PathBuf, u64)]) -> bool {
+    for (path, log_id) in files {
+        let first: io::Result<_> = async {
+            let file = disk.open(path, OpenMode::Existing).await?;
+            Ok(GroupHeader::decode(
+                &file.read_at(BLOCK, GROUP_HEADER_BYTES).await?,
+            ))
+        }
+        .await;
+        if !first.is_ok_and(|it| it.is_none_or(|group| group.log_id != *log_id)) {
+            return false;
+        }
+    }
+    true
+}
