@@ -1,18 +1,21 @@
 //! The disk trait on the kernel: direct I/O through the executor's io_uring, and directory work on
-//! the executor's helper thread, where it cannot stall the core.
+//! the executor's helper thread, where it cannot stall the core. All flushes go through the ring, so that they
+//! overlap and the file system can merge them.
 //!
 //! Absent: buffered writes to segments; buffered reads are spliced only ([`splice`](super::splice)).
 //! Small files (indexes, checkpoints) go through the page cache
 //! and are flushed before their call resolves.
 
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use rustix::fs::OFlags;
+
 use super::disk::{Disk, OpenMode, Space, is_gone};
-use super::executor;
 use super::workers::{self, Lane};
+use super::{executor, ring};
 use crate::base::TimestampMs;
 pub(super) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile, RealShared};
@@ -176,13 +179,11 @@ impl Disk for RealDisk {
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let path = path.to_owned();
-        blocking(move || {
-            std::fs::File::open(&path)
-                .and_then(|dir| dir.sync_all())
-                .map_err(|error| with_path(&path, error))
-        })
-        .await
+        let synced = async {
+            let ring = ring::current()?;
+            ring.sync_all(ring.open(path, OFlags::RDONLY).await?).await
+        };
+        synced.await.map_err(|error| with_path(path, error))
     }
 
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -196,9 +197,12 @@ impl Disk for RealDisk {
     }
 
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
-        let (path, contents) = (path.to_owned(), contents.to_vec());
-        blocking(move || write_whole(&path, &contents).map_err(|error| with_path(&path, error)))
-            .await
+        let (owned, contents) = (path.to_owned(), contents.to_vec());
+        let written = async {
+            let file = blocking(move || write_whole(&owned, &contents)).await?;
+            ring::current()?.sync_data(file).await
+        };
+        written.await.map_err(|error| with_path(path, error))
     }
 
     async fn modified(&self, path: &Path) -> io::Result<Option<TimestampMs>> {
@@ -228,14 +232,13 @@ fn read_whole(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| with_path(path, error))
 }
 
-fn write_whole(path: &PathBuf, contents: &[u8]) -> io::Result<()> {
-    let mut file = std::fs::OpenOptions::new()
+fn write_whole(path: &Path, contents: &[u8]) -> io::Result<std::fs::File> {
+    let file = std::fs::OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(false)
         .open(path)?;
     file.write_all_at(contents, 0)?;
     file.set_len(contents.len() as u64)?;
-    file.flush()?;
-    file.sync_data()
+    Ok(file)
 }

@@ -60,7 +60,7 @@ pub use bell::across_threads;
 pub use memory::{StableBytes, StableBytesMut};
 pub use watch::Watch;
 
-/// Operations in flight, and entries of the submission queue. More wait for their turn.
+/// Operations in flight. More wait for their turn.
 const OPERATIONS_MAX: u32 = 256;
 
 /// How long an executor without work waits in its ring. Then it sleeps in the runtime, which notices everything.
@@ -350,6 +350,17 @@ impl Ring {
         // SAFETY: the operation owns the descriptor and names no memory.
         let (result, _) = unsafe { self.run(entry, descriptor) }.await;
         self.flushes.set(self.flushes.get() + 1);
+        result.map(|_| ())
+    }
+
+    /// Flushes a directory, or a file with all its metadata (fsync(2)).
+    pub(super) async fn sync_all(
+        self: &Rc<Self>,
+        descriptor: impl AsFd + 'static,
+    ) -> io::Result<()> {
+        let entry = opcode::Fsync::new(Fd(descriptor.as_fd().as_raw_fd())).build();
+        // SAFETY: the operation owns the descriptor and names no memory.
+        let (result, _) = unsafe { self.run(entry, descriptor) }.await;
         result.map(|_| ())
     }
 

@@ -58,7 +58,8 @@ pub(in crate::io) fn check_direct_io(path: &Path) -> io::Result<()> {
 
 fn bypass_page_cache(descriptor: &OwnedFd) -> io::Result<()> {
     // Before Linux 6.6 tmpfs refuses the flag. It has no device that the cache could hide.
-    let is_tmpfs = || rustix::fs::fstatfs(descriptor).is_ok_and(|it| it.f_type == libc::TMPFS_MAGIC);
+    let is_tmpfs =
+        || rustix::fs::fstatfs(descriptor).is_ok_and(|it| it.f_type == libc::TMPFS_MAGIC);
     match rustix::fs::fcntl_setfl(descriptor, OFlags::DIRECT) {
         Err(Errno::INVAL) if is_tmpfs() => Ok(()),
         set => Ok(set?),
@@ -157,7 +158,7 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, len: usize) -> RealBuffer {
         debug_assert_eq!(len % DISK_BLOCK_BYTES, 0);
-        RealBuffer(glommio::allocate_dma_buffer_global(len))
+        RealBuffer(glommio::allocate_dma_buffer(len))
     }
 
     async fn write_at(&self, buffer: Rc<RealBuffer>, position: u64) -> io::Result<()> {

@@ -1,4 +1,9 @@
+use std::rc::Rc;
+
+use rustix::fs::Mode;
+
 use super::*;
+use crate::io::disk::DiskFile;
 
 use crate::io::executor::tests::run;
 

@@ -334,8 +334,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 let open = active
                     .open(&inner.core, &inner.dir, OpenMode::Existing)
                     .await?;
+                // Not flushed: recovery trims whatever zeros a power cut leaves behind the last batch.
                 open.file.truncate(size_bytes).await?;
-                open.file.sync_data().await?;
                 active.allocated_bytes.set(size_bytes);
             }
             inner.save_last_append(&active).await;
