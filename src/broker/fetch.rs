@@ -59,7 +59,8 @@ pub fn response_bytes_max(broker: &Broker, request: &FetchRequest, is_core_over:
     let limit = if is_core_over {
         FETCH_BYTES_OVER_LIMIT
     } else {
-        FETCH_RESPONSE_BYTES_MAX
+        // One response alone must not fill the core, which would close its connection.
+        FETCH_RESPONSE_BYTES_MAX.min(broker.shard().unsent().full_bytes() / 4)
     };
     usize::try_from(request.max_bytes)
         .unwrap_or(0)

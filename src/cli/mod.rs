@@ -12,7 +12,8 @@ pub mod group;
 pub mod log;
 pub mod produce;
 pub mod serve;
-pub mod topic;
+pub mod sizing;
+mod topic;
 pub mod tune;
 pub mod txn;
 

@@ -1,15 +1,18 @@
 //! `ringmain serve`: loads the configuration and runs a node.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
-use tracing::warn;
+use rustix::thread::{CpuSet, sched_setaffinity};
+use tracing::{info, warn};
 
 use super::Failure;
+use super::sizing::{Fitted, Host};
 use crate::config::{BrokerConfig, ConfigError, Overrides};
 use crate::io::open_files::OpenFiles;
-use crate::io::{blocks, probe};
+use crate::io::{blocks, memlock, probe};
 use crate::node::{Node, NodeError};
 use crate::observability::logging;
 
@@ -17,7 +20,7 @@ use crate::observability::logging;
 ///
 /// Prints one line to stdout when it is ready for connections. Logs go to stderr; set RINGMAIN_LOG
 /// to error, warn, info or debug. SIGTERM and SIGINT trigger a clean shutdown. A node of a cluster
-/// first hands its partitions over to the others; a second signal skips that.
+/// first hands its partitions over to the others; a second signal skips that. SIGHUP is ignored.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringmain serve
@@ -40,7 +43,8 @@ pub struct ServeArgs {
     /// Admin HTTP address (/metrics, /healthz, /readyz) [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// CPU cores to run on, one shard each: `all`, or a list such as 0,2-3 [default: all]
+    /// CPU cores to run on, one shard each: `all`, or a list such as 0,2-3 [default: all, or as
+    /// many as the control group's limits allow]
     #[arg(long, value_name = "LIST")]
     cores: Option<String>,
     /// Stop when the parent process, which has this id, ends
@@ -51,6 +55,7 @@ pub struct ServeArgs {
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
     logging::init();
     end_with_first_panic();
+    ignore_hangup()?;
     if let Some(parent) = args.stop_with_parent {
         stop_with_parent(parent)?;
     }
@@ -66,15 +71,55 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     for warning in warnings {
         warn!("{warning}");
     }
-    let cores = cores_of(&config)?;
-    let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), cores.len());
+    let host = Host::look(&config)?;
+    let fitted = host.fit(&config)?;
+    if fitted.config.unpinned_shards().is_some() {
+        confine_to(&host.cores)?;
+    }
+    let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), fitted.shards.len());
     blocks::allow_advised_huge_pages();
+    memlock::plan(fitted.shards.len());
     probe::probe_io_uring().map_err(Failure::run)?;
-    let ended = Node::open(config, cores).and_then(|node| node.run(open_files));
+    let ended = Node::open(fitted.config.clone(), fitted.shards.clone()).and_then(|node| {
+        log_sizing(&host, &fitted);
+        node.run(open_files)
+    });
     ended.map_err(|error| match error {
         NodeError::Config(message) => Failure::usage(message),
         NodeError::Run(message) => Failure::run(message),
     })
+}
+
+fn log_sizing(host: &Host, fitted: &Fitted) {
+    let derived: Vec<String> = fitted
+        .derived
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    info!("sized to this host: {}", derived.join(" "));
+    if let Some(warning) = &fitted.warning {
+        warn!("{warning}");
+    }
+    if let Some(reason) = host.why_not_durable {
+        warn!(
+            "the file system of {} is {reason}: a power cut or reboot can lose acknowledged records; use a directory \
+             on a disk, or a volume in a container",
+            fitted.config.data_dir.display()
+        );
+    }
+}
+
+/// Threads that start later inherit the cores.
+fn confine_to(cores: &[usize]) -> Result<(), Failure> {
+    let mut set = CpuSet::new();
+    cores.iter().for_each(|core| set.set(*core));
+    sched_setaffinity(None, &set).map_err(Failure::run)
+}
+
+/// A closed terminal sends SIGHUP, and so do tools that ask a daemon to reload.
+fn ignore_hangup() -> Result<(), Failure> {
+    let handled = signal_hook::flag::register(signal_hook::consts::SIGHUP, Arc::default());
+    handled.map(drop).map_err(Failure::run)
 }
 
 fn stop_with_parent(parent: i32) -> Result<(), Failure> {

@@ -27,7 +27,8 @@ use serde::Serialize;
 
 use super::Failure;
 use super::output::{counted, print_json, print_line, printable};
-use super::serve::{cores_of, one_line};
+use super::serve::one_line;
+use super::sizing::Host;
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::probe;
 use check::Plan;
@@ -116,7 +117,7 @@ pub fn run(args: TuneArgs) -> Result<(), Failure> {
             report.result().and(printed)
         }
         TuneCommand::Apply(args) => apply(&machine, args),
-        TuneCommand::Profile(args) => profile::run(&machine, args),
+        TuneCommand::Profile(args) => profile::run(args),
     }
 }
 
@@ -160,11 +161,14 @@ impl BrokerArgs {
             ..Overrides::default()
         };
         let (config, _) = BrokerConfig::load(overrides).map_err(one_line)?;
+        let host = Host::look(&config)?;
+        let fitted = host.fit(&config)?;
         Ok(Plan {
-            cores: cores_of(&config)?,
+            host,
+            shards: fitted.shards,
             data_dir: DataDir::look(&config.data_dir),
             io_uring: probe::check_ring(),
-            config,
+            config: fitted.config,
         })
     }
 }

@@ -160,17 +160,31 @@ impl BrokerConfig {
         dynamic_default_entries: Entries,
         dynamic_broker_entries: Entries,
     ) -> Result<Self, Vec<Problem>> {
-        let mut settings = BrokerSettings {
+        self.with_settings(BrokerSettings {
             static_entries: self.settings.static_entries.clone(),
             dynamic_default_entries,
             dynamic_broker_entries,
-        };
+        })
+    }
+
+    /// The same broker with sizes that were derived from its host, as if its file had them.
+    pub(crate) fn with_static(&self, derived: &Entries) -> Self {
+        let mut settings = self.settings.clone();
+        settings.static_entries.extend(derived.clone());
+        self.with_settings(settings)
+            .expect("derived sizes fit each other")
+    }
+
+    fn with_settings(&self, mut settings: BrokerSettings) -> Result<Self, Vec<Problem>> {
         // The directory may have come from the command line, where it is one path whatever
         // characters it holds; it is not read as a list again.
-        let directories = settings.static_entries.remove("log.dirs");
+        let directories = settings
+            .static_entries
+            .insert("log.dirs".to_owned(), ".".to_owned());
         let mut changed = Self::from_settings(settings)?;
         changed.data_dir = self.data_dir.clone();
         let directories = directories.map(|text| ("log.dirs".to_owned(), text));
+        changed.settings.static_entries.remove("log.dirs");
         changed.settings.static_entries.extend(directories);
         Ok(changed)
     }
@@ -184,6 +198,11 @@ impl BrokerConfig {
     pub(crate) fn cluster(&self) -> ClusterConfig {
         ClusterConfig::from_settings(&self.settings, self.node_id)
             .expect("`from_settings` checked the cluster settings")
+    }
+
+    /// How many shards there are, unless there is a pinned one on each core.
+    pub(crate) fn unpinned_shards(&self) -> Option<usize> {
+        Some(self.unsigned("ringmain.shards")).filter(|count| *count > 0)
     }
 
     pub(crate) fn producer_state_bytes(&self) -> usize {
@@ -350,13 +369,14 @@ fn check_log(settings: &BrokerSettings, defaults: &TopicDefaults, problems: &mut
     }
 }
 
-/// The budget has to hold the largest single request.
+/// The budget has to hold the largest single request, unless it may have shrunk to fit the memory. Such a request is
+/// then the one that may exceed it.
 fn check_budget(settings: &BrokerSettings, problems: &mut Problems) {
     let reader = Reader(|name: &str| settings.value(name));
     let request_bytes = reader.integer("socket.request.max.bytes");
     let key = "ringmain.network.in.bytes";
     let budget_bytes = reader.integer(key);
-    if budget_bytes < request_bytes {
+    if budget_bytes < request_bytes && reader.integer(super::memory::MEMORY) == 0 {
         let sentence = format!(
             "({budget_bytes}) is less than `socket.request.max.bytes` ({request_bytes}); \
              raise it, or lower that"

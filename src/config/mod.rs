@@ -22,6 +22,7 @@ mod groups;
 pub mod layers;
 pub(crate) mod listeners;
 pub mod load;
+pub(crate) mod memory;
 pub(crate) mod network;
 mod pinned;
 pub mod table;

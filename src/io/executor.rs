@@ -23,6 +23,7 @@ use rustix::time::{ClockId, clock_gettime};
 use times::TimeAccount;
 use watchdog::{OnStall, Pulse};
 
+use super::memlock;
 use crate::observability::ExecutorUsage;
 
 mod running;
@@ -37,13 +38,6 @@ pub use watchdog::Stall;
 
 #[cfg(test)]
 pub mod tests;
-
-/// Memory that the runtime registers with each of its three rings, in bytes. It is resident and counts as
-/// locked, and our own ring does without.
-const IO_MEMORY_BYTES: usize = 64 << 10;
-
-/// Entries of each submission ring.
-const RING_DEPTH: usize = 256;
 
 /// How long a task queue may run before other queues and the ring get their turn. The runtime's
 /// own 100 ms would make a message to a busy core wait that long; 1 ms makes the early park that
@@ -132,6 +126,10 @@ impl<T: Send + 'static> ExecutorHandle<T> {
                     .unwrap_or_else(|| "no message".to_owned());
                 Err(ExecutorError::Panicked { name, reason })
             }
+            Err(GlommioError::IoError(error)) if error.kind() == io::ErrorKind::OutOfMemory => {
+                let reason = memlock::shortage();
+                Err(ExecutorError::Failed { name, reason })
+            }
             Err(error) => Err(ExecutorError::Failed {
                 name,
                 reason: error.to_string(),
@@ -155,11 +153,26 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    spawn_with(settings, PREEMPT_PERIOD, true, make)
+    spawn(settings, true, make)
+}
+
+/// Like [`spawn_pinned`]. An executor that is not pinned runs on any core of the calling thread.
+pub(crate) fn spawn<G, F, T>(
+    settings: ExecutorSettings,
+    is_pinned: bool,
+    make: G,
+) -> Result<ExecutorHandle<T>, ExecutorError>
+where
+    G: FnOnce() -> F + Send + 'static,
+    F: Future<Output = T> + 'static,
+    T: Send + 'static,
+{
+    spawn_with(settings, is_pinned, PREEMPT_PERIOD, true, make)
 }
 
 fn spawn_with<G, F, T>(
     settings: ExecutorSettings,
+    is_pinned: bool,
     preempt_period: Duration,
     with_heartbeat: bool,
     make: G,
@@ -179,13 +192,23 @@ where
     } = settings;
     let name_inside = name.clone();
     watchdog::start();
-    let thread = LocalExecutorBuilder::new(Placement::Fixed(core))
+    let placement = if is_pinned {
+        Placement::Fixed(core)
+    } else {
+        Placement::Unbound
+    };
+    let (starting, started) = flume::bounded::<()>(0);
+    let thread = LocalExecutorBuilder::new(placement)
         .name(&name)
-        .io_memory(IO_MEMORY_BYTES)
-        .ring_depth(RING_DEPTH)
+        .io_memory(memlock::RUNTIME_BUFFER_BYTES)
+        .ring_depth(memlock::RUNTIME_RING_ENTRIES as usize)
         .preempt_timer(FIRST_PREEMPT_PERIOD)
         .spin_before_park(SPIN_BEFORE_PARK)
         .spawn(move || async move {
+            if memlock::may_charge_rings() {
+                memlock::unregister_runtime_buffers();
+            }
+            drop(starting);
             POLLING_TIME.set(poll);
             let mut pulse = None;
             if with_heartbeat {
@@ -226,6 +249,8 @@ where
             core,
             reason: error.to_string(),
         })?;
+    // One at a time, so that only one has its buffers locked.
+    let _ = started.recv();
     Ok(ExecutorHandle { name, thread })
 }
 

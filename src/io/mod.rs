@@ -4,9 +4,12 @@
 
 pub mod bench_disk;
 pub mod blocks;
+pub(crate) mod cgroup;
 pub mod disk;
 pub mod executor;
 pub mod local;
+pub(crate) mod memlock;
+pub(crate) mod mounts;
 pub mod open_files;
 pub mod pace;
 pub mod pipe;

@@ -87,8 +87,10 @@ impl Pipe {
     /// Keeps the pipe for the next user. The caller knows that it is empty; one of which that is
     /// not certain is dropped instead.
     pub fn put_back(self) {
+        // Idle pipes get half of the process's at most: executors that have none must be able to open some.
+        let are_spare = PIPES_OF_PROCESS.load(Ordering::Relaxed) <= PIPES_PER_PROCESS_MAX / 2;
         IDLE.with_borrow_mut(|idle| {
-            if idle.len() < IDLE_PIPES_PER_EXECUTOR_MAX {
+            if are_spare && idle.len() < IDLE_PIPES_PER_EXECUTOR_MAX {
                 idle.push(self);
             }
         });

@@ -12,7 +12,7 @@ mod tests;
 /// The oldest kernel that is supported, as (major, minor).
 pub const KERNEL_VERSION_MIN: (u32, u32) = (6, 1);
 
-/// Lockable memory that an executor's rings need, in bytes; below it an executor fails to start.
+/// The least lockable memory with which glommio starts, in bytes. Many executors need more.
 pub const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 
 /// The operations that the runtime and the splicer submit.
@@ -153,7 +153,9 @@ fn explain_setup(source: io::Error) -> ProbeError {
                 ProbeError::IoUringDisabled { value }
             }
         }
-        _ => ProbeError::IoUringBroken { source },
+        _ => ProbeError::IoUringBroken {
+            source: super::memlock::explain(source),
+        },
     }
 }
 
@@ -161,6 +163,11 @@ fn explain_setup(source: io::Error) -> ProbeError {
 /// "unlimited". A refusal leaves the limit as it is.
 pub fn raise_open_files_limit() -> Option<u64> {
     raise_to_hard_limit(Resource::Nofile, u64::MAX)
+}
+
+/// The same for lockable memory, in bytes.
+pub(super) fn raise_memlock_limit() -> Option<u64> {
+    raise_to_hard_limit(Resource::Memlock, u64::MAX)
 }
 
 /// Raises the soft limit to the hard one unless it is `enough` already.

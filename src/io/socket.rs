@@ -77,7 +77,8 @@ impl BoundListener {
             net::sockopt::set_socket_recv_buffer_size(&self.0, bytes)?;
         }
         if let Some(backlog) = limits.listen_backlog {
-            let share = backlog.div_ceil(listeners);
+            // The kernel picks the listener by hash, so with many cores a small share would overflow at once.
+            let share = backlog.div_ceil(listeners).max(backlog.min(25));
             net::listen(&self.0, share.try_into().unwrap_or(i32::MAX))?;
         }
         Ok(self)

@@ -13,14 +13,35 @@ use crate::base::limits::{
 use crate::io::local::{Notified, Notify};
 
 /// The unsent replies of a core.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct CoreUnsent {
+    bytes_max: usize,
     held_bytes: Cell<usize>,
     /// Rings when [`is_over`](Self::is_over) or [`is_full`](Self::is_full) changes.
     fullness_changed: Notify,
 }
 
+impl Default for CoreUnsent {
+    fn default() -> Self {
+        Self::new(UNSENT_REPLY_BYTES_PER_CORE_MAX)
+    }
+}
+
 impl CoreUnsent {
+    /// `bytes_max` stands for [`UNSENT_REPLY_BYTES_PER_CORE_MAX`].
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            held_bytes: Cell::new(0),
+            fullness_changed: Notify::new(),
+        }
+    }
+
+    /// With so much, the core [is full](Self::is_full).
+    pub(crate) fn full_bytes(&self) -> usize {
+        self.bytes_max * (UNSENT_REPLY_BYTES_PER_CORE_END / UNSENT_REPLY_BYTES_PER_CORE_MAX)
+    }
+
     /// Bytes in memory of all replies that are there and not sent.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.get()
@@ -28,12 +49,12 @@ impl CoreUnsent {
 
     /// There is too much: requests should bring little.
     pub fn is_over(&self) -> bool {
-        self.held_bytes.get() >= UNSENT_REPLY_BYTES_PER_CORE_MAX
+        self.held_bytes.get() >= self.bytes_max
     }
 
     /// No request may start: somebody has to go.
     pub fn is_full(&self) -> bool {
-        self.held_bytes.get() >= UNSENT_REPLY_BYTES_PER_CORE_END
+        self.held_bytes.get() >= self.full_bytes()
     }
 
     /// Rings when the core holds too much, or is full, and when it is so no longer.

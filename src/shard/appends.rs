@@ -14,7 +14,7 @@ use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 
-use crate::base::limits::{QUEUED_BATCH_BYTES_PER_CORE_MAX, SMALL_FRAME_BYTES_MAX};
+use crate::base::limits::SMALL_FRAME_BYTES_MAX;
 use crate::base::{LeaderEpoch, TimestampMs};
 use crate::io::executor;
 use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
@@ -86,10 +86,10 @@ enum Outcome {
 }
 
 impl AppendQueues {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             queues: RefCell::default(),
-            memory: Semaphore::new(QUEUED_BATCH_BYTES_PER_CORE_MAX),
+            memory: Semaphore::new(bytes_max),
         }
     }
 

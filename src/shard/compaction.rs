@@ -5,15 +5,24 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use super::partitions::Partitions;
 use crate::base::TimestampMs;
 use crate::io::executor;
+use crate::io::ring::across_threads;
 use crate::storage::{CompactionPace, KEY_BYTES};
 
 /// A compaction that waits for its share of the disk looks as often whether it is still wanted.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Each compaction rewrites all that is clean already, so with a small table it would never catch up. Where the buffer
+/// is too small for all shards, they take turns.
+const TABLE_BYTES_MIN: usize = 16 << 20;
+
+/// The deduplication buffer is lent in so many parts, whatever its size.
+const BUFFER_PARTS: u32 = 1 << 16;
 
 /// Compacts again and again what is due, until the task is dropped: each time through all partitions,
 /// `log.cleaner.threads` of them at a time.
@@ -28,15 +37,33 @@ pub async fn keep_compact(partitions: Partitions, shard_count: usize, share: Arc
         if passes.len() >= config.cleaner_threads {
             continue;
         }
-        let tables = shard_count * config.cleaner_threads;
-        let keys_max = (config.cleaner_key_bytes() / KEY_BYTES / tables).max(1);
+        let key_bytes = config.cleaner_key_bytes();
+        let tables = tables(key_bytes, shard_count * config.cleaner_threads);
+        let table = Table {
+            keys_max: (key_bytes / KEY_BYTES / tables as usize).max(1),
+            parts: BUFFER_PARTS / tables,
+            share: Arc::clone(&share),
+        };
         let has_ended = Rc::new(Cell::new(false));
-        let pass = compact_all(partitions.clone(), keys_max, Rc::clone(&has_ended));
+        let pass = compact_all(partitions.clone(), table, Rc::clone(&has_ended));
         passes.push(Pass {
             has_ended,
             _task: executor::spawn_local(pass),
         });
     }
+}
+
+/// How many compactions of all shards run at a time.
+fn tables(key_bytes: usize, wanted: usize) -> u32 {
+    let tables = wanted.min(key_bytes / TABLE_BYTES_MIN).max(1);
+    u32::try_from(tables).map_or(BUFFER_PARTS, |it| it.min(BUFFER_PARTS))
+}
+
+/// One compaction's part of the deduplication buffer.
+struct Table {
+    keys_max: usize,
+    parts: u32,
+    share: Arc<DiskShare>,
 }
 
 /// A task that goes through all partitions; it ends with this.
@@ -46,9 +73,15 @@ struct Pass {
 }
 
 /// What another pass is at work on is left alone.
-async fn compact_all(partitions: Partitions, keys_max: usize, has_ended: Rc<Cell<bool>>) {
+async fn compact_all(partitions: Partitions, table: Table, has_ended: Rc<Cell<bool>>) {
     for (key, partition) in partitions.online() {
-        match partition.compact(keys_max, TimestampMs::now()).await {
+        let parts = if partition.log().config().is_compacted {
+            table.parts
+        } else {
+            0
+        };
+        let _memory = across_threads(table.share.buffer.acquire_many(parts)).await;
+        match partition.compact(table.keys_max, TimestampMs::now()).await {
             Ok(None) => {}
             Ok(Some(compacted)) => info!(topic_id = %key.topic_id, partition = key.partition,
                 segments = compacted.segments, bytes_before = compacted.read_bytes,
@@ -61,8 +94,12 @@ async fn compact_all(partitions: Partitions, keys_max: usize, has_ended: Rc<Cell
     has_ended.set(true);
 }
 
-/// What the compaction of all cores together may read and write (`log.cleaner.io.max.bytes.per.second`).
-pub struct DiskShare(Mutex<Debt>);
+/// What the compaction of all cores together may read and write (`log.cleaner.io.max.bytes.per.second`), and
+/// the memory that it shares.
+pub struct DiskShare {
+    debt: Mutex<Debt>,
+    buffer: Semaphore,
+}
 
 struct Debt {
     bytes_per_second: f64,
@@ -73,17 +110,20 @@ struct Debt {
 
 impl Default for DiskShare {
     fn default() -> Self {
-        Self(Mutex::new(Debt {
-            bytes_per_second: f64::MAX,
-            bytes: 0.0,
-            at: Instant::now(),
-        }))
+        Self {
+            debt: Mutex::new(Debt {
+                bytes_per_second: f64::MAX,
+                bytes: 0.0,
+                at: Instant::now(),
+            }),
+            buffer: Semaphore::new(BUFFER_PARTS as usize),
+        }
     }
 }
 
 impl DiskShare {
     fn with<T>(&self, change: impl FnOnce(&mut Debt) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.debt.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Holds at once, also for who waits already.
@@ -133,6 +173,13 @@ impl Debt {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_shards_take_turns_with_the_buffer() {
+        let found =
+            [(115, 2), (115, 64), (8, 64), (0, 1)].map(|(mib, wanted)| tables(mib << 20, wanted));
+        assert_eq!(found, [2, 7, 1, 1]);
+    }
 
     #[test]
     fn compaction_waits_for_its_share_of_the_disk() {

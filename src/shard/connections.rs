@@ -13,7 +13,7 @@ use tracing::{debug, info, warn};
 use super::core::Shard;
 use super::messages::ShardDisk;
 use super::replication::accept_peer;
-use crate::base::limits::{FRAME_BUDGET_WAIT_MS_MAX, UNSENT_REPLY_BYTES_PER_CORE_END};
+use crate::base::limits::FRAME_BUDGET_WAIT_MS_MAX;
 use crate::config::network::{ConnectionLimits, NetworkLimits};
 use crate::config::{BrokerConfig, BrokerSettings};
 use crate::io::disk::Disk;
@@ -266,7 +266,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         }
     }
 
-    /// Keeps unsent replies below [`UNSENT_REPLY_BYTES_PER_CORE_END`].
+    /// Keeps unsent replies below what makes the core full.
     pub async fn bound_unsent(self: Rc<Self>) {
         /// What the closed ones held is free within a few turns of the executor.
         const PAUSE: Duration = Duration::from_millis(10);
@@ -274,7 +274,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         loop {
             let changed = unsent.fullness_changed();
             if unsent.is_full() {
-                self.close_worst_readers(UNSENT_REPLY_BYTES_PER_CORE_END / 8);
+                self.close_worst_readers(unsent.full_bytes() / 8);
                 futures_lite::future::or(changed, executor::sleep(PAUSE)).await;
             } else {
                 changed.await;

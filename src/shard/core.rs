@@ -89,6 +89,7 @@ impl Shard {
         request_budget_bytes: usize,
     ) -> Rc<Self> {
         let config = partitions.config();
+        let budgets = config.internal_budgets(router.shard_count().into());
         let budget = MemoryBudget::new(config.groups.coordinator_bytes);
         let coordinators = GroupCoordinators::new(
             partitions.clone(),
@@ -109,7 +110,7 @@ impl Shard {
             coordinators,
             transactions,
             openings: Openings::default(),
-            append_queues: AppendQueues::new(),
+            append_queues: AppendQueues::new(budgets.queued_batches),
             calls: Calls::new(router.shard_count()),
             peers: Peers::new(),
             router,
@@ -117,7 +118,7 @@ impl Shard {
             partitions,
             metrics,
             request_budget: RequestBudget::new(request_budget_bytes),
-            unsent: Rc::default(),
+            unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
             offsets_commit_timeout: config.offsets_commit_timeout(),
         });
         shard.start_jobs();

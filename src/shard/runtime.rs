@@ -15,12 +15,11 @@ use super::core::Shard;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
 use super::messages::{Answer, PartitionKey, Request, ShardCosts, ShardDisk};
-use super::partitions::{Found, Partitions};
+use super::partitions::Partitions;
 use super::removal::keep_short;
 use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
 use crate::base::ShardId;
-use crate::base::limits::INDEX_CACHE_BYTES;
 use crate::cluster::{MetadataImage, placement};
 use crate::config::BrokerConfig;
 use crate::io::disk::Disk;
@@ -30,13 +29,14 @@ use crate::io::executor::{
 use crate::io::local::Semaphore;
 use crate::io::open_files::OpenFiles;
 use crate::io::real_disk::RealDisk;
-use crate::io::ring::across_threads;
+use crate::io::ring::{self, across_threads};
 use crate::io::socket::BoundListener;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::ShardMetrics;
 use crate::partition::repair::folders_of;
 use crate::storage::CoreStorage;
+use crate::storage::log_manager::StartupReader;
 
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
@@ -201,6 +201,10 @@ impl Shards {
         let settings = &in_force.as_ref().unwrap_or(&setup.config).settings;
         let places = Places::with_settings(setup.open_files.connections_max, settings);
         let compaction_share = Arc::new(DiskShare::default());
+        let shard_count = u16::try_from(cores.len()).expect("there are at most 65,535 cores");
+        let reader = StartupReader::new(&setup.config.data_dir, shard_count, placement::shard_of);
+        let reader = Arc::new(reader);
+        let is_pinned = setup.config.unpinned_shards().is_none();
         let mut handles = Vec::new();
         let mut sockets: Vec<Vec<_>> = cores.iter().map(|_| Vec::new()).collect();
         for (socket, shard) in setup.listeners.into_iter().zip((0..cores.len()).cycle()) {
@@ -227,17 +231,18 @@ impl Shards {
                 link: link.clone(),
                 config: Arc::clone(&setup.config),
                 image: Arc::clone(&setup.image),
+                reader: Arc::clone(&reader),
                 addresses: addresses.clone(),
                 inbox,
                 listeners,
-                open_segments_max: setup.open_files.segments_max / addresses.len(),
+                open_segments_max: (setup.open_files.segments_max / addresses.len()).max(1),
                 places: places.clone(),
                 compaction_share: Arc::clone(&compaction_share),
                 metrics,
                 ready: ready_sender.clone(),
             };
             let make_services = make_services.clone();
-            handles.push(executor::spawn_pinned(settings, move || {
+            handles.push(executor::spawn(settings, is_pinned, move || {
                 seed.run(make_services)
             })?);
         }
@@ -311,6 +316,7 @@ struct ShardSeed {
     link: Option<ClusterLink>,
     config: Arc<BrokerConfig>,
     image: Arc<MetadataImage>,
+    reader: Arc<StartupReader>,
     addresses: Vec<Address>,
     inbox: Inbox,
     listeners: Vec<BoundListener>,
@@ -328,27 +334,23 @@ impl ShardSeed {
     ) -> Result<bool, String> {
         let config = Arc::clone(&self.config);
         let disk = RealDisk::probed_elsewhere();
-        let shard_count = u16::try_from(self.addresses.len()).map_err(|error| error.to_string())?;
+        // Here, so that too little locked memory is not reported as the failure of some file.
+        ring::current().map_err(|error| error.to_string())?;
         let replicas = config
             .cluster()
             .is_clustered()
             .then(|| folders_of(&self.image, config.node_id));
-        let mut found = Found::read_or_salvage(
-            &disk,
-            &config.data_dir,
-            self.shard,
-            shard_count,
-            placement::shard_of,
-            replicas,
-        )
-        .await?;
+        let mut found = across_threads(self.reader.read(&disk, self.shard, replicas)).await?;
+        drop(self.reader);
+        let budgets = config.internal_budgets(self.addresses.len());
         let storage = CoreStorage::new(
             disk.clone(),
             Rc::new(|task| executor::spawn_local(task).detach()),
             config.tail_cache_bytes,
-            INDEX_CACHE_BYTES,
+            budgets.index_cache,
             self.open_segments_max,
         );
+        storage.set_noted_keys_bytes_max(budgets.noted_keys);
         storage.set_direct_bytes_min(config.direct_bytes);
         storage.set_compaction_pace(self.compaction_share.pace());
         let router = Rc::new(Router::new(self.shard, self.addresses));

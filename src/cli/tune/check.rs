@@ -1,41 +1,36 @@
 //! Reads the machine, and has each point judged.
 
+use procfs_core::Meminfo;
 use procfs_core::process::{Limits, MountInfo, MountInfos};
-use procfs_core::{Meminfo, ProcessCGroups};
 
 use super::disk::{self, DiskQueue};
 use super::finding::{Finding, Setting, Unseen, Verdict};
 use super::machine::{DataDir, Machine};
 use super::network::{self, Interface};
 use super::{process, system};
-use crate::base::limits::{
-    INDEX_CACHE_BYTES, NOTED_KEYS_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_MAX,
-};
-use crate::config::BrokerConfig;
+use crate::cli::sizing::Host;
+use crate::config::{BrokerConfig, memory};
 use crate::io::probe::ProbeError;
 use crate::shard::partitions::OTHER_RESERVE_BYTES;
 
 /// The broker that is to run here, and what only trying tells.
 #[derive(Debug)]
 pub struct Plan {
+    /// Fitted to the host.
     pub config: BrokerConfig,
-    pub cores: Vec<usize>,
+    pub host: Host,
+    /// What each shard calls its core.
+    pub shards: Vec<usize>,
     pub data_dir: Result<DataDir, Unseen>,
     pub io_uring: Result<(), ProbeError>,
 }
 
-/// Memory that there is, and what the broker's budgets make of it.
-#[derive(Debug, Clone, Copy)]
-pub struct MemoryBytes {
+impl Plan {
     /// Of the machine, or of the control group where that has less.
-    pub usable: u64,
-    /// All budgets of one core.
-    pub of_a_core: u64,
-}
-
-/// See [`MemoryBytes`].
-pub fn memory(machine: &Machine, plan: &Plan) -> Result<MemoryBytes, Unseen> {
-    Seen { machine, plan }.memory_bytes()
+    pub fn usable_bytes(&self) -> Result<u64, Unseen> {
+        let unseen = || Unseen("/proc/meminfo cannot be read".to_owned());
+        self.host.memory_bytes.ok_or_else(unseen)
+    }
 }
 
 /// Every point, in the order of this list.
@@ -48,7 +43,9 @@ pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
         |judge: fn(&[DiskQueue]) -> Verdict| disks.as_deref().map(judge).map_err(Clone::clone);
     let interfaces = seen.interfaces();
     let interfaces = |judge: fn(&[Interface], &[usize]) -> Verdict| {
-        let judged = interfaces.as_deref().map(|them| judge(them, &plan.cores));
+        let judged = interfaces
+            .as_deref()
+            .map(|them| judge(them, &plan.host.cores));
         judged.map_err(Clone::clone)
     };
     [
@@ -83,7 +80,7 @@ pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
         (
             "processor quota",
             "when it is used up, all event loops stand still until the next period",
-            seen.processor_quota(),
+            Ok(process::processor_quota(plan.host.cpu_quota, &plan.shards)),
         ),
         (
             "memory",
@@ -118,7 +115,7 @@ pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
         (
             "file system",
             "the commit log overwrites in place; a file system that copies allocates at each write",
-            mount(disk::file_system),
+            seen.file_system(),
         ),
         (
             "write barriers",
@@ -204,57 +201,19 @@ impl Seen<'_> {
     }
 
     fn lockable_memory(&self) -> Result<Verdict, Unseen> {
-        Ok(process::lockable_memory(self.limits()?.max_locked_memory))
+        let limit = self.limits()?.max_locked_memory;
+        Ok(process::lockable_memory(limit, self.plan.shards.len()))
     }
 
     fn cores(&self) -> Result<Verdict, Unseen> {
         let online = self.machine.read("/sys/devices/system/cpu/online")?;
-        Ok(process::cores(&self.plan.cores, &online))
-    }
-
-    fn processor_quota(&self) -> Result<Verdict, Unseen> {
-        let limits = self.group_limits("cpu.max")?;
-        Ok(process::processor_quota(&limits, &self.plan.cores))
-    }
-
-    /// What a file says in the process's control group and in those above it.
-    fn group_limits(&self, file: &str) -> Result<Vec<String>, Unseen> {
-        let groups: ProcessCGroups = self.machine.parse("/proc/self/cgroup")?;
-        let unified = groups.0.iter().find(|group| group.hierarchy == 0);
-        let Some(group) =
-            unified.filter(|_| self.machine.exists("/sys/fs/cgroup/cgroup.controllers"))
-        else {
-            let reason = "the control groups are of version 1, of which nothing is read";
-            return Err(Unseen(reason.to_owned()));
-        };
-        let groups = std::path::Path::new(&group.pathname).ancestors();
-        let files = groups.map(|group| format!("/sys/fs/cgroup{}/{file}", group.display()));
-        Ok(files.flat_map(|file| self.machine.read(&file)).collect())
+        Ok(process::cores(&self.plan.host.cores, &online))
     }
 
     fn memory(&self) -> Result<Verdict, Unseen> {
-        let memory = self.memory_bytes()?;
-        Ok(system::memory(
-            memory.usable,
-            &self.plan.cores,
-            memory.of_a_core,
-        ))
-    }
-
-    fn memory_bytes(&self) -> Result<MemoryBytes, Unseen> {
-        let config = &self.plan.config;
-        let core_bytes = config.tail_cache_bytes
-            + config.network_in_bytes
-            + config.groups.coordinator_bytes
-            + UNSENT_REPLY_BYTES_PER_CORE_MAX
-            + INDEX_CACHE_BYTES
-            + NOTED_KEYS_BYTES_MAX;
-        let memory: Meminfo = self.machine.parse("/proc/meminfo")?;
-        let limits = self.group_limits("memory.max")?;
-        Ok(MemoryBytes {
-            usable: system::usable_bytes(memory.mem_total, &limits),
-            of_a_core: core_bytes as u64,
-        })
+        let Plan { config, shards, .. } = self.plan;
+        let needed_bytes = memory::needed_bytes(&config.settings, shards.len());
+        Ok(system::memory(self.plan.usable_bytes()?, needed_bytes))
     }
 
     fn huge_pages(&self) -> Result<Verdict, Unseen> {
@@ -278,7 +237,7 @@ impl Seen<'_> {
     }
 
     fn governor(&self) -> Result<Verdict, Unseen> {
-        let governors = self.plan.cores.iter().map(|core| {
+        let governors = self.plan.host.cores.iter().map(|core| {
             let path = format!("/sys/devices/system/cpu/cpu{core}/cpufreq/scaling_governor");
             let value = self.machine.read(&path)?;
             Ok(Setting { path, value })
@@ -305,11 +264,19 @@ impl Seen<'_> {
     /// Where the file system of the data directory is mounted.
     fn mount(&self) -> Result<MountInfo, Unseen> {
         let id = self.data_dir()?.mount_id;
-        let mounts: MountInfos = self.machine.parse("/proc/self/mountinfo")?;
-        let mount = mounts
+        let mount = self
+            .mounts()?
             .into_iter()
             .find(|it| u64::try_from(it.mnt_id) == Ok(id));
         mount.ok_or_else(|| Unseen(format!("/proc/self/mountinfo has no mount {id}")))
+    }
+
+    fn mounts(&self) -> Result<Vec<MountInfo>, Unseen> {
+        Ok(self.machine.parse::<MountInfos>("/proc/self/mountinfo")?.0)
+    }
+
+    fn file_system(&self) -> Result<Verdict, Unseen> {
+        Ok(disk::file_system(&self.mount()?, &self.mounts()?))
     }
 
     fn direct_io(&self) -> Result<Verdict, Unseen> {
@@ -318,7 +285,7 @@ impl Seen<'_> {
 
     fn free_space(&self) -> Result<Verdict, Unseen> {
         let log_bytes = self.plan.config.commit_log_bytes;
-        let core_count = self.plan.cores.len();
+        let core_count = self.plan.shards.len();
         let dir = self.data_dir()?;
         Ok(disk::free_space(
             dir,

@@ -6,6 +6,7 @@ use super::finding::{Level, Setting, Verdict};
 use super::machine::DataDir;
 use super::system::chosen;
 use crate::cli::units::show_bytes;
+use crate::io::mounts;
 
 /// What the kernel says of a disk.
 #[derive(Debug, Clone)]
@@ -29,22 +30,19 @@ impl DiskQueue {
     }
 }
 
-pub fn file_system(mount: &MountInfo) -> Verdict {
+/// `all` are the mounts that the process sees.
+pub fn file_system(mount: &MountInfo, all: &[MountInfo]) -> Verdict {
     let kind = mount.fs_type.as_str();
-    let found = format!("{kind} on {}", mount.mount_point.display());
-    let is_tested = matches!(kind, "ext4" | "xfs");
-    let is_lasting = !matches!(kind, "tmpfs" | "ramfs");
+    let why_volatile = mounts::why_volatile(mount, all);
+    let remark = why_volatile.map_or(String::new(), |it| format!(": {it}"));
+    let found = format!("{kind} on {}{remark}", mount.mount_point.display());
     Verdict::new(found, "ext4 or xfs")
-        .unless(is_tested, Level::Advice)
-        .unless(is_lasting, Level::Problem)
+        .unless(matches!(kind, "ext4" | "xfs"), Level::Advice)
+        .unless(why_volatile.is_none(), Level::Problem)
 }
 
 pub fn barriers(mount: &MountInfo) -> Verdict {
-    let options = &mount.super_options;
-    let is_off = options.contains_key("nobarrier")
-        || options
-            .get("barrier")
-            .is_some_and(|it| it.as_deref() == Some("0"));
+    let is_off = mounts::lacks_barriers(mount);
     let point = mount.mount_point.display();
     Verdict::new(if is_off { "off" } else { "on" }, "on")
         .unless(!is_off, Level::Problem)

@@ -5,10 +5,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use procfs_core::FromRead;
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use super::finding::Unseen;
+use crate::io::mounts;
 
 /// The files of a machine, below a root: tests lay out their own.
 #[derive(Debug, Clone)]
@@ -107,13 +108,12 @@ impl DataDir {
     pub fn look(path: &Path) -> Result<Self, Unseen> {
         let path = std::path::absolute(path).map_err(|error| Unseen(error.to_string()))?;
         let existing = path.ancestors().find(|it| it.is_dir()).unwrap_or(&path);
-        let failed = |error: Errno| Unseen(format!("{}: {error}", existing.display()));
-        let found = rustix::fs::statx(CWD, existing, AtFlags::empty(), StatxFlags::MNT_ID);
-        let space = rustix::fs::statvfs(existing).map_err(failed)?;
+        let failed = |error: io::Error| Unseen(format!("{}: {error}", existing.display()));
+        let space = rustix::fs::statvfs(existing).map_err(|error| failed(error.into()))?;
         let names = std::fs::read_dir(&path).into_iter().flatten().flatten();
         let commit_logs = names.filter(|it| it.path().join("commit-0.log").exists());
         Ok(Self {
-            mount_id: found.map_err(failed)?.stx_mnt_id,
+            mount_id: mounts::mount_id(existing).map_err(failed)?,
             has_direct_io: has_direct_io(existing),
             total_bytes: space.f_blocks.saturating_mul(space.f_frsize),
             free_bytes: space.f_bavail.saturating_mul(space.f_frsize),

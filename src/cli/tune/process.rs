@@ -7,7 +7,8 @@ use crate::base::limits::OPEN_SEGMENTS_PER_PROCESS_MAX;
 use crate::cli::output::grouped;
 use crate::cli::units::show_bytes;
 use crate::config::format_cores;
-use crate::io::probe::{KERNEL_VERSION_MIN, MEMLOCK_BYTES_MIN, ProbeError, parse_release};
+use crate::io::memlock;
+use crate::io::probe::{KERNEL_VERSION_MIN, ProbeError, parse_release};
 
 /// A quarter for segments, the rest for connections.
 pub const OPEN_FILES: u64 = 4 * OPEN_SEGMENTS_PER_PROCESS_MAX as u64;
@@ -39,16 +40,14 @@ pub fn io_uring(probed: &Result<(), ProbeError>, disabled: Option<&str>) -> Verd
 }
 
 /// The broker raises the soft limit to the hard one itself.
-pub fn lockable_memory(limit: Limit) -> Verdict {
+pub fn lockable_memory(limit: Limit, shards: usize) -> Verdict {
+    let needed_bytes = memlock::needed_bytes(shards);
     let found = match limit.hard_limit {
         LimitValue::Value(bytes) => show_bytes(bytes),
         LimitValue::Unlimited => "unlimited".to_owned(),
     };
-    Verdict::new(found, format!("{} or more", show_bytes(MEMLOCK_BYTES_MIN)))
-        .unless(
-            at_least(limit.hard_limit, MEMLOCK_BYTES_MIN),
-            Level::Problem,
-        )
+    Verdict::new(found, format!("{} or more", show_bytes(needed_bytes)))
+        .unless(at_least(limit.hard_limit, needed_bytes), Level::Problem)
         .run("prlimit --pid $$ --memlock=unlimited")
 }
 
@@ -70,14 +69,10 @@ fn at_least(limit: LimitValue, wanted: u64) -> bool {
     }
 }
 
-/// `limits` are the texts of `cpu.max` of the process's control group and of those above it.
-pub fn processor_quota(limits: &[String], cores: &[usize]) -> Verdict {
-    let quotas = limits.iter().filter_map(|limit| {
-        let (quota, period) = limit.split_once(' ')?;
-        Some(quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?)
-    });
+/// `quota` is in CPUs.
+pub fn processor_quota(quota: Option<f64>, cores: &[usize]) -> Verdict {
     let wanted = "none, or as many cores as the broker runs on";
-    let Some(quota) = quotas.min_by(f64::total_cmp) else {
+    let Some(quota) = quota else {
         return Verdict::new("none", wanted);
     };
     let kept = &cores[..cores.len().min((quota as usize).max(1))];
@@ -85,7 +80,7 @@ pub fn processor_quota(limits: &[String], cores: &[usize]) -> Verdict {
         format!("{quota:.1} cores for a broker on {}", cores.len()),
         wanted,
     )
-    .unless(quota >= cores.len() as f64, Level::Advice)
+    .unless(kept.len() == cores.len(), Level::Advice)
     .run(format!("ringmain serve --cores {}", format_cores(kept)))
 }
 

@@ -19,13 +19,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 
 use super::BrokerArgs;
-use super::check::{self, Plan};
-use super::machine::Machine;
+use super::check::Plan;
 use crate::cli::Failure;
 use crate::cli::output::{is_watched, print_line};
 use crate::cli::units::show_bytes;
 use crate::cluster::directory_check::check_directory;
 use crate::config::format_cores;
+use crate::config::memory::ample_bytes;
 use memory::Memory;
 use text::Profile;
 use trials::{Place, TRIED};
@@ -56,7 +56,7 @@ pub struct ProfileArgs {
     seconds: f64,
 }
 
-pub fn run(machine: &Machine, args: ProfileArgs) -> Result<(), Failure> {
+pub fn run(args: ProfileArgs) -> Result<(), Failure> {
     let period = Duration::try_from_secs_f64(args.seconds)
         .ok()
         .filter(|period| (Duration::from_millis(10)..=Duration::from_secs(5)).contains(period))
@@ -71,7 +71,7 @@ pub fn run(machine: &Machine, args: ProfileArgs) -> Result<(), Failure> {
     };
     let place = Place {
         dir: &dir,
-        core: plan.cores.first().copied().unwrap_or_default(),
+        core: plan.host.cores.first().copied().unwrap_or_default(),
         period,
     };
     for tried in &TRIED {
@@ -82,13 +82,13 @@ pub fn run(machine: &Machine, args: ProfileArgs) -> Result<(), Failure> {
     }
     bar.finish_and_clear();
     let default = plan.config.tail_cache_bytes as u64;
-    match memory_of(machine, &plan) {
+    match memory_of(&plan) {
         Ok(memory) => {
             let chosen = memory::tail_cache_bytes(memory, default);
             let rates = machine_figures.read_and_network();
             // More memory is of use only where files are slower than the network.
-            let is_gain = |value| value < default || rates.is_some_and(|(read, net)| read < net);
-            if let Some(value) = chosen.filter(|value| is_gain(*value)) {
+            let is_gain = rates.is_some_and(|(read, net)| read < net);
+            if let Some(value) = chosen.filter(|_| is_gain) {
                 let setting = text::tail_cache(value, default, memory.usable, rates);
                 profile.settings.push(setting);
             }
@@ -237,7 +237,7 @@ fn about(plan: &Plan, figures: &MachineFigures) -> Vec<String> {
             "Measured by `ringmain tune profile` {} on {}, for cores {} and data in {}.",
             env!("CARGO_PKG_VERSION"),
             jiff::Timestamp::now().strftime("%F"),
-            format_cores(&plan.cores),
+            format_cores(&plan.host.cores),
             plan.config.data_dir.display()
         ),
         "`ringmain serve --profile FILE` uses it; what --config and the command line say goes before it."
@@ -247,12 +247,13 @@ fn about(plan: &Plan, figures: &MachineFigures) -> Vec<String> {
     about
 }
 
-fn memory_of(machine: &Machine, plan: &Plan) -> Result<Memory, String> {
-    let memory = check::memory(machine, plan).map_err(|unseen| unseen.to_string())?;
-    let tail = plan.config.tail_cache_bytes as u64;
+fn memory_of(plan: &Plan) -> Result<Memory, String> {
+    let usable = plan.usable_bytes().map_err(|unseen| unseen.to_string())?;
+    let cores = plan.shards.len() as u64;
+    let of_a_core = ample_bytes(&plan.config.settings, plan.shards.len()) / cores;
     Ok(Memory {
-        usable: memory.usable,
-        cores: plan.cores.len() as u64,
-        other_budgets: memory.of_a_core.saturating_sub(tail),
+        usable: plan.config.memory_bytes().unwrap_or(usable),
+        cores,
+        other_budgets: of_a_core.saturating_sub(plan.config.tail_cache_bytes as u64),
     })
 }

@@ -2,7 +2,6 @@
 
 use super::finding::{Level, Setting, Verdict};
 use crate::cli::units::show_bytes;
-use crate::config::format_cores;
 use crate::io::probe::parse_release;
 
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
@@ -20,25 +19,11 @@ const CLOCKS_OF_PROCESSES: [&str; 5] = [
 /// Since this kernel a process can have huge pages where it asks for them, whatever others get.
 const HUGE_PAGES_WHERE_ADVISED: (u32, u32) = (6, 18);
 
-/// `limits` are the texts of `memory.max` of the process's control group and of those above it;
-/// `core_bytes` is what the broker may need for each core.
-/// The least of the machine's memory and the limits of its control groups.
-pub fn usable_bytes(total_bytes: u64, limits: &[String]) -> u64 {
-    let limits = limits.iter().filter_map(|limit| limit.parse::<u64>().ok());
-    limits.fold(total_bytes, u64::min)
-}
-
-pub fn memory(usable_bytes: u64, cores: &[usize], core_bytes: u64) -> Verdict {
-    let broker_bytes = core_bytes * cores.len() as u64;
-    let wanted = format!("{} or more", show_bytes(broker_bytes));
-    let verdict = Verdict::new(show_bytes(usable_bytes), wanted)
-        .unless(usable_bytes >= broker_bytes, Level::Advice);
-    match cores.get(..(usable_bytes / core_bytes) as usize) {
-        Some(kept @ [_, ..]) => {
-            verdict.run(format!("ringmain serve --cores {}", format_cores(kept)))
-        }
-        _ => verdict,
-    }
+/// `needed_bytes` is what the budgets may take; those that are not set have shrunk to fit.
+pub fn memory(usable_bytes: u64, needed_bytes: u64) -> Verdict {
+    let wanted = format!("{} or more", show_bytes(needed_bytes));
+    Verdict::new(show_bytes(usable_bytes), wanted)
+        .unless(usable_bytes >= needed_bytes, Level::Advice)
 }
 
 /// `policy` is `always [madvise] never`.

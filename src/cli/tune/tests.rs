@@ -57,12 +57,14 @@ fn a_container_is_told_what_cannot_be_seen() {
     let container = FakeMachine::container();
     let mut plan = plan();
     plan.io_uring = Err(ProbeError::IoUringForbidden);
+    plan.host.cpu_quota = Some(1.5);
+    plan.host.memory_bytes = Some(1 << 30);
     let findings = check(&container.machine(), &plan);
     let complaints = complaints(&findings);
     for line in [
         "Problem io_uring: io_uring is forbidden to this process",
         "Advice processor quota: 1.5 cores for a broker on 2\n  ringmain serve --cores 0\n",
-        "Advice memory: 1 GiB\n  ringmain serve --cores 0\n",
+        "Advice memory: 1 GiB\n",
         "Unseen processor clock: cannot see: there is no /sys/devices/system/cpu/cpu0/cpufreq",
         "Advice file system: overlay on /\n",
         "Unseen disk scheduler: cannot see: overlay names no disk\n",
@@ -137,30 +139,32 @@ fn kernels_and_their_rings_are_judged() {
 
 #[test]
 fn quotas_of_control_groups_are_judged() {
-    let limits = |texts: &[&str]| texts.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
-    let quota = |texts: &[&str]| process::processor_quota(&limits(texts), &[0, 1, 2, 3]);
-    let memory = |texts: &[&str]| {
-        let usable_bytes = system::usable_bytes(8 << 30, &limits(texts));
-        system::memory(usable_bytes, &[2, 3], 1 << 30)
+    let quota = |cpus, cores| process::processor_quota(cpus, &[0, 1, 2, 3][..cores]);
+    assert_rows([
+        (quota(None, 4), Level::Ok, "none"),
+        (quota(Some(4.0), 4), Level::Ok, "4.0 cores"),
+        (quota(Some(2.5), 4), Level::Advice, "--cores 0-1"),
+        (quota(Some(0.5), 4), Level::Advice, "--cores 0"),
+        (quota(Some(0.5), 1), Level::Ok, "0.5 cores"),
+        (system::memory(2 << 30, 2 << 30), Level::Ok, "2 GiB"),
+        (system::memory(1 << 20, 2 << 30), Level::Advice, "1 MiB"),
+    ]);
+}
+
+#[test]
+fn lockable_memory_is_judged_by_the_number_of_shards() {
+    use procfs_core::process::{Limit, LimitValue};
+    let limit = Limit {
+        soft_limit: LimitValue::Value(64 << 10),
+        hard_limit: LimitValue::Value(1 << 20),
     };
     assert_rows([
-        (quota(&[]), Level::Ok, "none"),
-        (quota(&["max 100000"]), Level::Ok, "none"),
+        (process::lockable_memory(limit, 1), Level::Ok, "1 MiB"),
         (
-            quota(&["max 100000", "400000 100000"]),
-            Level::Ok,
-            "4.0 cores",
+            process::lockable_memory(limit, 64),
+            Level::Problem,
+            "--memlock",
         ),
-        (
-            quota(&["300000 100000", "250000 100000"]),
-            Level::Advice,
-            "--cores 0-1",
-        ),
-        (quota(&["50000 100000"]), Level::Advice, "--cores 0"),
-        (memory(&["max"]), Level::Ok, "8 GiB"),
-        (memory(&["max", "2147483648"]), Level::Ok, "2 GiB"),
-        (memory(&["2147483647"]), Level::Advice, "--cores 2"),
-        (memory(&["1048576"]), Level::Advice, "1 MiB"),
     ]);
 }
 
@@ -280,11 +284,21 @@ fn file_systems_are_judged() {
     let discarding_xfs = mount("30 1 8:1 / /srv rw - xfs /dev/sda1 rw,discard");
     let discarding_later = mount("32 1 0:30 /@ / rw - btrfs /dev/sda2 rw,discard=async");
     let tmpfs = mount("31 1 0:40 / /tmp rw,nosuid - tmpfs tmpfs rw,size=1g");
+    let volatile = mount("33 1 0:52 / / rw - overlay overlay rw,upperdir=/u,fsync=volatile");
     let btrfs = mount("32 1 0:30 /@ / rw,relatime - btrfs /dev/sda2 rw,ssd");
     assert_rows([
-        (disk::file_system(&xfs), Level::Ok, "xfs on /data"),
-        (disk::file_system(&btrfs), Level::Advice, "btrfs on /"),
-        (disk::file_system(&tmpfs), Level::Problem, "tmpfs on /tmp"),
+        (disk::file_system(&xfs, &[]), Level::Ok, "xfs on /data"),
+        (disk::file_system(&btrfs, &[]), Level::Advice, "btrfs on /"),
+        (
+            disk::file_system(&tmpfs, &[]),
+            Level::Problem,
+            "tmpfs on /tmp",
+        ),
+        (
+            disk::file_system(&volatile, &[]),
+            Level::Problem,
+            "ignores fsync",
+        ),
         (disk::barriers(&xfs), Level::Ok, "on"),
         (
             disk::barriers(&unsafe_ext4),

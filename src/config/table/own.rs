@@ -8,7 +8,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        port 0 picks a free one."],
     ["ringmain.commit.log.bytes", Long, "268435456", AtLeast(4194304), Medium, ReadOnly, Effective,
       "Size of each core's commit log (write-ahead log), in bytes. It is preallocated at first \
-       startup and when the size changes."],
+       startup and when the size changes. The default shrinks to fit the disk and the memory."],
     ["ringmain.coordinator.bytes", Long, "268435456", AtLeast(1048576), Medium, ReadOnly, Effective,
       "Memory limit per core for groups, members and committed offsets, in bytes. Above it, new \
        members and offsets get COORDINATOR_NOT_AVAILABLE."],
@@ -17,10 +17,13 @@ pub(super) const ROWS: &[Setting] = settings! {
        decommission` sets it; it cannot be set in the file."],
     ["ringmain.cores", String, "all", NonEmpty, High, ReadOnly, Effective,
       "The cores that Ringmain runs on, one executor each: `all` the process may use, or a list \
-       such as `0-3` or `0,2`."],
+       such as `0-3` or `0,2`. If not set, a CPU quota or little memory can mean fewer executors."],
     ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ReadOnly, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
        its segment, in bytes. `ringmain tune profile` recommends a value."],
+    ["ringmain.memory.bytes", Long, "0", AtLeast(0), High, ReadOnly, Effective,
+      "Memory for the whole broker, in bytes. The budgets that are not set shrink to fit it. 0 means \
+       the control group's limit, or else the machine's memory."],
     ["ringmain.network.in.bytes", Long, "134217728", AtLeast(1048576), Medium, ReadOnly, Effective,
       "Memory limit per core for requests being read or processed, in bytes. At the limit, one \
        more request is read and the others wait."],
@@ -45,6 +48,9 @@ pub(super) const ROWS: &[Setting] = settings! {
        together; 0 disables scrubbing."],
     ["ringmain.scrub.interval.ms", Int, "21600000", AtLeast(100), Low, ReadOnly, Effective,
       "The pause between two scrubbing passes, in milliseconds. The first pass begins at startup."],
+    ["ringmain.shards", Int, "0", Between(0, 1024), Low, ReadOnly, Effective,
+      "The number of executors, which then share `ringmain.cores` without being pinned, and are shown \
+       as cores 0 and up. 0 pins one to each core."],
     ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), High, ReadOnly, Effective,
       "Size of each core's in-memory cache of recent records, in bytes."],
 };

@@ -267,6 +267,7 @@ fn a_mailbox_between_cores_survives_contention() {
     let preempt = Duration::from_millis(2);
     let echo = spawn_with(
         settings("echo", cores[cores.len() - 1]),
+        true,
         preempt,
         with_heartbeat,
         move || async move {
@@ -281,6 +282,7 @@ fn a_mailbox_between_cores_survives_contention() {
     let counted = rounds.clone();
     let caller = spawn_with(
         settings("caller", cores[0]),
+        true,
         preempt,
         with_heartbeat,
         move || async move {

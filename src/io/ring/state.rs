@@ -12,15 +12,12 @@ use io_uring::types::{CancelBuilder, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode, squeue};
 use slab::Slab;
 
+use super::END_WAIT;
 use super::watch::Watched;
-use super::{END_WAIT, OPERATIONS_MAX};
+use crate::io::memlock;
 
 /// Completions without an operation: those of cancellations.
 const NO_OPERATION: u64 = u64::MAX;
-
-/// Room for completions: more than operations, since each watched socket may have one too. The kernel
-/// keeps what does not fit.
-const COMPLETIONS_MAX: u32 = 16 * OPERATIONS_MAX;
 
 pub(super) struct State {
     ring: IoUring,
@@ -57,14 +54,17 @@ pub(super) struct Found {
 impl State {
     /// The eventfd is signalled at completions from [`ask_for_signal`](Self::ask_for_signal) on.
     pub fn new(eventfd: &OwnedFd) -> io::Result<Self> {
+        // More completions than operations, since each watched socket may have one too.
+        let size = memlock::ring_size();
         // Completions are worked off when this thread enters the kernel anyway: nothing interrupts it
         // for them. (With `defer_taskrun` the eventfd would not be signalled before it asks.)
         let mut ring = IoUring::builder()
             .setup_single_issuer()
             .setup_coop_taskrun()
             .setup_taskrun_flag()
-            .setup_cqsize(COMPLETIONS_MAX)
-            .build(OPERATIONS_MAX)?;
+            .setup_cqsize(size.completions)
+            .build(size.submissions)
+            .map_err(memlock::explain)?;
         ring.submitter().register_eventfd(eventfd.as_raw_fd())?;
         ring.completion().disable_eventfd();
         Ok(Self {

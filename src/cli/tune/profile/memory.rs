@@ -17,13 +17,10 @@ const STEP_BYTES: u64 = 64 << 20;
 /// else is here.
 const SHARE: u64 = 2;
 
-/// The tail cache of each core, where another one than `default` fits the machine better.
+/// The tail cache of each core, where a larger one than `default` fits the machine. The broker shrinks it by itself.
 pub fn tail_cache_bytes(memory: Memory, default: u64) -> Option<u64> {
     let per_core = memory.usable / memory.cores.max(1);
     let rounded = |bytes: u64| bytes - bytes % STEP_BYTES;
-    if per_core < memory.other_budgets + default {
-        return Some(rounded(per_core.saturating_sub(memory.other_budgets)));
-    }
     let spare = rounded((per_core / SHARE).saturating_sub(memory.other_budgets));
     // A little more is no reason for a setting.
     (spare >= 2 * default).then_some(spare)
@@ -34,15 +31,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_cache_shrinks_to_what_there_is_and_grows_within_half_of_it() {
+    fn the_tail_cache_grows_within_half_of_the_memory() {
         let gib = |count: u64| count << 30;
         let table = [
             (gib(64), 8, Some(gib(3))),
             (gib(8), 2, Some(gib(1))),
             (gib(8), 3, None),
             (gib(4), 2, None),
-            (2400 << 20, 2, Some(128 << 20)),
-            (gib(1), 4, Some(0)),
+            (gib(1), 4, None),
         ];
         for (usable, cores, expected) in table {
             let memory = Memory {

@@ -96,7 +96,7 @@ fn capitalised(text: &str) -> String {
 pub fn tail_cache(value: u64, default: u64, usable: u64, rates: Option<(f64, f64)>) -> Chosen {
     let memory = show_bytes(usable);
     let reason = match rates {
-        Some((disk, network)) if value > default => format!(
+        Some((disk, network)) => format!(
             "Consumers that fall behind by no more than this get their records from memory. The disk \
              reads {disk:.0} MB/s, the network takes {network:.0} MB/s. The memory is {memory}; half of \
              it stays free."

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 
+use crate::cli::sizing::Host;
 use crate::cli::tune::check::Plan;
 use crate::cli::tune::machine::{DataDir, Machine};
 use crate::config::{BrokerConfig, Overrides};
@@ -14,7 +15,15 @@ pub fn plan() -> Plan {
     let (config, _) = BrokerConfig::load(Overrides::default()).expect("the defaults fit");
     Plan {
         config,
-        cores: vec![0, 1],
+        host: Host {
+            cores: vec![0, 1],
+            cpu_quota: None,
+            memory_bytes: Some(24 << 30),
+            space: None,
+            commit_logs: Vec::new(),
+            why_not_durable: None,
+        },
+        shards: vec![0, 1],
         data_dir: Ok(data_dir()),
         io_uring: Ok(()),
     }
@@ -35,21 +44,13 @@ pub struct FakeMachine(TempDir);
 impl FakeMachine {
     /// Debian on bare metal, as it is installed: two processors, data on a volume over two SSDs.
     pub fn server() -> Self {
-        let this = Self::common("6.12.41+deb13-amd64", "0::/system.slice/ringmain.service");
+        let this = Self::common("6.12.41+deb13-amd64");
         let mounts = "\
 22 29 0:20 / /sys rw,nosuid,nodev,noexec,relatime shared:7 - sysfs sysfs rw
 29 1 253:2 / /srv rw,relatime shared:1 - ext4 /dev/mapper/data-srv rw,stripe=16";
         let clock = "/sys/devices/system/clocksource/clocksource0";
         for (path, text) in [
             ("/proc/self/mountinfo", mounts),
-            (
-                "/sys/fs/cgroup/system.slice/ringmain.service/cpu.max",
-                "max 100000",
-            ),
-            (
-                "/sys/fs/cgroup/system.slice/ringmain.service/memory.max",
-                "max",
-            ),
             (
                 "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor",
                 "schedutil",
@@ -99,25 +100,22 @@ impl FakeMachine {
         this
     }
 
-    /// A container with limits, its data in its own layer.
+    /// A container with its data in its own layer.
     pub fn container() -> Self {
-        let this = Self::common("6.8.0-71-generic", "0::/");
+        let this = Self::common("6.8.0-71-generic");
         let mounts = "29 1 0:52 / / rw,relatime master:1 - overlay overlay rw,lowerdir=/l/A:/l/B,upperdir=/u";
         this.write("/proc/self/mountinfo", mounts);
-        this.write("/sys/fs/cgroup/cpu.max", "150000 100000");
-        this.write("/sys/fs/cgroup/memory.max", "1073741824");
         this.write("/sys/class/net/lo/queues/rx-0/rps_cpus", "0");
         this.write("/sys/class/net/eth0/queues/rx-0/rps_cpus", "0");
         this
     }
 
     /// What both have, with the kernel's defaults.
-    fn common(release: &str, group: &str) -> Self {
+    fn common(release: &str) -> Self {
         let this = Self(TempDir::new().expect("a directory"));
         for (path, text) in [
             ("/proc/sys/kernel/osrelease", release),
             ("/proc/sys/kernel/io_uring_disabled", "0"),
-            ("/proc/self/cgroup", group),
             ("/proc/self/limits", LIMITS),
             ("/proc/self/status", STATUS),
             ("/proc/meminfo", MEMINFO),
@@ -127,10 +125,6 @@ impl FakeMachine {
             ("/proc/sys/net/core/somaxconn", "4096"),
             ("/proc/sys/net/ipv4/ip_local_port_range", "32768\t60999"),
             ("/proc/sys/net/ipv4/ip_local_reserved_ports", ""),
-            (
-                "/sys/fs/cgroup/cgroup.controllers",
-                "cpuset cpu io memory pids",
-            ),
             ("/sys/devices/system/cpu/online", "0-1"),
             (
                 "/sys/kernel/mm/transparent_hugepage/enabled",

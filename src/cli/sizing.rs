@@ -1,0 +1,306 @@
+//! Fits the defaults of a configuration to the host: shards to the CPU quota, budgets to the memory, and new commit logs
+//! to the disk. What is set stays as it is. `serve` runs with the result, and `tune` judges it.
+
+use std::path::Path;
+
+use procfs_core::{FromRead, Meminfo};
+
+use super::Failure;
+use super::serve::cores_of;
+use super::units::show_bytes;
+use crate::base::ShardId;
+use crate::config::memory::{self, COMMIT_LOG, MEMORY};
+use crate::config::{BrokerConfig, Entries};
+use crate::io::cgroup::CgroupLimits;
+use crate::io::disk::Space;
+use crate::io::mounts;
+use crate::storage::checkpoint::core_dir;
+use crate::storage::commit::files::{FILE_COUNT, file_path};
+use crate::storage::log::RESERVE_PART;
+
+const COMMIT_LOG_BYTES_MIN: u64 = 4 << 20;
+
+/// What the process may use.
+#[derive(Debug, Clone)]
+pub(super) struct Host {
+    /// The cores of `ringmain.cores`, ascending.
+    pub cores: Vec<usize>,
+    pub cpu_quota: Option<f64>,
+    /// Of the machine, or of the control group where that has less.
+    pub memory_bytes: Option<u64>,
+    /// Of the data directory's file system.
+    pub space: Option<Space>,
+    /// The sizes of the commit logs that exist, by shard.
+    pub commit_logs: Vec<u64>,
+    pub why_not_durable: Option<&'static str>,
+}
+
+/// A configuration that fits its host.
+#[derive(Debug)]
+pub(super) struct Fitted {
+    pub config: BrokerConfig,
+    /// What each shard calls its core. Unpinned shards are numbered from 0.
+    pub shards: Vec<usize>,
+    /// The settings that were derived.
+    pub derived: Entries,
+    pub warning: Option<String>,
+}
+
+impl Host {
+    pub fn look(config: &BrokerConfig) -> Result<Self, Failure> {
+        let limits = CgroupLimits::read(Path::new("/"));
+        let installed = Meminfo::from_file("/proc/meminfo")
+            .ok()
+            .map(|it| it.mem_total);
+        let data_dir = std::path::absolute(&config.data_dir).map_err(Failure::run)?;
+        // It may not exist yet.
+        let space = data_dir
+            .ancestors()
+            .find_map(|it| rustix::fs::statvfs(it).ok());
+        let mount = data_dir
+            .ancestors()
+            .find_map(|it| mounts::mount_id(it).ok());
+        let log_bytes = |shard| {
+            let last = file_path(&core_dir(&data_dir, ShardId(shard)), FILE_COUNT - 1);
+            Some(
+                last.metadata()
+                    .ok()?
+                    .len()
+                    .saturating_mul(FILE_COUNT as u64),
+            )
+        };
+        Ok(Self {
+            cores: cores_of(config)?,
+            cpu_quota: limits.cpus,
+            memory_bytes: installed.into_iter().chain(limits.memory_bytes).min(),
+            space: space.map(|it| Space {
+                total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
+                free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
+            }),
+            commit_logs: (0..u16::MAX).map_while(log_bytes).collect(),
+            why_not_durable: mount.and_then(mounts::why_not_durable),
+        })
+    }
+
+    /// # Errors
+    /// What is set does not fit into `ringmain.memory.bytes`.
+    pub fn fit(&self, config: &BrokerConfig) -> Result<Fitted, Failure> {
+        let mut derived = Entries::new();
+        let memory_bytes = config.memory_bytes().or(self.memory_bytes);
+        let allowed = self.shards_max(memory_bytes);
+        let shards: Vec<usize> = match config.unpinned_shards() {
+            Some(count) => (0..count).collect(),
+            None if allowed < self.cores.len()
+                && !config.settings.is_explicit("ringmain.cores") =>
+            {
+                // Pinned to the first cores, all containers of a host would share those.
+                derived.insert("ringmain.shards".to_owned(), allowed.to_string());
+                (0..allowed).collect()
+            }
+            None => self.cores.clone(),
+        };
+        if let Some(bytes) = memory_bytes {
+            derived.extend(memory::shrunk_defaults(
+                &config.settings,
+                bytes,
+                shards.len(),
+            ));
+            derived.insert(MEMORY.to_owned(), bytes.to_string());
+        }
+        let fitting = self.commit_log_bytes_max(shards.len());
+        if !config.settings.is_explicit(COMMIT_LOG)
+            && fitting < config.with_static(&derived).commit_log_bytes
+        {
+            derived.insert(COMMIT_LOG.to_owned(), fitting.to_string());
+        }
+        let sized = config.with_static(&derived);
+        let needed = memory::needed_bytes(&sized.settings, shards.len());
+        let warning = match (config.memory_bytes(), self.memory_bytes) {
+            (Some(set), _) if set < needed => {
+                return Err(Failure::usage(format!(
+                    "`{MEMORY}` is {}, and {} shard(s) with the configured budgets need {}; raise it, or use fewer cores \
+                     or smaller budgets",
+                    show_bytes(set),
+                    shards.len(),
+                    show_bytes(needed)
+                )));
+            }
+            (set, Some(usable)) if usable < set.unwrap_or(needed) => Some(format!(
+                "the broker may need {} of memory and has {}, so the kernel may kill it; give it more, or lower \
+                 `{MEMORY}`, the budgets or the number of cores",
+                show_bytes(set.unwrap_or(needed)),
+                show_bytes(usable)
+            )),
+            _ => None,
+        };
+        Ok(Fitted {
+            config: sized,
+            shards,
+            derived,
+            warning,
+        })
+    }
+
+    /// A shard that uses up the quota stops all others too, so a part of a CPU gets none.
+    fn shards_max(&self, memory_bytes: Option<u64>) -> usize {
+        let by_cpu = self.cpu_quota.map_or(usize::MAX, |cpus| cpus as usize);
+        let by_memory = memory_bytes.map_or(usize::MAX, memory::shards_max);
+        by_cpu.min(by_memory).max(1)
+    }
+
+    /// All logs together take no more than the free space reserve may, nor over a quarter of what is free. Logs that
+    /// exist do not shrink because the disk has filled since.
+    fn commit_log_bytes_max(&self, shards: usize) -> u64 {
+        let Some(space) = self.space else {
+            return u64::MAX;
+        };
+        let free_bytes = self
+            .commit_logs
+            .iter()
+            .fold(space.free_bytes, |sum, it| sum.saturating_add(*it));
+        let each = (space.total_bytes / RESERVE_PART).min(free_bytes / 4) / shards as u64;
+        // A power of two, so that the logs are seldom rewritten with another size.
+        let fitting = 1 << each.max(COMMIT_LOG_BYTES_MIN).ilog2();
+        let existing = self
+            .commit_logs
+            .get(..shards)
+            .and_then(|it| it.iter().min());
+        existing.map_or(fitting, |existing| fitting.max(*existing))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Overrides;
+
+    const MIB: u64 = 1 << 20;
+    const GIB: u64 = 1 << 30;
+
+    fn server() -> Host {
+        Host {
+            cores: (8..72).collect(),
+            cpu_quota: None,
+            memory_bytes: Some(256 * GIB),
+            space: Some(Space {
+                total_bytes: 2048 * GIB,
+                free_bytes: 2000 * GIB,
+            }),
+            commit_logs: Vec::new(),
+            why_not_durable: None,
+        }
+    }
+
+    fn fit(host: &Host, toml: &str) -> Result<Fitted, Failure> {
+        let files = [(Path::new("broker.toml"), toml)];
+        host.fit(
+            &BrokerConfig::from_texts(&files, Overrides::default())
+                .unwrap()
+                .0,
+        )
+    }
+
+    #[test]
+    fn a_large_server_keeps_the_defaults() {
+        let sized = fit(&server(), "").unwrap();
+        assert_eq!(sized.shards, server().cores);
+        assert_eq!(sized.derived.keys().collect::<Vec<_>>(), [MEMORY]);
+    }
+
+    #[test]
+    fn an_unused_log_dir_does_not_matter() {
+        let fitted = fit(&server(), "log.dirs = '/data'\nlog.dir = '/a,/b'").unwrap();
+        assert_eq!(fitted.config.data_dir, Path::new("/data"));
+    }
+
+    #[test]
+    fn shards_follow_the_limits_unless_the_cores_are_set() {
+        // CPU quota, memory, configuration; shards, whether they are pinned.
+        let rows = [
+            (Some(0.5), GIB, "", 1, false),
+            (Some(2.9), GIB, "", 2, false),
+            (Some(100.0), 64 * GIB, "", 64, true),
+            (None, 256 * MIB, "", 3, false),
+            (
+                None,
+                64 * GIB,
+                "ringmain.memory.bytes = 134217728",
+                1,
+                false,
+            ),
+            (Some(1.0), 64 * GIB, "ringmain.cores = 'all'", 64, true),
+            (Some(1.0), 64 * GIB, "ringmain.shards = 5", 5, false),
+        ];
+        for (cpu_quota, memory_bytes, toml, shards, is_pinned) in rows {
+            let host = Host {
+                cpu_quota,
+                memory_bytes: Some(memory_bytes),
+                ..server()
+            };
+            let sized = fit(&host, toml).unwrap();
+            let found = (sized.shards.len(), sized.config.unpinned_shards().is_none());
+            assert_eq!(
+                found,
+                (shards, is_pinned),
+                "{cpu_quota:?} {memory_bytes} {toml}"
+            );
+            assert_eq!(sized.warning, None);
+        }
+    }
+
+    #[test]
+    fn too_little_memory_is_refused_if_set_and_otherwise_a_warning() {
+        let small = Host {
+            memory_bytes: Some(GIB),
+            ..server()
+        };
+        let warning = fit(&small, "ringmain.cores = 'all'")
+            .unwrap()
+            .warning
+            .unwrap();
+        assert!(
+            warning.contains("may need 4 GiB of memory and has 1 GiB"),
+            "{warning}"
+        );
+        assert!(
+            fit(&small, "ringmain.memory.bytes = 2147483648")
+                .unwrap()
+                .warning
+                .is_some()
+        );
+        assert!(
+            fit(
+                &server(),
+                "ringmain.cores = 'all'\nringmain.memory.bytes = 1073741824"
+            )
+            .is_err()
+        );
+    }
+
+    #[test]
+    fn new_commit_logs_fit_the_disk_and_existing_ones_stay() {
+        // In MiB: the disk, what is free, the logs that exist; each of two logs.
+        let rows: [(u64, u64, &[u64], u64); 7] = [
+            (100_000, 90_000, &[], 256),
+            (1024, 1000, &[], 64),
+            (100_000, 300, &[], 32),
+            (20, 20, &[], 4),
+            (1024, 10, &[256, 256], 256),
+            (1024, 10, &[256], 32),
+            (100_000, 90_000, &[32, 32], 256),
+        ];
+        for (total, free, logs, expected) in rows {
+            let host = Host {
+                cores: vec![0, 1],
+                space: Some(Space {
+                    total_bytes: total * MIB,
+                    free_bytes: free * MIB,
+                }),
+                commit_logs: logs.iter().map(|it| it * MIB).collect(),
+                ..server()
+            };
+            let bytes = fit(&host, "").unwrap().config.commit_log_bytes;
+            assert_eq!(bytes, expected * MIB, "{total} {free} {logs:?}");
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Divides `ringmain.memory.bytes` among the shards and their budgets.
+//!
+//! ```text
+//!   the whole    [ a quarter: not budgeted ][ process ][ shard 0 ][ shard 1 ] ...
+//!   one shard    [ fixed ][ budgets that are set ][ the others, all shrunk by one factor ]
+//! ```
+//! The quarter is for what has no budget: partitions, connections, metadata, socket buffers and the allocator's slack.
+
+use super::broker::BrokerConfig;
+use super::layers::{BrokerSettings, Entries, Reader};
+use crate::base::limits::{
+    INDEX_CACHE_BYTES, NOTED_KEYS_BYTES_MAX, QUEUED_BATCH_BYTES_PER_CORE_MAX,
+    UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
+};
+
+pub(crate) const MEMORY: &str = "ringmain.memory.bytes";
+pub(crate) const COMMIT_LOG: &str = "ringmain.commit.log.bytes";
+const TAIL_CACHE: &str = "ringmain.tail.cache.bytes";
+const REQUEST: &str = "socket.request.max.bytes";
+const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
+
+const MIB: u64 = 1 << 20;
+/// The code, and the threads that are no shards.
+const PROCESS_BYTES: u64 = 32 * MIB;
+/// A shard's stacks, rings and I/O buffers.
+const SHARD_BYTES: u64 = 8 * MIB;
+/// With less for its budgets, a shard could not hold a few requests of the usual 1 MiB.
+const SHARD_BUDGET_BYTES_MIN: u64 = 40 * MIB;
+
+/// Each setting that sizes a budget, how often a shard may use that size, and its least default.
+///
+/// The commit log counts because its batches stay in memory until they are written back, and are read at a recovery.
+/// Requests count twice, for the copy in the log.
+const SETTINGS: [(&str, u64, u64); 5] = [
+    (TAIL_CACHE, 1, MIB),
+    (COMMIT_LOG, 1, 4 * MIB),
+    ("ringmain.network.in.bytes", 2, 2 * MIB),
+    ("ringmain.coordinator.bytes", 1, MIB),
+    ("ringmain.producer.state.bytes", 1, MIB),
+];
+
+/// The budgets that are no settings, at their full size.
+const INTERNAL_BYTES: u64 = (INDEX_CACHE_BYTES
+    + NOTED_KEYS_BYTES_MAX
+    + QUEUED_BATCH_BYTES_PER_CORE_MAX
+    + UNSENT_REPLY_BYTES_PER_CORE_END) as u64;
+
+/// They never shrink below this part of their size.
+const INTERNAL_FACTOR_MIN: f64 = 1.0 / 128.0;
+
+/// A shard's budgets that are no settings, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct InternalBudgets {
+    pub index_cache: usize,
+    pub noted_keys: usize,
+    pub queued_batches: usize,
+    pub unsent_replies: usize,
+}
+
+impl BrokerConfig {
+    /// `None` until the broker's startup has resolved the default.
+    pub(crate) fn memory_bytes(&self) -> Option<u64> {
+        Some(number(&self.settings, MEMORY)).filter(|bytes| *bytes > 0)
+    }
+
+    /// They get what the configured budgets leave.
+    pub(crate) fn internal_budgets(&self, shards: usize) -> InternalBudgets {
+        let left = self.memory_bytes().map_or(u64::MAX, |memory| {
+            share_bytes(memory, shards).saturating_sub(configured_bytes(&self.settings, shards))
+        });
+        let factor = (left as f64 / INTERNAL_BYTES as f64).clamp(INTERNAL_FACTOR_MIN, 1.0);
+        let shrunk = |bytes: usize| (bytes as f64 * factor) as usize;
+        InternalBudgets {
+            index_cache: shrunk(INDEX_CACHE_BYTES),
+            noted_keys: shrunk(NOTED_KEYS_BYTES_MAX),
+            queued_batches: shrunk(QUEUED_BATCH_BYTES_PER_CORE_MAX),
+            unsent_replies: shrunk(UNSENT_REPLY_BYTES_PER_CORE_MAX),
+        }
+    }
+}
+
+/// The most shards that work in so much memory; may be 0.
+pub(crate) fn shards_max(memory_bytes: u64) -> usize {
+    let shards = for_shards(memory_bytes) / (SHARD_BYTES + SHARD_BUDGET_BYTES_MIN);
+    usize::try_from(shards).unwrap_or(usize::MAX)
+}
+
+/// The least memory for these settings, once [`shrunk_defaults`] are among them.
+pub(crate) fn needed_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
+    let internal = (INTERNAL_BYTES as f64 * INTERNAL_FACTOR_MIN) as u64;
+    let budgets = configured_bytes(settings, shards).saturating_add(internal);
+    whole_bytes(budgets.max(SHARD_BUDGET_BYTES_MIN), shards)
+}
+
+/// The memory in which nothing shrinks.
+pub(crate) fn ample_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
+    whole_bytes(
+        configured_bytes(settings, shards).saturating_add(INTERNAL_BYTES),
+        shards,
+    )
+}
+
+/// Values for the budgets that are not set and whose defaults do not fit.
+pub(crate) fn shrunk_defaults(
+    settings: &BrokerSettings,
+    memory_bytes: u64,
+    shards: usize,
+) -> Entries {
+    let share = share_bytes(memory_bytes, shards);
+    let with_factor = |factor: f64| {
+        let mut shrunk = settings.clone();
+        let mut set = |name: &str, bytes: u64| {
+            if !settings.is_explicit(name) && bytes < number(settings, name) {
+                shrunk
+                    .static_entries
+                    .insert(name.to_owned(), bytes.to_string());
+            }
+        };
+        let scaled = |name| ((number(settings, name) as f64 * factor) as u64) / MIB * MIB;
+        // Clients notice this one, so it shrinks only where a single request could end the process.
+        set(
+            REQUEST,
+            (memory_bytes / 8).max(number(settings, "message.max.bytes") + MIB),
+        );
+        for (name, _, least) in SETTINGS {
+            set(name, scaled(name).max(least));
+        }
+        set(CLEANER, scaled(CLEANER).max(MIB));
+        shrunk
+    };
+    // The sizes have lower bounds and are rounded, so the factor is searched for.
+    let factors = (1..=128)
+        .rev()
+        .map(|steps| f64::from(steps) * INTERNAL_FACTOR_MIN);
+    let fits = |factor: &f64| {
+        let internal = (INTERNAL_BYTES as f64 * factor) as u64;
+        configured_bytes(&with_factor(*factor), shards).saturating_add(internal) <= share
+    };
+    let factor = factors
+        .into_iter()
+        .find(fits)
+        .unwrap_or(INTERNAL_FACTOR_MIN);
+    let mut entries = with_factor(factor).static_entries;
+    entries.retain(|name, _| !settings.is_explicit(name));
+    entries
+}
+
+/// Of one shard.
+fn configured_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
+    let budgets = SETTINGS
+        .iter()
+        .map(|(name, uses, _)| number(settings, name).saturating_mul(*uses));
+    budgets.fold(
+        number(settings, CLEANER) / shards.max(1) as u64,
+        u64::saturating_add,
+    )
+}
+
+fn for_shards(memory_bytes: u64) -> u64 {
+    (memory_bytes - memory_bytes / 4).saturating_sub(PROCESS_BYTES)
+}
+
+/// For all budgets of one shard.
+fn share_bytes(memory_bytes: u64, shards: usize) -> u64 {
+    (for_shards(memory_bytes) / shards.max(1) as u64).saturating_sub(SHARD_BYTES)
+}
+
+/// The inverse of [`share_bytes`].
+fn whole_bytes(share_bytes: u64, shards: usize) -> u64 {
+    let shards = share_bytes
+        .saturating_add(SHARD_BYTES)
+        .saturating_mul(shards as u64);
+    let budgeted = shards.saturating_add(PROCESS_BYTES);
+    budgeted.saturating_add(budgeted / 3)
+}
+
+fn number(settings: &BrokerSettings, name: &str) -> u64 {
+    Reader(|name: &str| settings.value(name))
+        .limit(name)
+        .unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fitted(set: &[(&str, u64)], memory_bytes: u64, shards: usize) -> BrokerConfig {
+        let mut settings = BrokerSettings::default();
+        let set = set.iter().copied().chain([(MEMORY, memory_bytes)]);
+        settings
+            .static_entries
+            .extend(set.map(|(name, it)| (name.to_owned(), it.to_string())));
+        let shrunk = shrunk_defaults(&settings, memory_bytes, shards);
+        settings.static_entries.extend(shrunk);
+        BrokerConfig::from_settings(settings).unwrap()
+    }
+
+    #[test]
+    fn all_budgets_together_fit_whatever_the_memory_and_the_shards() {
+        for memory in [107, 128, 256, 512, 1000, 4096, 24_000, 262_144].map(|it| it * MIB) {
+            for shards in [1, 2, 3, 16, 64]
+                .into_iter()
+                .filter(|it| *it <= shards_max(memory))
+            {
+                let config = fitted(&[], memory, shards);
+                let it = config.internal_budgets(shards);
+                let internal =
+                    it.index_cache + it.noted_keys + it.queued_batches + 2 * it.unsent_replies;
+                let used = whole_bytes(
+                    configured_bytes(&config.settings, shards) + internal as u64,
+                    shards,
+                );
+                assert!(used <= memory, "{shards} shards take {used} of {memory}");
+                assert!(needed_bytes(&config.settings, shards) <= memory);
+                let ample = ample_bytes(&BrokerSettings::default(), shards);
+                assert!(
+                    used >= memory.min(ample) / 10 * 9,
+                    "{shards} shards take only {used} of {memory}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn ample_memory_changes_no_default() {
+        let settings = BrokerSettings::default();
+        let ample = ample_bytes(&settings, 4);
+        assert_eq!(shrunk_defaults(&settings, ample + 4, 4), Entries::new());
+        assert!(shrunk_defaults(&settings, ample - MIB, 4).contains_key(TAIL_CACHE));
+    }
+
+    #[test]
+    fn a_budget_that_is_set_stays_and_the_others_make_room() {
+        let plain = fitted(&[], 1024 * MIB, 1);
+        let cached = fitted(&[(TAIL_CACHE, 300 * MIB)], 1024 * MIB, 1);
+        assert_eq!(cached.tail_cache_bytes, 300 << 20);
+        assert!(cached.commit_log_bytes < plain.commit_log_bytes);
+        assert!(needed_bytes(&cached.settings, 1) <= 1024 * MIB);
+        let too_large = fitted(&[(TAIL_CACHE, 700 * MIB)], 1024 * MIB, 1);
+        assert!(needed_bytes(&too_large.settings, 1) > 1024 * MIB);
+    }
+
+    #[test]
+    fn the_largest_request_still_holds_the_largest_batch() {
+        assert_eq!(fitted(&[], 256 * MIB, 1).socket_request_max_bytes, 32 << 20);
+        let config = fitted(&[("message.max.bytes", 40 * MIB)], 256 * MIB, 1);
+        assert_eq!(config.socket_request_max_bytes, 41 << 20);
+        assert_eq!(
+            fitted(&[], 1024 * MIB, 8).socket_request_max_bytes,
+            100 << 20
+        );
+    }
+}

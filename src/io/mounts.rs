@@ -1,0 +1,89 @@
+//! Whether fsync makes anything durable on a mount.
+
+use std::io;
+use std::path::Path;
+
+use procfs_core::FromRead;
+use procfs_core::process::{MountInfo, MountInfos};
+use rustix::fs::{AtFlags, CWD, StatxFlags};
+
+/// Its number in `/proc/self/mountinfo`.
+pub(crate) fn mount_id(path: &Path) -> io::Result<u64> {
+    Ok(rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
+}
+
+/// Why a power cut loses what was fsynced on a mount of this process, if it does.
+pub(crate) fn why_not_durable(mount_id: u64) -> Option<&'static str> {
+    let mounts = MountInfos::from_file("/proc/self/mountinfo").ok()?.0;
+    let mount = mounts
+        .iter()
+        .find(|it| u64::try_from(it.mnt_id) == Ok(mount_id))?;
+    why_volatile(mount, &mounts)
+        .or(lacks_barriers(mount).then_some("mounted without write barriers"))
+}
+
+/// `mounts` are all that are visible, oldest first.
+pub(crate) fn why_volatile(mount: &MountInfo, mounts: &[MountInfo]) -> Option<&'static str> {
+    let is_in_memory = |mount: &MountInfo| matches!(mount.fs_type.as_str(), "tmpfs" | "ramfs");
+    if is_in_memory(mount) {
+        return Some("held in memory only");
+    }
+    if mount.fs_type != "overlay" {
+        return None;
+    }
+    if mount.super_options.contains_key("volatile") || option(mount, "fsync") == Some("volatile") {
+        return Some("a volatile overlay, which ignores fsync");
+    }
+    // In a container the path is the host's, and says nothing about our mounts.
+    let upper = Path::new(option(mount, "upperdir")?);
+    let holders = mounts
+        .iter()
+        .filter(|it| upper.starts_with(&it.mount_point));
+    let holder = holders.max_by_key(|it| it.mount_point.as_os_str().len())?;
+    (is_in_memory(holder) && upper.exists())
+        .then_some("an overlay whose upper layer is held in memory only")
+}
+
+pub(crate) fn lacks_barriers(mount: &MountInfo) -> bool {
+    mount.super_options.contains_key("nobarrier") || option(mount, "barrier") == Some("0")
+}
+
+fn option<'a>(mount: &'a MountInfo, name: &str) -> Option<&'a str> {
+    mount.super_options.get(name)?.as_deref()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlays_are_volatile_by_their_option_or_their_upper_layer() {
+        let mount = |line: &str| MountInfo::from_line(line).unwrap();
+        let mounts = [
+            mount("1 0 8:1 / / rw - ext4 /dev/sda1 rw"),
+            mount("2 1 0:5 / /proc rw - tmpfs tmpfs rw"),
+        ];
+        let rows = [
+            ("upperdir=/usr", None),
+            (
+                "upperdir=/usr,volatile",
+                Some("a volatile overlay, which ignores fsync"),
+            ),
+            (
+                "upperdir=/usr,fsync=volatile",
+                Some("a volatile overlay, which ignores fsync"),
+            ),
+            (
+                "upperdir=/proc/self",
+                Some("an overlay whose upper layer is held in memory only"),
+            ),
+            ("upperdir=/proc/of-the-host", None),
+        ];
+        for (options, expected) in rows {
+            let overlay = mount(&format!(
+                "3 1 0:9 / /data rw - overlay overlay rw,{options}"
+            ));
+            assert_eq!(why_volatile(&overlay, &mounts), expected, "{options}");
+        }
+    }
+}
