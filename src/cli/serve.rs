@@ -7,6 +7,8 @@ use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use tracing::warn;
 
 use super::Failure;
+use crate::cluster::quorum::is_single_node;
+use crate::config::load::ExtraSources;
 use crate::config::{BrokerConfig, ConfigError, Overrides};
 use crate::io::open_files::OpenFiles;
 use crate::io::{blocks, probe};
@@ -23,11 +25,20 @@ use crate::observability::logging;
   ringmain serve
   ringmain serve --data-dir /var/lib/ringmain --listen 10.0.0.5:9092
   ringmain serve --config broker.toml --cores 0-3
+  ringmain serve --config server.properties --override log.dirs=/var/lib/ringmain
+  KAFKA_NUM_PARTITIONS=12 ringmain serve --kafka-env
   ringmain serve --profile ringmain-profile.toml      # settings from `ringmain tune profile`")]
 pub struct ServeArgs {
-    /// TOML configuration file with Kafka's setting names, such as log.segment.bytes = 1073741824
+    /// Configuration file with Kafka's setting names: Java properties (server.properties) or TOML
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Set one setting, overriding the file and the environment; may be repeated
+    #[arg(long = "override", value_name = "KEY=VALUE")]
+    assignments: Vec<String>,
+    /// Read settings from KAFKA_* variables, as Kafka's container image does; they override the file.
+    /// Like that image, listen on all interfaces unless `listeners` or --listen is set
+    #[arg(long)]
+    kafka_env: bool,
     /// TOML file written by `ringmain tune profile`; --config and other options override it
     #[arg(long, value_name = "FILE")]
     profile: Option<PathBuf>,
@@ -62,7 +73,13 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         admin: args.admin,
         cores: args.cores,
     };
-    let (config, warnings) = BrokerConfig::load(overrides).map_err(one_line)?;
+    let extra = ExtraSources {
+        assignments: args.assignments,
+        environment: std::env::vars_os().collect(),
+        reads_environment: args.kafka_env,
+    };
+    let (config, warnings) =
+        BrokerConfig::load_with(overrides, &extra, is_single_node).map_err(one_line)?;
     for warning in warnings {
         warn!("{warning}");
     }

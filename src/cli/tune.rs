@@ -28,6 +28,7 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{counted, print_json, print_line, printable};
 use super::serve::{cores_of, one_line};
+use crate::cluster::quorum::is_single_node;
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::probe;
 use check::Plan;
@@ -159,7 +160,8 @@ impl BrokerArgs {
             data_dir: self.data_dir,
             ..Overrides::default()
         };
-        let (config, _) = BrokerConfig::load(overrides).map_err(one_line)?;
+        let (config, _) = BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
+            .map_err(one_line)?;
         Ok(Plan {
             cores: cores_of(&config)?,
             data_dir: DataDir::look(&config.data_dir),

@@ -241,7 +241,7 @@ impl Problems {
     }
 }
 
-fn node_id(settings: &BrokerSettings) -> Result<NodeId, Problem> {
+pub(super) fn node_id(settings: &BrokerSettings) -> Result<NodeId, Problem> {
     let reader = Reader(|name: &str| settings.value(name));
     let id = if settings.is_explicit("broker.id") && !settings.is_explicit("node.id") {
         reader.integer("broker.id")
@@ -261,7 +261,7 @@ fn with_broker_id(mut settings: BrokerSettings, node_id: NodeId) -> BrokerSettin
     settings
 }
 
-fn data_dir(settings: &BrokerSettings) -> Result<PathBuf, Problem> {
+pub(super) fn data_dir(settings: &BrokerSettings) -> Result<PathBuf, Problem> {
     let reader = Reader(|name: &str| settings.value(name));
     let key = if settings.is_explicit("log.dirs") {
         "log.dirs"
@@ -312,7 +312,8 @@ fn check_roles_and_replicas(settings: &BrokerSettings, problems: &mut Problems) 
     let reader = Reader(|name: &str| settings.value(name));
     let roles = reader.list("process.roles");
     if !roles.is_empty() && !roles.iter().any(|role| role == "broker") {
-        let sentence = "has no `broker`; a controller alone is not supported yet";
+        let sentence =
+            "has no `broker`; a controller alone is not supported yet, so use `broker,controller`";
         problems
             .0
             .push(Problem::unusable("process.roles", sentence));

@@ -1,10 +1,12 @@
 //! The settings of the metadata quorum and of replication.
 //!
-//! A node is clustered if `controller.quorum.voters` names two or more nodes. Otherwise it opens no controller
-//! listener and is not held to the rules for peers, so Kafka's single-node files work as they are.
+//! A node is clustered if `controller.quorum.voters` names two or more nodes, or if it has another node among its
+//! [bootstrap servers](super::bootstrap). Otherwise it opens no controller listener and is not held to the rules for
+//! peers, so Kafka's single-node files work as they are.
 
 use std::time::Duration;
 
+use super::bootstrap;
 use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
@@ -37,6 +39,8 @@ const TIMER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 pub(crate) struct ClusterConfig {
     /// In the configured order; empty on a single node. Once a cluster has formed, its log decides who votes.
     pub voters: Vec<(NodeId, Endpoint)>,
+    /// Empty on a single node, and if `voters` is not.
+    pub bootstrap_servers: Vec<Endpoint>,
     /// `None` on a single node.
     pub controller_listener: Option<ControllerListener>,
     /// An index into `BrokerConfig::client_listeners`.
@@ -80,6 +84,14 @@ impl ClusterConfig {
         self.controller_listener.is_some()
     }
 
+    /// The setting that leads this node to the quorum, for messages.
+    pub(crate) fn quorum_setting(&self) -> &'static str {
+        match self.bootstrap_servers.is_empty() {
+            true => VOTERS,
+            false => bootstrap::SERVERS,
+        }
+    }
+
     pub(super) fn from_settings(settings: &BrokerSettings, node: NodeId) -> Result<Self, Problem> {
         let reader = Reader(|name: &str| settings.value(name));
         let millis = |key| {
@@ -99,6 +111,7 @@ impl ClusterConfig {
         }
         let mut config = Self {
             voters: voters(settings)?,
+            bootstrap_servers: bootstrap::servers(settings)?,
             controller_listener: None,
             inter_broker_listener: 0,
             metadata_levels: METADATA_LEVELS,
@@ -122,14 +135,20 @@ impl ClusterConfig {
                 transactions_min_in_sync: reader.unsigned("transaction.state.log.min.isr"),
             },
         };
-        if !config.voters.is_empty() {
+        let listener = if !config.voters.is_empty() {
             let own = config.voters.iter().find(|(id, _)| *id == node);
-            check_role(settings, node, own.is_some())?;
-            check_timers(settings)?;
-            let listed = own.map(|(_, address)| address);
-            config.controller_listener = Some(controller_listener(settings, listed)?);
-            config.inter_broker_listener = inter_broker_listener(settings)?;
-        }
+            check_role(settings, VOTERS, node, own.is_some())?;
+            controller_listener(settings, own.map(|(_, address)| address))
+        } else if !config.bootstrap_servers.is_empty() {
+            let own = bootstrap::own_entry(settings, &config.bootstrap_servers);
+            check_role(settings, bootstrap::SERVERS, node, own.is_some())?;
+            bootstrap::listener(settings, own)
+        } else {
+            return Ok(config);
+        };
+        check_timers(settings)?;
+        config.controller_listener = Some(listener?);
+        config.inter_broker_listener = inter_broker_listener(settings)?;
         Ok(config)
     }
 }
@@ -152,12 +171,6 @@ fn voters(settings: &BrokerSettings) -> Result<Vec<(NodeId, Endpoint)>, Problem>
     let reader = Reader(|name: &str| settings.value(name));
     let entries = reader.list(VOTERS);
     if entries.len() < 2 {
-        let key = "controller.quorum.bootstrap.servers";
-        if reader.list(key).len() > 1 {
-            let sentence =
-                format!("cannot form a cluster; list the voters in `{VOTERS}` as ID@HOST:PORT");
-            return Err(Problem::unusable(key, sentence));
-        }
         return Ok(Vec::new());
     }
     let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
@@ -192,21 +205,30 @@ pub(crate) fn format_voters(voters: &[(NodeId, Endpoint)]) -> String {
     entries.collect::<Vec<_>>().join(",")
 }
 
-fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
+pub(super) fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
     let (id, address) = entry.split_once('@')?;
     let id = id.parse().ok().filter(|id| *id >= 0)?;
     Some((NodeId(id), address.parse().ok()?))
 }
 
-fn check_role(settings: &BrokerSettings, node: NodeId, is_listed: bool) -> Result<(), Problem> {
+fn check_role(
+    settings: &BrokerSettings,
+    list: &'static str,
+    node: NodeId,
+    is_listed: bool,
+) -> Result<(), Problem> {
     let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
     if !is_listed || roles.iter().any(|role| role == "controller") {
         return Ok(());
     }
+    let remedy = match list {
+        VOTERS => "choose another `node.id`",
+        _ => "remove this node from the list",
+    };
     let sentence = format!(
-        "names this node ({node}), but `{ROLES}` has no `controller`; add that role, or choose another `node.id`"
+        "names this node ({node}), but `{ROLES}` has no `controller`; add that role, or {remedy}"
     );
-    Err(Problem::unusable(VOTERS, sentence))
+    Err(Problem::unusable(list, sentence))
 }
 
 fn has_rack_selector(settings: &BrokerSettings) -> Result<bool, Problem> {
@@ -243,7 +265,7 @@ fn check_timers(settings: &BrokerSettings) -> Result<(), Problem> {
     Ok(())
 }
 
-fn inter_broker_listener(settings: &BrokerSettings) -> Result<usize, Problem> {
+pub(super) fn inter_broker_listener(settings: &BrokerSettings) -> Result<usize, Problem> {
     let key = "inter.broker.listener.name";
     let Some(name) = Reader(|name: &str| settings.value(name)).text(key) else {
         return Ok(0);

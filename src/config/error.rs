@@ -71,6 +71,7 @@ fn did_you_mean(nearest: Option<&'static str>) -> String {
 /// A problem or warning with the place that it comes from, printed as `FILE:LINE: …`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Located<T> {
+    /// For a setting from the environment or the command line, the name of the variable or option.
     pub file: Option<PathBuf>,
     /// Counted from 1.
     pub line: Option<usize>,

@@ -90,6 +90,18 @@ fn controller_listener_name(settings: &BrokerSettings) -> Option<String> {
         .map(str::to_ascii_uppercase)
 }
 
+/// The controller listener's entries in `listeners` and `advertised.listeners`, as far as they can be read.
+pub(super) fn controller_addresses(
+    settings: &BrokerSettings,
+) -> (Option<Endpoint>, Option<Endpoint>) {
+    let address_in = |key| {
+        let name = controller_listener_name(settings)?;
+        let mut listeners = entries(settings, key).ok()?.into_iter();
+        Some(listeners.find(|it| it.name == name)?.endpoint)
+    };
+    (address_in(LISTENERS), address_in(ADVERTISED))
+}
+
 /// The first listener of `controller.listener.names`. `listed` is this node's address in the voter list.
 pub(super) fn controller_listener(
     settings: &BrokerSettings,

@@ -1,14 +1,21 @@
-//! From profile, configuration file and command line to [`BrokerConfig`].
+//! From files, environment and command line to [`BrokerConfig`].
+//!
+//! Each source overrides those before it: `--profile`, `--config`, `KAFKA_*` variables, `--override`, other options.
+
+mod files;
+#[cfg(test)]
+mod tests;
+mod variables;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::broker::BrokerConfig;
-use super::cluster;
+use super::broker::{BrokerConfig, data_dir};
 use super::error::{ConfigError, Located, Problem};
-use super::file;
 use super::layers::{BrokerSettings, Entries};
-use super::table::{self, Support};
+use super::table::{self, Setting, Support};
+use super::{bootstrap, cluster, replicas};
 
 /// What the command line says; each of its settings goes before the files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,52 +34,74 @@ pub struct Overrides {
     pub cores: Option<String>,
 }
 
+/// The sources of settings that [`Overrides`] lacks.
+#[derive(Default)]
+pub(crate) struct ExtraSources {
+    /// The arguments of `--override`, in their order.
+    pub assignments: Vec<String>,
+    /// The process's environment.
+    pub environment: Vec<(OsString, OsString)>,
+    /// `--kafka-env`
+    pub reads_environment: bool,
+}
+
 /// Something that the operator should know and that keeps nothing from working.
 pub type Warning = Located<String>;
 
 impl BrokerConfig {
     /// Reads the files that are named, and lays the command line over them.
     pub fn load(overrides: Overrides) -> Result<(Self, Vec<Warning>), ConfigError> {
+        Self::load_with(overrides, &ExtraSources::default(), |_| false)
+    }
+
+    /// `is_single_node` tells whether a data directory holds a cluster of one node.
+    pub(crate) fn load_with(
+        overrides: Overrides,
+        extra: &ExtraSources,
+        is_single_node: impl Fn(&Path) -> bool,
+    ) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut loading = Loading::default();
         let files = [
             (&overrides.profile, "--profile"),
             (&overrides.config, "--config"),
         ];
         for (path, option) in files {
-            let Some(path) = path else { continue };
-            match std::fs::read_to_string(path) {
-                Ok(text) => loading.read_file(path, &text),
-                Err(error) => loading.problems.push(Located {
-                    file: Some(path.clone()),
-                    line: None,
-                    what: Problem::Unreadable {
-                        option,
-                        reason: error.to_string(),
-                    },
-                }),
+            if let Some(path) = path {
+                loading.read_file(path, option);
             }
         }
-        loading.finish(overrides)
+        if extra.reads_environment {
+            loading.read_variables(&extra.environment);
+        } else {
+            loading.warn_of_unread_variables(&extra.environment);
+        }
+        for assignment in &extra.assignments {
+            loading.read_assignment(assignment);
+        }
+        if extra.reads_environment && overrides.listen.is_none() {
+            loading.apply_container_listeners();
+        }
+        loading.finish(overrides, is_single_node)
     }
 
     /// As [`BrokerConfig::load`], with the texts of the files given, those that go first last; the
-    /// paths only name them in messages.
+    /// paths name them in messages, and their extensions help to tell the format.
     pub fn from_texts(
         files: &[(&Path, &str)],
         overrides: Overrides,
     ) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut loading = Loading::default();
         for (path, text) in files {
-            loading.read_file(path, text);
+            loading.read_text(path, text, "--config");
         }
-        loading.finish(overrides)
+        loading.finish(overrides, |_| false)
     }
 }
 
 #[derive(Default)]
 struct Loading {
     entries: Entries,
-    /// Which file sets each key, and in which line.
+    /// Where each key is set.
     places: BTreeMap<String, Place>,
     problems: Vec<Located<Problem>>,
     warnings: Vec<Warning>,
@@ -80,15 +109,30 @@ struct Loading {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Place {
-    file: PathBuf,
-    line: usize,
+    /// A file's path, or the name of a variable or an option.
+    source: PathBuf,
+    line: Option<usize>,
 }
 
 impl Place {
+    fn named(source: impl Into<PathBuf>) -> Self {
+        Self {
+            source: source.into(),
+            line: None,
+        }
+    }
+
+    fn line(path: &Path, line: usize) -> Self {
+        Self {
+            source: path.to_owned(),
+            line: Some(line),
+        }
+    }
+
     fn locate<T>(self, what: T) -> Located<T> {
         Located {
-            file: Some(self.file),
-            line: Some(self.line),
+            file: Some(self.source),
+            line: self.line,
             what,
         }
     }
@@ -106,59 +150,52 @@ impl Loading {
         });
     }
 
-    /// What it says goes before what files said that were read earlier.
-    fn read_file(&mut self, path: &Path, text: &str) {
-        let place = |line| Place {
-            file: path.to_owned(),
-            line,
-        };
-        let entries = match file::parse(text) {
-            Ok(entries) => entries,
-            Err((line, problem)) => {
-                return self.problem(Some(place(line.unwrap_or(1))), problem);
-            }
-        };
-        for entry in entries {
-            let here = place(entry.line);
-            let former = self.places.get(&entry.key);
-            if let Some(first_line) = former.filter(|it| it.file == path).map(|it| it.line) {
-                let key = entry.key;
-                self.problem(Some(here), Problem::GivenTwice { key, first_line });
-                continue;
-            }
-            match self.checked(&entry, &here) {
-                Ok(text) => {
-                    self.places.insert(entry.key.clone(), here);
-                    self.entries.insert(entry.key, text);
-                }
-                Err(problem) => self.problem(Some(here), problem),
-            }
+    /// Warns at the place that sets `key`.
+    fn warn_of(&mut self, key: &str, warning: Option<String>) {
+        if let (Some(warning), Some(place)) = (warning, self.places.get(key)) {
+            self.warnings.push(place.clone().locate(warning));
         }
     }
 
-    /// The text of one entry, once name, type, limits and support are checked.
-    fn checked(&mut self, entry: &file::FileEntry<'_>, here: &Place) -> Result<String, Problem> {
-        let Some(setting) = table::broker_setting(&entry.key) else {
-            return Err(unknown(&entry.key));
+    /// Sets `key` to what `text_of` returns for its setting, or notes the problem.
+    fn accept(
+        &mut self,
+        key: &str,
+        here: Place,
+        text_of: impl FnOnce(&'static Setting) -> Result<String, Problem>,
+    ) {
+        let Some(setting) = table::broker_setting(key) else {
+            return self.problem(Some(here), unknown(key));
         };
-        let text = file::text_of(setting, &entry.value)?;
-        let value = setting.parse(&text)?;
-        let is_default = setting.default_value().as_ref() == Some(&value);
-        match setting.support {
-            Support::Refused(reason) if !is_default => {
-                return Err(Problem::Refused {
-                    key: entry.key.clone(),
-                    value: value.to_string(),
-                    reason,
-                });
+        match text_of(setting).and_then(|text| check(setting, &text).map(|()| text)) {
+            Ok(text) => {
+                self.entries.insert(key.to_owned(), text);
+                self.places.insert(key.to_owned(), here);
+                self.warn_of(key, setting.warning());
             }
+            Err(problem) => self.problem(Some(here), problem),
+        }
+    }
+
+    fn read_assignment(&mut self, assignment: &str) {
+        const OPTION: &str = "--override";
+        let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+        let assignment = assignment.trim_ascii();
+        let rest = assignment.trim_start_matches(is_in_key);
+        let key = &assignment[..assignment.len() - rest.len()];
+        match rest.trim_ascii_start().strip_prefix('=') {
+            Some(value) if !key.is_empty() => self.accept(key, Place::named(OPTION), |_| {
+                Ok(value.trim_ascii().to_owned())
+            }),
+            // The rest may be a secret.
             _ => {
-                let warning = setting.warning();
-                let located = warning.map(|text| here.clone().locate(text));
-                self.warnings.extend(located);
+                let sentence = match key {
+                    "" => "expects KEY=VALUE, but has no key".to_owned(),
+                    key => format!("expects KEY=VALUE, but has no `=` after `{key}`"),
+                };
+                self.problem(None, Problem::unusable(OPTION, sentence));
             }
         }
-        Ok(text)
     }
 
     fn apply_command_line(&mut self, overrides: &Overrides) {
@@ -212,9 +249,52 @@ impl Loading {
         self.problem(None, Problem::Endpoint { key, problem });
     }
 
-    /// Lays the command line over the files.
-    fn finish(mut self, overrides: Overrides) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
+    /// A single node could never join another cluster, and release 0.1.0 ran it alone with such a setting.
+    fn keep_single_node_alone(
+        &mut self,
+        overrides: &Overrides,
+        is_single_node: impl Fn(&Path) -> bool,
+    ) {
+        let settings = BrokerSettings {
+            static_entries: self.entries.clone(),
+            ..BrokerSettings::default()
+        };
+        let directory = overrides.data_dir.clone().or(data_dir(&settings).ok());
+        if bootstrap::names_one_other_node(&settings)
+            && directory.is_some_and(|it| is_single_node(&it))
+        {
+            let warning = format!(
+                "`{}` is ignored, because the data directory holds a cluster of one node; to join \
+                 another cluster, start with an empty directory; to grow this one, list all of its nodes",
+                bootstrap::SERVERS
+            );
+            self.warn_of(bootstrap::SERVERS, Some(warning));
+            self.entries.remove(bootstrap::SERVERS);
+        }
+    }
+
+    fn warn_of_cluster_settings(&mut self, config: &BrokerConfig) {
+        let settings = &config.settings;
+        self.warn_of(bootstrap::SERVERS, bootstrap::unused_warning(settings));
+        // A node of a cluster learns the number of brokers when it has joined.
+        if config.cluster().is_clustered() {
+            return;
+        }
+        let warning = cluster::single_voter_warning(settings, config.node_id);
+        self.warn_of(cluster::VOTERS, warning);
+        for (key, warning) in replicas::unsatisfied(settings, 1) {
+            self.warn_of(key, Some(warning));
+        }
+    }
+
+    /// Lays the command line over the other sources.
+    fn finish(
+        mut self,
+        overrides: Overrides,
+        is_single_node: impl Fn(&Path) -> bool,
+    ) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
         self.apply_command_line(&overrides);
+        self.keep_single_node_alone(&overrides, is_single_node);
         // A directory from the command line is one path, commas and all.
         if overrides.data_dir.is_some() {
             self.entries.remove("log.dirs");
@@ -233,11 +313,7 @@ impl Loading {
                         .insert("log.dirs".to_owned(), text);
                     config.data_dir = data_dir;
                 }
-                let warning = cluster::single_voter_warning(&config.settings, config.node_id);
-                if let (Some(warning), Some(place)) = (warning, self.places.remove(cluster::VOTERS))
-                {
-                    self.warnings.push(place.locate(warning));
-                }
+                self.warn_of_cluster_settings(&config);
                 Ok((config, self.warnings))
             }
             Ok(_) => Err(ConfigError {
@@ -253,6 +329,21 @@ impl Loading {
                 })
             }
         }
+    }
+}
+
+/// Checks type, limits and support.
+fn check(setting: &Setting, text: &str) -> Result<(), Problem> {
+    let value = setting.parse(text)?;
+    match setting.support {
+        Support::Refused(reason) if setting.default_value().as_ref() != Some(&value) => {
+            Err(Problem::Refused {
+                key: setting.name.to_owned(),
+                value: value.to_string(),
+                reason,
+            })
+        }
+        _ => Ok(()),
     }
 }
 

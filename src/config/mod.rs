@@ -3,18 +3,21 @@
 //! In reading order: [`table`] lists every setting with type, default, limits and documentation;
 //! [`value`] and [`validator`] read and check single values; [`layers`] say which of several
 //! values goes first; [`broker`] and [`topic`] derive the typed settings in force; [`load`] gets
-//! them from file and command line; [`describe`] and [`alter`] are the logic behind
+//! them from files, environment and command line; [`describe`] and [`alter`] are the logic behind
 //! DescribeConfigs and AlterConfigs.
 //!
 //! Deliberately absent: any second place that knows a default or a limit. What the broker reads
 //! is derived from the table.
 
 pub mod alter;
+mod bootstrap;
 pub mod broker;
 pub(crate) mod cluster;
 pub mod cores;
 pub mod describe;
+mod encoding;
 pub mod endpoint;
+mod environment;
 mod error;
 mod file;
 pub(crate) mod group_overrides;
@@ -24,6 +27,8 @@ pub(crate) mod listeners;
 pub mod load;
 pub(crate) mod network;
 mod pinned;
+mod properties;
+pub(crate) mod replicas;
 pub mod table;
 pub mod topic;
 mod transactions;

@@ -210,12 +210,12 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
             "ringmain.toml:1: `log.dirs` names 2 directories; one is supported",
         ),
         (
-            "controller.quorum.bootstrap.servers = \"a:9093,b:9093\"",
-            "ringmain.toml:1: `controller.quorum.bootstrap.servers` cannot form a cluster; list the voters in `controller.quorum.voters` as ID@HOST:PORT",
+            "controller.quorum.bootstrap.servers = \"1@a:9093,2@b:9093\"",
+            "ringmain.toml:1: `controller.quorum.bootstrap.servers` expects HOST:PORT without a node id, such as 10.0.0.1:9093, found `1@a:9093`",
         ),
         (
             "process.roles = \"controller\"",
-            "ringmain.toml:1: `process.roles` has no `broker`; a controller alone is not supported yet",
+            "ringmain.toml:1: `process.roles` has no `broker`; a controller alone is not supported yet, so use `broker,controller`",
         ),
         (
             "log.retention.ms = 0",

@@ -9,7 +9,7 @@ use crate::base::NodeId;
 use crate::cluster::image::ELECTION_SETTINGS;
 use crate::cluster::store::MetadataFiles;
 use crate::config::cluster::format_voters;
-use crate::config::{BrokerSettings, Entries};
+use crate::config::{BrokerSettings, Entries, replicas};
 
 /// A reason is logged once it has lasted from one check to the next, and again at the longer interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -75,6 +75,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             && self.not_ready().is_none()
         {
             self.readiness.was_ready = true;
+            self.warn_of_too_few_brokers();
             self.actions.push(Action::Ready);
         }
         if self.now < self.readiness.next_check
@@ -103,6 +104,21 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
     }
 
+    /// A single node has warned when it loaded its configuration.
+    fn warn_of_too_few_brokers(&self) {
+        if !self.settings.cluster.is_clustered() {
+            return;
+        }
+        let settings = BrokerSettings {
+            static_entries: self.settings.static_entries.clone(),
+            dynamic_default_entries: self.image().broker_default_overrides().clone(),
+            dynamic_broker_entries: Entries::new(),
+        };
+        for (_, warning) in replicas::unsatisfied(&settings, self.image().brokers().len()) {
+            warn!("{warning}");
+        }
+    }
+
     fn compare_voters(&mut self) {
         let voters = self.quorum.status().voters;
         let mut listed: Vec<NodeId> = self
@@ -114,7 +130,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
             .collect();
         listed.sort();
         // A list of one would make this node run alone.
-        if voters != self.readiness.compared_voters && voters != listed && voters.len() > 1 {
+        let is_outdated = !listed.is_empty() && voters != listed && voters.len() > 1;
+        if is_outdated && voters != self.readiness.compared_voters {
             warn!(
                 "controller.quorum.voters disagrees with the quorum, whose voters are {}; update the setting, \
                  or use `ringmain cluster add-voter` or `remove-voter`",

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use raft::prelude::EntryType;
+use raft::prelude::{Entry, EntryType};
 use tracing::info;
 
 use super::file::{Contents, QuorumFile, path_in};
@@ -15,7 +15,7 @@ use super::state::{RaftId, State};
 use super::{QuorumError, QuorumSettings};
 use crate::cluster::identity::{DATA_FORMAT_VERSION, Identity, read_identity_on, write_identity};
 use crate::cluster::image::MetadataImage;
-use crate::cluster::store::{LocalMetadataStore, MetadataFiles, StoreError, io_error};
+use crate::cluster::store::{LocalMetadataStore, MetadataFiles, RealFiles, StoreError, io_error};
 use crate::storage::names::parse_file_name;
 
 /// The files of a node that belongs to a cluster.
@@ -121,6 +121,23 @@ pub(in crate::cluster) fn is_migrated(files: &impl MetadataFiles, data_dir: &Pat
         read_identity_on(files, data_dir),
         Ok(Some((_, DATA_FORMAT_VERSION)))
     )
+}
+
+/// Whether the directory belongs to a node that is the only member of its cluster. Changes no file.
+pub(crate) fn is_single_node(data_dir: &Path) -> bool {
+    let Ok(Some((identity, format))) = read_identity_on(&RealFiles, data_dir) else {
+        return false;
+    };
+    if format < DATA_FORMAT_VERSION {
+        return true;
+    }
+    let path = path_in(data_dir);
+    let bytes = RealFiles.read(&path).ok();
+    let contents = bytes.and_then(|it| decode(&path, &it, &identity.cluster_id).ok());
+    contents.is_some_and(|Contents { id, log, .. }| {
+        let is_normal = |entry: &Entry| entry.entry_type == EntryType::EntryNormal;
+        log.state.membership.nodes.keys().eq([&id]) && log.unapplied().iter().all(is_normal)
+    })
 }
 
 /// The image that a start would begin with, without a change to any file.

@@ -45,6 +45,7 @@ use log::RaftLog;
 use messages::{Body, RaftMessage, Sender};
 use state::{RaftId, State};
 
+pub(crate) use directory::is_single_node;
 pub(crate) use messages::Message;
 pub(crate) use proposals::Outcome;
 pub(crate) use requests::{MemberDescription, QuorumDescription, QuorumRequest, QuorumResponse};

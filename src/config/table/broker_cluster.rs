@@ -22,8 +22,10 @@ pub(super) const ROWS: &[Setting] = settings! {
        a single node opens none."],
     ["controller.quorum.append.linger.ms", Int, "25", AtLeast(0), Medium, ReadOnly, Inert(QUORUM),
       "How long the quorum's leader gathers writes, in milliseconds."],
-    ["controller.quorum.bootstrap.servers", List, "", Any, High, ReadOnly, Inert(VOTERS),
-      "Addresses at which the quorum is found."],
+    ["controller.quorum.bootstrap.servers", List, "", Any, High, ReadOnly, Effective,
+      "Controller listeners as `host:port`, through which a node joins its cluster; an alternative to \
+       `controller.quorum.voters`. Empty nodes with the same list form a cluster. A node that lists only \
+       itself runs alone."],
     ["controller.quorum.election.backoff.max.ms", Int, "1000", AtLeast(0), High, ReadOnly,
       Inert(QUORUM),
       "The longest wait before a new election, in milliseconds."],
@@ -39,8 +41,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How long a voter waits before it asks again, in milliseconds."],
     ["controller.quorum.voters", List, "", Any, High, ReadOnly, Effective,
       "The first voters as `id@host:port`, the same on each of them. Later, a node finds the \
-       quorum through any listed node. With fewer than two, \
-       the node runs alone."],
+       quorum through any listed node. With fewer than two, and no other node in \
+       `controller.quorum.bootstrap.servers`, the node runs alone."],
     ["controller.socket.timeout.ms", Int, "30000", Any, Medium, ReadOnly, Inert(PEER_TIMEOUTS),
       "How long the controller's connections wait, in milliseconds."],
     ["early.start.listeners", String, null, Any, High, ReadOnly, Inert(EARLY_START),

@@ -37,4 +37,3 @@ pub(super) const TLS: &str = "TLS is not supported yet; remove the key";
 pub(super) const TLS_SASL: &str = "only PLAINTEXT is supported yet; remove the key";
 pub(super) const TOKENS: &str = "delegation tokens are not supported yet; remove the key";
 pub(super) const TWO_PHASE: &str = "two-phase commit (KIP-939) is not supported yet";
-pub(super) const VOTERS: &str = "nodes find the quorum through `controller.quorum.voters`";

@@ -1,0 +1,75 @@
+//! `KAFKA_*` environment variables, by the rules of Apache Kafka's container image.
+
+use std::ffi::OsString;
+
+use super::endpoint::parse_listeners;
+
+const PREFIX: &str = "KAFKA_";
+
+/// The image's scripts and the JVM read these. They are no settings.
+const NOT_SETTINGS: &[&str] = &[
+    "GC_LOG_OPTS",
+    "HEAP_OPTS",
+    "HOME",
+    "JMX_HOSTNAME",
+    "JMX_OPTS",
+    "JMX_PORT",
+    "JVM_PERFORMANCE_OPTS",
+    "LOG4J_LOGGERS",
+    "LOG4J_OPTS",
+    "LOG4J_ROOT_LOGLEVEL",
+    "OPTS",
+    "TOOLS_LOG4J_LOGLEVEL",
+    "VERSION",
+];
+
+/// What the image's default file has.
+pub(super) const DEFAULT_LISTENERS: &str = "PLAINTEXT://:9092";
+pub(super) const DEFAULT_ADVERTISED_LISTENERS: &str = "PLAINTEXT://localhost:9092";
+
+pub(super) struct Variable {
+    pub name: String,
+    /// The setting that the name stands for. It may be unknown.
+    pub key: String,
+    /// `None` if it is not UTF-8.
+    pub value: Option<String>,
+}
+
+/// The variables that stand for settings, sorted by name.
+pub(super) fn variables(environment: &[(OsString, OsString)]) -> Vec<Variable> {
+    let variable = |(name, value): &(OsString, OsString)| {
+        let (name, value) = (name.to_str()?, value.to_str());
+        let suffix = name.strip_prefix(PREFIX)?;
+        (!NOT_SETTINGS.contains(&suffix) && !is_service_link(name, value)).then(|| Variable {
+            name: name.to_owned(),
+            key: key_of(suffix),
+            value: value.map(|it| it.trim_ascii().to_owned()),
+        })
+    };
+    let mut variables: Vec<Variable> = environment.iter().filter_map(variable).collect();
+    variables.sort_by(|a, b| a.name.cmp(&b.name));
+    variables
+}
+
+/// One underscore stands for `.`, two for `_` and three for `-`.
+fn key_of(suffix: &str) -> String {
+    let dotted = suffix.to_ascii_lowercase().replace('_', ".");
+    dotted.replace("...", "-").replace("..", "_")
+}
+
+/// Kubernetes sets `KAFKA_PORT=tcp://10.0.0.1:9092` and the like for a service whose name starts with `kafka`.
+fn is_service_link(name: &str, value: Option<&str>) -> bool {
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.contains("_PORT_") && name.contains("_TCP"))
+        || (name.ends_with("_PORT") && value.is_some_and(|it| it.starts_with("tcp://")))
+}
+
+/// The advertised listeners on all interfaces, which the image binds if it is given no `listeners`.
+pub(super) fn listeners_for(advertised: &str) -> Option<String> {
+    let listeners = parse_listeners(advertised).ok()?;
+    let entries = listeners
+        .iter()
+        .map(|it| format!("{}://0.0.0.0:{}", it.name, it.endpoint.port));
+    Some(entries.collect::<Vec<_>>().join(",")).filter(|list| !list.is_empty())
+}

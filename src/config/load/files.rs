@@ -1,0 +1,147 @@
+//! Settings from `--profile` and `--config`.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use super::{Loading, Place};
+use crate::config::error::Problem;
+use crate::config::properties::{self, Property};
+use crate::config::value::Kind;
+use crate::config::{encoding, file, table};
+
+/// Far above any configuration. It keeps a wrong path, such as a device or a segment, from filling the memory.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+impl Loading {
+    /// `option` is the one that names the file.
+    pub(super) fn read_file(&mut self, path: &Path, option: &'static str) {
+        let decoded = read_bytes(path)
+            .map_err(|error| Problem::Unreadable {
+                option,
+                reason: error.to_string(),
+            })
+            .and_then(|bytes| {
+                encoding::decode(&bytes)
+                    .map_err(|it| Problem::unusable(option, format!("names a file that {it}")))
+            });
+        let decoded = match decoded {
+            Ok(decoded) => decoded,
+            Err(problem) => return self.problem(Some(Place::named(path)), problem),
+        };
+        self.read_text(path, &decoded.text, option);
+        if decoded.is_latin_1 {
+            self.warn_of_latin_1(path);
+        }
+    }
+
+    /// Its settings override those read earlier.
+    pub(super) fn read_text(&mut self, path: &Path, text: &str, option: &'static str) {
+        if properties::is_properties(path, text) {
+            self.read_properties(path, text, option);
+        } else {
+            self.read_toml(path, text);
+        }
+    }
+
+    fn read_toml(&mut self, path: &Path, text: &str) {
+        let entries = match file::parse(text) {
+            Ok(entries) => entries,
+            Err((line, mut problem)) => {
+                if let Problem::Syntax(message) = &mut problem
+                    && !properties::has_toml_syntax(text)
+                {
+                    message.push_str("; if this is Java properties, name the file *.properties");
+                }
+                return self.problem(Some(Place::line(path, line.unwrap_or(1))), problem);
+            }
+        };
+        let mut lines = BTreeMap::new();
+        for entry in entries {
+            let here = Place::line(path, entry.line);
+            if let Some(first_line) = lines.insert(entry.key.clone(), entry.line) {
+                let key = entry.key;
+                self.problem(Some(here), Problem::GivenTwice { key, first_line });
+                continue;
+            }
+            self.accept(&entry.key, here, |it| file::text_of(it, &entry.value));
+        }
+    }
+
+    fn read_properties(&mut self, path: &Path, text: &str, option: &'static str) {
+        let properties = match properties::parse(text) {
+            Ok(properties) => properties,
+            Err(line) => {
+                let sentence = "has a malformed \\uXXXX escape; write the character itself, or \\\\ for a backslash";
+                let problem = Problem::unusable(option, sentence);
+                return self.problem(Some(Place::line(path, line)), problem);
+            }
+        };
+        let last_lines: BTreeMap<&str, usize> =
+            properties.iter().map(|it| (&*it.key, it.line)).collect();
+        let mut follows_secret = false;
+        for property in &properties {
+            let Property { key, value, line } = property;
+            let here = Place::line(path, *line);
+            let setting = table::broker_setting(key);
+            if follows_secret && !key.contains('.') && setting.is_none() {
+                // What reads as a key may be the second line of a private key.
+                let sentence = "has a line that is no setting; to continue a value, end the line before it with a backslash";
+                self.problem(Some(here), Problem::unusable(option, sentence));
+                continue;
+            }
+            follows_secret = is_secret(key);
+            let last_line = last_lines[&**key];
+            if last_line != *line {
+                let warning =
+                    format!("`{key}` is set again on line {last_line}, which overrides this");
+                self.warnings.push(here.locate(warning));
+                continue;
+            }
+            let literal = property.literal_syntax().filter(|_| !follows_secret);
+            match setting.zip(literal) {
+                Some((setting, sentence)) if setting.parse(value).is_err() => {
+                    let sentence = format!("{sentence}; write only the value");
+                    self.problem(Some(here), Problem::unusable(setting.name, sentence));
+                    continue;
+                }
+                Some((_, sentence)) => {
+                    let warning = format!("`{key}` {sentence}");
+                    self.warnings.push(here.clone().locate(warning));
+                }
+                None => {}
+            }
+            self.accept(key, here, |_| Ok(value.clone()));
+        }
+    }
+
+    /// The guess matters only for values outside ASCII.
+    fn warn_of_latin_1(&mut self, path: &Path) {
+        for (key, place) in &self.places {
+            if place.source == path && self.entries.get(key).is_some_and(|it| !it.is_ascii()) {
+                let warning = format!(
+                    "the file is not UTF-8, so `{key}` was read as Latin-1; if that is wrong, save the file as UTF-8"
+                );
+                self.warnings.push(place.clone().locate(warning));
+            }
+        }
+    }
+}
+
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(FILE_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        let reason = format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20);
+        return Err(io::Error::other(reason));
+    }
+    Ok(bytes)
+}
+
+/// Also with a prefix, as in `listener.name.internal.ssl.keystore.key`.
+fn is_secret(key: &str) -> bool {
+    table::broker_settings().any(|it| it.kind == Kind::Password && key.ends_with(it.name))
+}

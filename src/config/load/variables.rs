@@ -1,0 +1,95 @@
+//! Settings from the environment, under `--kafka-env`.
+
+use std::ffi::OsString;
+
+use super::{Loading, Place, Warning, unknown};
+use crate::config::environment::{self, Variable};
+use crate::config::error::Problem;
+use crate::config::table;
+
+const LISTENERS: &str = "listeners";
+const ADVERTISED: &str = "advertised.listeners";
+/// An unknown name this close to a setting's is taken for a typing error.
+const TYPO_DISTANCE_MAX: usize = 2;
+
+impl Loading {
+    pub(super) fn read_variables(&mut self, environment: &[(OsString, OsString)]) {
+        for Variable { name, key, value } in environment::variables(environment) {
+            let here = Place::named(&name);
+            if table::broker_setting(&key).is_none() {
+                self.unknown_variable(&key, here);
+                continue;
+            }
+            self.accept(&key, here, |setting| {
+                value.ok_or_else(|| Problem::unusable(setting.name, "is not valid UTF-8"))
+            });
+        }
+        // A fixed id would defeat the check that keeps the data of two clusters apart.
+        if environment.iter().any(|(name, _)| name == "CLUSTER_ID") {
+            let warning = "has no effect: a cluster generates its id when it forms".to_owned();
+            self.warnings
+                .push(Place::named("CLUSTER_ID").locate(warning));
+        }
+    }
+
+    /// Other programs use the prefix too, so a name is an error only if it was clearly meant as a setting.
+    fn unknown_variable(&mut self, key: &str, here: Place) {
+        let bitnami_key = key.strip_prefix("cfg.").and_then(table::broker_setting);
+        let problem = match (bitnami_key, unknown(key)) {
+            (Some(setting), _) => Problem::unusable(
+                setting.name,
+                "is set by a variable without CFG_ in its name; rename this one",
+            ),
+            (None, Problem::UnknownKey { nearest, .. })
+                if nearest
+                    .is_none_or(|it| strsim::damerau_levenshtein(key, it) > TYPO_DISTANCE_MAX) =>
+            {
+                let hint = nearest.map(|it| format!("; did you mean `{it}`?"));
+                let hint = hint.unwrap_or_default();
+                let warning = format!("ignored, because `{key}` is no setting{hint}");
+                return self.warnings.push(here.locate(warning));
+            }
+            (None, problem) => problem,
+        };
+        self.problem(Some(here), problem);
+    }
+
+    /// As in Kafka's image, a broker that is given no `listeners` binds all interfaces.
+    pub(super) fn apply_container_listeners(&mut self) {
+        if self.entries.contains_key(LISTENERS) {
+            return;
+        }
+        let Some(advertised) = self.entries.get(ADVERTISED) else {
+            self.set(LISTENERS, environment::DEFAULT_LISTENERS.to_owned());
+            self.set(
+                ADVERTISED,
+                environment::DEFAULT_ADVERTISED_LISTENERS.to_owned(),
+            );
+            return;
+        };
+        if let Some(listeners) = environment::listeners_for(advertised) {
+            self.set(LISTENERS, listeners);
+            let place = self.places.get(ADVERTISED).cloned();
+            self.places
+                .extend(place.map(|it| (LISTENERS.to_owned(), it)));
+        }
+    }
+
+    pub(super) fn warn_of_unread_variables(&mut self, environment: &[(OsString, OsString)]) {
+        let names: Vec<String> = environment::variables(environment)
+            .into_iter()
+            .filter(|it| table::broker_setting(&it.key).is_some())
+            .map(|it| it.name)
+            .collect();
+        if !names.is_empty() {
+            self.warnings.push(Warning {
+                file: None,
+                line: None,
+                what: format!(
+                    "ignoring {}; pass --kafka-env to read settings from the environment",
+                    names.join(", ")
+                ),
+            });
+        }
+    }
+}

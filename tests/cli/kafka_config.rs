@@ -1,0 +1,103 @@
+//! `ringmain serve` with what a Kafka operator has: a properties file, `--override` and `KAFKA_*` variables.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use kafka_protocol::messages::MetadataRequest;
+
+use crate::support::wire::Wire;
+use crate::support::{Ready, Settings, eventually, run_to_end, temp_dir};
+
+const PROPERTIES: &str = "\
+# A combined node that is its own controller
+process.roles=broker,controller
+node.id=5
+controller.quorum.bootstrap.servers=localhost:9093
+listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+controller.listener.names=CONTROLLER
+broker.rack=file
+default.replication.factor=3
+ringmain.commit.log.bytes=16777216
+";
+
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn serve(home: &Path, properties: &str) -> Command {
+    let path = home.join("server.properties");
+    fs::write(&path, properties).unwrap();
+    let mut command = Settings::default().command_without_config(&home.join("data"));
+    command.arg("--config").arg(path);
+    command
+}
+
+/// The id and rack that the broker reports, and its log.
+fn start(home: &Path, command: &mut Command) -> (i32, String, String) {
+    let output = |name| Stdio::from(File::create(home.join(name)).unwrap());
+    let read = |name| fs::read_to_string(home.join(name)).unwrap();
+    command.stdout(output("out")).stderr(output("log"));
+    let mut broker = Running(command.spawn().unwrap());
+    eventually("the ready line", Duration::from_secs(60), || {
+        assert_eq!(broker.0.try_wait().unwrap(), None, "{}", read("log"));
+        read("out").ends_with('\n')
+    });
+    let address = Ready::parse(&read("out")).unwrap().kafka.parse().unwrap();
+    let response = Wire::connect(address).call(12, &MetadataRequest::default());
+    let own = &response.brokers[0];
+    let rack = own.rack.as_ref().unwrap().to_string();
+    (own.node_id.0, rack, read("log"))
+}
+
+#[test]
+fn a_properties_file_starts_a_node_and_variables_need_the_flag() {
+    let home = temp_dir();
+    let mut command = serve(home.path(), PROPERTIES);
+    command.env("KAFKA_BROKER_RACK", "variable");
+    let (node, rack, log) = start(home.path(), &mut command);
+    assert_eq!((node, &*rack), (5, "file"));
+    for warning in [
+        "ignoring KAFKA_BROKER_RACK; pass --kafka-env",
+        "server.properties:8: `default.replication.factor` is 3, but the cluster has 1 broker",
+    ] {
+        assert!(log.contains(warning), "{log}");
+    }
+}
+
+#[test]
+fn variables_override_the_file_and_the_option_overrides_them() {
+    let home = temp_dir();
+    let mut command = serve(home.path(), PROPERTIES);
+    command
+        .envs([("KAFKA_BROKER_RACK", "variable"), ("KAFKA_NODE_ID", "6")])
+        .args(["--kafka-env", "--override", "node.id=7"])
+        .args(["--override", "node.id=8"]);
+    let (node, rack, log) = start(home.path(), &mut command);
+    assert_eq!((node, &*rack), (8, "variable"));
+    assert!(!log.contains("--kafka-env"), "{log}");
+}
+
+#[test]
+fn a_broker_that_cannot_join_its_bootstrap_server_runs_alone_only_on_its_own_data() {
+    let home = temp_dir();
+    let broker_only = PROPERTIES
+        .replace(",controller", "")
+        .replace(",CONTROLLER://:9093", "");
+    let ended = run_to_end(serve(home.path(), &broker_only));
+    assert_eq!(ended.code, Some(2), "{ended:?}");
+    let advice =
+        "add CONTROLLER://HOST:PORT; to run alone, remove `controller.quorum.bootstrap.servers`";
+    assert!(ended.stderr.contains(advice), "{ended:?}");
+    assert!(!home.path().join("data").exists());
+
+    start(home.path(), &mut serve(home.path(), PROPERTIES));
+    let (_, _, log) = start(home.path(), &mut serve(home.path(), &broker_only));
+    assert!(log.contains("holds a cluster of one node"), "{log}");
+}
