@@ -11,6 +11,7 @@ mod support;
 
 mod admin;
 mod bad_input;
+mod bootstrap_servers;
 mod can_stop;
 mod cleanup;
 mod commands;

@@ -26,7 +26,7 @@ use crate::config::cluster::format_voters;
 
 const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 /// A voter that has not replied for longer counts as unreachable.
-const REPLY_AGE_MAX: Duration = Duration::from_secs(2);
+pub(super) const REPLY_AGE_MAX: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -67,8 +67,10 @@ impl<F: MetadataFiles> Quorum<F> {
             && self.peers.is_empty()
         {
             return Some(format!(
-                "waiting for a quorum: messages for node {} at {} do not reach this process; that is a duplicate node id, or a wrong address in controller.quorum.voters",
-                self.settings.node, own.advertised
+                "waiting for a quorum: messages for node {} at {} do not reach this process; that is a duplicate node id, or a wrong address in {}",
+                self.settings.node,
+                own.advertised,
+                self.own_address_setting()
             ));
         }
         let problem = |(node, address): (NodeId, Endpoint)| match self.reply_of(node) {
@@ -92,11 +94,24 @@ impl<F: MetadataFiles> Quorum<F> {
             Some(reply) => (reply.is_empty && self.is_formed())
                 .then(|| format!("node {node} at {address} has lost its data and cannot vote")),
         };
-        let problems: Vec<String> = self.other_voters().filter_map(problem).collect();
+        let mut problems: Vec<String> = self
+            .expected_nodes()
+            .into_iter()
+            .filter_map(problem)
+            .collect();
+        problems.extend(self.discovery_problems());
         Some(match problems.is_empty() {
             true => "waiting for a quorum: the voters have not elected a controller".to_owned(),
             false => format!("waiting for a quorum: {}", problems.join("; ")),
         })
+    }
+
+    /// The setting to check if this node is not reached at its own address.
+    fn own_address_setting(&self) -> &'static str {
+        match self.uses_discovery() {
+            true => "advertised.listeners",
+            false => self.settings.cluster.quorum_setting(),
+        }
     }
 
     fn is_settled(&self) -> bool {
@@ -109,9 +124,19 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter(|(node, _)| *node != self.settings.node)
     }
 
+    /// The other voters or, while they are unknown, the members among the bootstrap servers.
+    fn expected_nodes(&self) -> Vec<(NodeId, Endpoint)> {
+        let voters: Vec<_> = self.other_voters().collect();
+        match voters.is_empty() {
+            true => self.discovered_members().collect(),
+            false => voters,
+        }
+    }
+
     fn nodes_to_ask(&self) -> BTreeMap<NodeId, Endpoint> {
-        let listed = self.settings.cluster.voters.iter().cloned();
+        let listed = self.listed_voters().iter().cloned();
         let mut nodes: BTreeMap<_, _> = listed
+            .chain(self.discovered_members())
             .chain(self.voters())
             .chain(self.joining.leader.clone())
             .collect();
@@ -127,7 +152,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     fn sorted_voters(&self) -> Vec<(NodeId, Endpoint)> {
-        let mut voters = self.settings.cluster.voters.clone();
+        let mut voters = self.listed_voters().to_vec();
         voters.sort();
         voters
     }
@@ -146,6 +171,7 @@ impl<F: MetadataFiles> Quorum<F> {
         {
             self.send_to(own.advertised.clone(), Body::Echo);
         }
+        self.discover();
         for (to, address) in self.nodes_to_ask() {
             self.send_to(
                 address,
@@ -165,8 +191,10 @@ impl<F: MetadataFiles> Quorum<F> {
             && *theirs != ours.cluster_id
         {
             return Some(format!(
-                "the data directory of node {node} has cluster id {theirs}, but node {} has cluster id {}; check log.dirs and controller.quorum.voters",
-                self.settings.node, ours.cluster_id
+                "the data directory of node {node} has cluster id {theirs}, but node {} has cluster id {}; check log.dirs and {}",
+                self.settings.node,
+                ours.cluster_id,
+                self.settings.cluster.quorum_setting()
             ));
         }
         let membership = &self.state().membership;
@@ -199,7 +227,8 @@ impl<F: MetadataFiles> Quorum<F> {
             .listed_address(node)
             .filter(|listed| *listed != address)?;
         Some(format!(
-            "duplicate node id: the process at {address} has node.id {node}, which controller.quorum.voters gives to {listed}; give each node its own node.id, and all the same voters"
+            "duplicate node id: the process at {address} has node.id {node}, which {} gives to {listed}; give each node its own node.id, and all the same voters",
+            self.settings.cluster.quorum_setting()
         ))
     }
 
@@ -247,9 +276,20 @@ impl<F: MetadataFiles> Quorum<F> {
                 from.node
             ));
         }
-        if reason.is_none() && !self.accepts_list(voters) {
+        let is_discovering = !self.is_formed() && self.listed_voters().is_empty();
+        if reason.is_none() && is_discovering && from.cluster_id.is_none() {
+            // The sender must not found a cluster on this reply. Nobody may be at fault, so nothing is logged.
+            let reason =
+                "it has not found all of its own bootstrap servers; use the same list on all nodes";
+            self.reply_to_join(from, asked, Some(reason.to_owned()), false);
+            return Ok(());
+        }
+        // A sender with a cluster id founds nothing, so a missing list does no harm.
+        let lacks_list = from.cluster_id.is_some() && (is_discovering || voters.is_empty());
+        if reason.is_none() && !lacks_list && !self.accepts_list(voters) {
             reason = Some(format!(
-                "controller.quorum.voters disagree: node {} has {}, but node {node} has {}; use the same list on all nodes",
+                "{} disagree: node {} has {}, but node {node} has {}; use the same list on all nodes",
+                self.settings.cluster.quorum_setting(),
                 from.node,
                 format_voters(voters),
                 format_voters(&self.voters())
@@ -274,10 +314,18 @@ impl<F: MetadataFiles> Quorum<F> {
                 "a node does not fit this cluster"
             );
         }
-        let refusal = reason.map(|reason| Refusal {
-            reason,
-            is_final: self.is_settled() && !is_member,
-        });
+        self.reply_to_join(from, asked, reason, self.is_settled() && !is_member);
+        Ok(())
+    }
+
+    fn reply_to_join(
+        &mut self,
+        from: &Sender,
+        asked: NodeId,
+        reason: Option<String>,
+        is_final: bool,
+    ) {
+        let refusal = reason.map(|reason| Refusal { reason, is_final });
         self.send_to(
             from.address.clone(),
             Body::JoinReply {
@@ -287,7 +335,6 @@ impl<F: MetadataFiles> Quorum<F> {
                 leader: self.leader_node().zip(self.leader_address().cloned()),
             },
         );
-        Ok(())
     }
 
     pub(super) fn handle_join_reply(
@@ -331,10 +378,9 @@ impl<F: MetadataFiles> Quorum<F> {
             let is_ours = self
                 .known_identity()
                 .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
-            let refusals = self
-                .other_voters()
-                .filter_map(|(node, _)| final_refusal(node));
-            if is_ours || refusals.count() > self.other_voters().count() / 2 {
+            let expected = self.expected_nodes();
+            let refusals = expected.iter().filter_map(|(node, _)| final_refusal(*node));
+            if is_ours || refusals.count() > expected.len().max(self.other_server_count()) / 2 {
                 return Err(QuorumError::Refused(refusal.reason.clone()));
             }
         }
@@ -377,7 +423,7 @@ impl<F: MetadataFiles> Quorum<F> {
 }
 
 /// A peer's text, for a log or a terminal.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.chars()
         .filter(|it| !it.is_control())
         .take(2000)

@@ -33,6 +33,7 @@ pub(super) enum Body {
     Raft(Box<RaftMessage>),
     /// From a node without a leader, to every voter that it knows of.
     Join {
+        /// Empty if the sender has only bootstrap servers, and knows that the quorum has formed.
         voters: Vec<(NodeId, Endpoint)>,
         to: NodeId,
         levels: VersionRange,
@@ -57,6 +58,16 @@ pub(super) enum Body {
     Refuse {
         proposal: u64,
         reason: String,
+    },
+    /// From a node without a leader, to each of its bootstrap servers.
+    Discover {
+        /// The receiver's, as the sender lists it.
+        address: Endpoint,
+    },
+    DiscoverReply {
+        to: RaftId,
+        address: Endpoint,
+        is_formed: bool,
     },
 }
 

@@ -2,12 +2,13 @@
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
 //! (first start and migration), this file, [`peers`], [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
-//! [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`].
+//! [`discovery`] (bootstrap servers), [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`].
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
 mod damage;
 pub(super) mod directory;
+mod discovery;
 mod early_election;
 pub(super) mod file;
 mod joining;
@@ -81,7 +82,7 @@ pub(crate) enum QuorumError {
     #[error("this node cannot join the cluster: {0}")]
     Refused(String),
     #[error(
-        "this data directory belongs to a cluster of several nodes; start it with that cluster's controller.quorum.voters"
+        "this data directory belongs to a cluster of several nodes; start it with that cluster's controller.quorum.voters, or list its other nodes in controller.quorum.bootstrap.servers"
     )]
     NoVoters,
     #[error(
@@ -122,6 +123,7 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     peers: BTreeMap<RaftId, peers::Peer>,
     snapshots_sent: BTreeMap<RaftId, Duration>,
     joining: joining::Joining,
+    discovery: discovery::Discovery,
     proposals: proposals::Proposals,
     /// On the leader, for this term.
     contacts: BTreeMap<RaftId, requests::Contact>,
@@ -167,6 +169,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             peers: BTreeMap::new(),
             snapshots_sent: BTreeMap::new(),
             joining: Default::default(),
+            discovery: Default::default(),
             proposals: Default::default(),
             contacts: BTreeMap::new(),
             voter_change: None,
@@ -243,6 +246,13 @@ impl<F: MetadataFiles> Quorum<F> {
                 leader,
             } if to == self.id() => self.handle_join_reply(&from, asked, refusal, leader)?,
             Body::JoinReply { .. } => {}
+            Body::Discover { address } => self.handle_discover(&from, address),
+            Body::DiscoverReply {
+                to,
+                address,
+                is_formed,
+            } if to == self.id() => self.handle_discover_reply(from, address, is_formed),
+            Body::DiscoverReply { .. } => {}
             Body::Echo => self.joining.hears_itself |= from.id == self.id(),
             _ if self.objection_to(&from).is_some() => {}
             Body::Raft(message) => self.step(&from, *message)?,

@@ -22,7 +22,7 @@ impl<F: MetadataFiles> Quorum<F> {
     /// With their controller listeners. Until the quorum has formed, these are the listed voters.
     pub fn voters(&self) -> Vec<(NodeId, Endpoint)> {
         if !self.is_formed() {
-            return self.settings.cluster.voters.clone();
+            return self.listed_voters().to_vec();
         }
         let voter = |id: &RaftId| Some((self.node_of(*id)?, self.address_of(*id)?.clone()));
         let mut voters: Vec<_> = self
@@ -46,9 +46,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     pub(super) fn listed_address(&self, node: NodeId) -> Option<&Endpoint> {
-        self.settings
-            .cluster
-            .voters
+        self.listed_voters()
             .iter()
             .find(|(id, _)| *id == node)
             .map(|(_, address)| address)

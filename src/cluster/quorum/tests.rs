@@ -1,3 +1,5 @@
+mod discovery;
+
 use std::path::Path;
 
 use super::*;

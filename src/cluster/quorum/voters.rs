@@ -141,7 +141,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .find(|(_, it)| *it == node)
         else {
             return Err(format!(
-                "node {node} has not joined the cluster; start it with this cluster's controller.quorum.voters"
+                "node {node} has not joined the cluster; start it with this cluster's controller.quorum.voters or controller.quorum.bootstrap.servers"
             ));
         };
         let problem = self.unavailability(id, change).or_else(|| {

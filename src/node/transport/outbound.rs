@@ -198,5 +198,7 @@ fn explain(error: &FrameError) -> String {
         }
         other => return other.to_string(),
     };
-    format!("{cause} correct the address in `controller.quorum.voters`")
+    format!(
+        "{cause} correct the address in `controller.quorum.voters` or `controller.quorum.bootstrap.servers`"
+    )
 }
