@@ -10,4 +10,5 @@ mod bench;
 mod bench_retries;
 mod commands;
 mod data_directory;
+mod runner;
 mod serve;

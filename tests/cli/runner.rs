@@ -1,0 +1,90 @@
+//! Runs the built binary as a client command.
+
+use std::io::{Read, Write};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::support::RINGMAIN;
+
+/// Longer than any of these commands takes on a loaded machine.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+pub struct Ended {
+    pub code: Option<i32>,
+    pub stdout: Vec<u8>,
+    pub stderr: String,
+}
+
+impl Ended {
+    pub fn text(&self) -> &str {
+        std::str::from_utf8(&self.stdout).expect("text on stdout")
+    }
+
+    pub fn json(&self) -> Value {
+        serde_json::from_slice(&self.stdout).expect("JSON on stdout")
+    }
+
+    /// The output of a command that went well.
+    #[track_caller]
+    pub fn ok(self) -> Self {
+        assert_eq!(self.code, Some(0), "stderr: {}", self.stderr);
+        assert_eq!(self.stderr, "", "nothing to say on stderr");
+        self
+    }
+}
+
+pub fn command(bootstrap: &str, words: &[&str]) -> Command {
+    let mut command = Command::new(RINGMAIN);
+    command
+        .args(words)
+        .env("RINGMAIN_BOOTSTRAP", bootstrap)
+        .env("TZ", "UTC")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    command
+}
+
+/// Runs a command to its end with an input.
+pub fn run(bootstrap: &str, words: &[&str], input: &[u8]) -> Ended {
+    let mut child = command(bootstrap, words).spawn().expect("it starts");
+    let mut stdin = child.stdin.take().expect("stdin is piped");
+    let input = input.to_vec();
+    // A command that fails early does not read it.
+    let writer = thread::spawn(move || drop(stdin.write_all(&input)));
+    let stdout = read_to_end(child.stdout.take().expect("stdout is piped"));
+    let stderr = read_to_end(child.stderr.take().expect("stderr is piped"));
+    let code = wait(&mut child, &words.join(" "));
+    writer.join().expect("the input is written");
+    Ended {
+        code,
+        stdout: stdout.join().expect("stdout is read"),
+        stderr: String::from_utf8(stderr.join().expect("stderr is read")).expect("text"),
+    }
+}
+
+pub fn read_to_end(mut source: impl Read + Send + 'static) -> thread::JoinHandle<Vec<u8>> {
+    thread::spawn(move || {
+        let mut bytes = Vec::new();
+        source.read_to_end(&mut bytes).expect("a pipe is read");
+        bytes
+    })
+}
+
+/// The exit code, or none after a signal.
+pub fn wait(child: &mut Child, what: &str) -> Option<i32> {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        if let Some(status) = child.try_wait().expect("the child can be waited for") {
+            return status.code();
+        }
+        if Instant::now() > end {
+            let _ = child.kill();
+            panic!("`{what}` did not end");
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+}
