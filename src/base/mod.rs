@@ -2,6 +2,7 @@
 
 pub mod ids;
 pub mod limits;
+pub(crate) mod text;
 pub mod time;
 pub(crate) mod versions;
 

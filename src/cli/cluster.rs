@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::Failure;
 use super::options::ConnectArgs;
-use super::output::{Column, Listing, counted, print_json, print_line, printable};
+use super::output::{Column, Listing, counted, print_json, print_lines, printable};
 use super::reassign::report::{Move, running_text};
 use super::reassign::watch;
 use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
@@ -177,7 +177,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     }
     match args.json {
         true => print_json(&report),
-        false => print_line(&report.text(args.cores)),
+        false => print_lines(&report.text(args.cores)),
     }
 }
 
@@ -306,7 +306,7 @@ impl Report {
     }
 
     fn text(&self, with_core_times: bool) -> String {
-        let id = self.cluster_id.as_deref().unwrap_or("without id");
+        let id = printable(self.cluster_id.as_deref().unwrap_or("without id"));
         let mut text = format!(
             "cluster {id}: {}, {}, {}\n\n",
             counted(self.brokers.len() as u64, "broker"),
@@ -351,7 +351,7 @@ impl Report {
             }
             for trouble in troubles {
                 let reason = printable(&trouble.reason);
-                text.push_str(&format!("\n  {}: {reason}", trouble.partition));
+                text.push_str(&format!("\n  {}: {reason}", printable(&trouble.partition)));
             }
         }
         if let Some(moves) = self.reassignments.as_ref().filter(|it| !it.is_empty()) {

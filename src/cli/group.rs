@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::Failure;
 use super::options::{ConnectArgs, PartitionList, parse_partitions};
-use super::output::{Column, Listing, confirm, counted, print_json, print_line};
+use super::output::{Column, Listing, confirm, counted, print_json, print_line, print_lines};
 use super::when::{PlaceError, When, offsets_at, parse_when, ranges};
 use crate::client::groups::{GroupInfo, GroupOffsets};
 use crate::client::topics::all_of;
@@ -137,7 +137,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         listing.row([group.name, or_dash(group.state), or_dash(group.kind)]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }
 
 /// A group with its offsets. One that only ever committed has no members, but is there.
@@ -206,7 +206,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     }
     let printed = match args.json {
         true => print_json(&resets),
-        false => print_line(&resets_text(&resets)),
+        false => print_lines(&resets_text(&resets)),
     };
     if args.dry_run {
         return printed;

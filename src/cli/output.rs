@@ -1,4 +1,7 @@
 //! What commands print: tables for people, JSON for programs, and what happens when nobody reads.
+//!
+//! Ids, names and messages come from other clients and from brokers, so every function here that takes
+//! text escapes its control characters. Only [`Output`], which carries record data, does not.
 
 use std::io::{self, IsTerminal, Stdout, Write};
 
@@ -7,18 +10,40 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 
 use super::Failure;
+use crate::base::text::needs_escape;
+pub(super) use crate::base::text::printable;
 
-/// Prints text and a line end.
+/// Prints one line. Control characters in it are escaped, line breaks too.
 pub fn print_line(text: &str) -> Result<(), Failure> {
-    let mut output = Output::new();
-    output.buffer().extend_from_slice(text.as_bytes());
-    output.buffer().push(b'\n');
-    output.flush()
+    write_line(&printable(text))
+}
+
+/// Prints several lines. Only their line breaks are not escaped, so a value that could contain one
+/// must come from a [`Listing`] or pass through [`printable`].
+pub fn print_lines(text: &str) -> Result<(), Failure> {
+    let lines: Vec<String> = text.split('\n').map(printable).collect();
+    write_line(&lines.join("\n"))
 }
 
 /// Prints one JSON value on a line of its own.
 pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
-    print_line(&serde_json::to_string(value).map_err(Failure::run)?)
+    let json = serde_json::to_string(value).map_err(Failure::run)?;
+    // serde_json escapes only C0. The others can occur only in strings, where `\uXXXX` is equivalent.
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        match needs_escape(character) {
+            true => escaped.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => escaped.push(character),
+        }
+    }
+    write_line(&escaped)
+}
+
+fn write_line(text: &str) -> Result<(), Failure> {
+    let mut output = Output::new();
+    output.buffer().extend_from_slice(text.as_bytes());
+    output.buffer().push(b'\n');
+    output.flush()
 }
 
 /// Standard output, written when enough is there. What is written ends where a record does.
@@ -83,7 +108,7 @@ pub fn is_watched() -> bool {
 
 /// A word to the person that is neither a result nor a failure.
 pub fn tell(text: &str) {
-    let _ = writeln!(io::stderr(), "ringmain: {text}");
+    let _ = writeln!(io::stderr(), "ringmain: {}", printable(text));
 }
 
 /// Asks a person at a terminal, and takes only a clear yes. Where nobody is there to answer, what
@@ -97,7 +122,7 @@ pub fn confirm(question: impl FnOnce() -> String) -> Result<bool, Failure> {
         return Err(Failure::usage(message));
     }
     let mut stderr = io::stderr();
-    let asked = write!(stderr, "{} [y/N] ", question());
+    let asked = write!(stderr, "{} [y/N] ", printable(&question()));
     asked.and_then(|()| stderr.flush()).map_err(Failure::run)?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(Failure::run)?;
@@ -142,19 +167,6 @@ impl Listing {
     pub fn text(&self) -> String {
         self.0.trim_fmt()
     }
-}
-
-/// Text with control characters as escapes.
-pub fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() {
-            shown.extend(character.escape_default());
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
 }
 
 /// A number with its thousands apart, `12,345`.

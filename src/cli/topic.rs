@@ -6,7 +6,9 @@ use serde_json::{Map, Value, json};
 
 use super::Failure;
 use super::options::{ConnectArgs, parse_pair};
-use super::output::{Column, Listing, confirm, counted, print_json, print_line, printable};
+use super::output::{
+    Column, Listing, confirm, counted, print_json, print_line, print_lines, printable,
+};
 use super::reassign::MoveArgs;
 use super::units::show_bytes;
 use super::when::ranges;
@@ -248,10 +250,10 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         return print_json(&topics);
     }
     if args.names {
-        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        let names: Vec<String> = topics.iter().map(|topic| printable(&topic.name)).collect();
         return match names.is_empty() {
             true => Ok(()),
-            false => print_line(&names.join("\n")),
+            false => print_lines(&names.join("\n")),
         };
     }
     if topics.is_empty() {
@@ -277,7 +279,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
             summary.replication_factor.to_string(),
         ]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }
 
 /// All that `describe` shows of one partition.
@@ -308,7 +310,7 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         object["configs"] = configs_json(&configs);
         return print_json(&object);
     }
-    print_line(&describe_text(&topic, &partitions, &configs, args.all))
+    print_lines(&describe_text(&topic, &partitions, &configs, args.all))
 }
 
 fn describe_partitions(
@@ -383,7 +385,11 @@ fn describe_text(
         TopicId::ZERO => String::new(),
         id => format!(" (id {id})"),
     };
-    let mut text = format!("topic `{}`{id}\n\n{}\n\n", topic.name, listing.text());
+    let mut text = format!(
+        "topic `{}`{id}\n\n{}\n\n",
+        printable(&topic.name),
+        listing.text()
+    );
     if configs.is_empty() {
         text.push_str("all settings have their defaults");
         return text;
@@ -399,7 +405,7 @@ fn describe_text(
             .value
             .as_deref()
             .map_or("(hidden)".to_owned(), printable);
-        text.push_str(&format!("\n{mark}{}={value}", config.name));
+        text.push_str(&format!("\n{mark}{}={value}", printable(&config.name)));
     }
     text
 }

@@ -26,7 +26,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::output::{counted, print_json, print_line, printable};
+use super::output::{counted, print_json, print_line, print_lines, printable};
 use super::serve::{cores_of, one_line};
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::probe;
@@ -111,7 +111,7 @@ pub fn run(args: TuneArgs) -> Result<(), Failure> {
             let report = Report::new(check::check(&machine, &args.broker.plan()?));
             let printed = match args.json {
                 true => print_json(&report),
-                false => print_line(&report.text()),
+                false => print_lines(&report.text()),
             };
             report.result().and(printed)
         }

@@ -8,7 +8,9 @@ use serde::Serialize;
 
 use super::Failure;
 use super::options::ConnectArgs;
-use super::output::{Column, Listing, confirm, print_json, print_line, tell};
+use super::output::{
+    Column, Listing, confirm, print_json, print_line, print_lines, printable, tell,
+};
 use super::when::{parse_time, show_time};
 use crate::base::TimestampMs;
 use crate::client::transactions::{OpenWriter, TransactionInfo};
@@ -183,7 +185,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         let producer = transaction.producer_id.to_string();
         listing.row([transaction.id, transaction.state, producer]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }
 
 #[derive(Debug, Serialize)]
@@ -219,8 +221,8 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     };
     let mut text = format!(
         "transactional id `{}`: {}{began}, producer {} in epoch {}, times out after {} s",
-        args.id,
-        info.state,
+        printable(&args.id),
+        printable(&info.state),
         info.producer_id,
         info.producer_epoch,
         f64::from(info.timeout_ms) / 1000.0
@@ -233,7 +235,7 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         text.push_str("\n\n");
         text.push_str(&listing.text());
     }
-    print_line(&text)
+    print_lines(&text)
 }
 
 fn find(cluster: &mut Cluster, id: &str) -> Result<TransactionInfo, Failure> {
@@ -310,7 +312,7 @@ fn find_hanging(args: &HangingArgs) -> Result<(), Failure> {
             ),
         ]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }
 
 fn open_writers(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Vec<OpenWriter>, Failure> {

@@ -1,8 +1,12 @@
 //! Logs: one line an event, on stderr.
 
-use std::io;
+use std::{fmt, io};
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+
+use crate::base::text::printable;
 
 /// The variable that says what is logged, as `tracing` writes filters: `debug`, or
 /// `info,ringmain::storage=trace`.
@@ -17,6 +21,7 @@ pub fn init() {
     let (filter, complaint) = filter(asked.as_deref());
     let is_first = tracing_subscriber::fmt()
         .compact()
+        .fmt_fields(EscapedFields)
         .with_env_filter(filter)
         .with_writer(io::stderr)
         // It would tell of them on stderr, which is what failed, and panic.
@@ -26,6 +31,22 @@ pub fn init() {
         .is_ok();
     if let Some(complaint) = complaint.filter(|_| is_first) {
         tracing::warn!("{complaint}");
+    }
+}
+
+/// The default field format with control characters escaped. Messages and `%` fields can contain
+/// text from clients, which must not forge a log line or control the terminal.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'writer>,
+        fields: R,
+    ) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
     }
 }
 

@@ -10,5 +10,6 @@ mod bench;
 mod bench_retries;
 mod commands;
 mod data_directory;
+mod escaping;
 mod runner;
 mod serve;

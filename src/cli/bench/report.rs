@@ -11,6 +11,7 @@ use super::OutputArgs;
 use super::histogram::{QUANTILES, percentile_text};
 use super::meter::Usage;
 use super::resources::Bottleneck;
+use crate::cli::output::printable;
 use crate::cli::units::show_bytes;
 use crate::client::error::io_reason;
 
@@ -228,9 +229,9 @@ impl Report {
                 .load_style(presets::UTF8_BORDERS_ONLY)
                 .set_content_arrangement(ContentArrangement::Disabled);
             for row in &self.rows {
-                table.add_row(row);
+                table.add_row(row.iter().map(|cell| printable(cell)));
             }
-            format!("{}\n{table}", self.title)
+            format!("{}\n{table}", printable(&self.title))
         };
         // A reader such as `head` may be gone: that is not our failure.
         match writeln!(std::io::stdout(), "{text}") {

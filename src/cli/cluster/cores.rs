@@ -179,9 +179,9 @@ impl Node {
         let mut text = format!(
             "\n\ncores of broker {} (ringmain {}, up {}, admin {}):\n{}",
             self.node_id,
-            self.version,
+            printable(&self.version),
             show_duration(self.uptime_s),
-            self.admin,
+            printable(&self.admin),
             self.work()
         );
         if with_times {
@@ -214,7 +214,7 @@ impl Node {
             let reason = printable(&moved.reason);
             format!(
                 "\n  {at}  {} from core {from_core} to core {to_core}, clients waited {pause_ms:.1} ms: {reason}",
-                moved.partition
+                printable(&moved.partition)
             )
         };
         self.moves.iter().map(line).collect()

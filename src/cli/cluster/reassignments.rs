@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
-use crate::cli::output::{counted, print_json, print_line};
+use crate::cli::output::{counted, print_json, print_lines};
 use crate::cli::reassign::report::running_text;
 use crate::cli::reassign::throttle::{self, Rate};
 use crate::cli::reassign::{elect, submit, watch};
@@ -78,5 +78,5 @@ pub(super) fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
         || running_text(&moves),
         |how| format!("{} {how}", counted(moves.len() as u64, "move")),
     );
-    print_line(&format!("{text}\nthrottle: {rate}"))
+    print_lines(&format!("{text}\nthrottle: {rate}"))
 }

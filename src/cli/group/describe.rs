@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{find, topics_of};
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
-use crate::cli::output::{Column, Listing, counted, print_json, print_line};
+use crate::cli::output::{Column, Listing, counted, print_json, print_lines, printable};
 use crate::cli::when::ranges;
 use crate::client::groups::MemberInfo;
 
@@ -128,7 +128,7 @@ pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
     };
     match args.json {
         true => print_json(&described),
-        false => print_line(&described.text()),
+        false => print_lines(&described.text()),
     }
 }
 
@@ -151,14 +151,14 @@ impl DescribedGroup {
         let epoch = self
             .epoch
             .map_or(String::new(), |epoch| format!(", epoch {epoch}"));
-        let mut text = format!(
+        let mut text = printable(&format!(
             "group `{}`: {}, {}{epoch}{assignor}, {} behind, coordinator {}",
             self.name,
             self.state.to_lowercase(),
             counted(self.members as u64, "member"),
             counted(self.lag.max(0) as u64, "record"),
             self.coordinator
-        );
+        ));
         if !self.member_list.is_empty() {
             let mut listing = Listing::new(&[
                 Column::Text("MEMBER"),

@@ -11,7 +11,9 @@ use serde::Serialize;
 
 use crate::base::{Offset, ShardId, TimestampMs};
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, Output, grouped, print_json, print_line, tell};
+use crate::cli::output::{
+    Column, Listing, Output, grouped, print_json, print_line, print_lines, tell,
+};
 use crate::cli::record_json::PrintedRecord;
 use crate::cli::when::show_time;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
@@ -392,7 +394,7 @@ fn dump_offsets(args: &DumpArgs, base: Offset, bytes: &[u8]) -> Result<(), Failu
     for entry in &entries {
         listing.row([entry.offset.to_string(), entry.position.to_string()]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }
 
 #[derive(Debug, Serialize)]
@@ -429,7 +431,7 @@ fn dump_times(args: &DumpArgs, base: Offset, bytes: &[u8]) -> Result<(), Failure
             entry.offset.to_string(),
         ]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }
 
 #[derive(Debug, Serialize)]
@@ -470,7 +472,7 @@ fn dump_aborted(args: &DumpArgs, file: &Path, bytes: &[u8]) -> Result<(), Failur
             one.last_stable_offset.to_string(),
         ]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }
 
 #[derive(Debug, Serialize)]
@@ -523,5 +525,5 @@ fn dump_snapshot(args: &DumpArgs, file: &Path, bytes: &[u8]) -> Result<(), Failu
             transaction.map_or("-".to_owned(), |offset| offset.to_string()),
         ]);
     }
-    print_line(&listing.text())
+    print_lines(&listing.text())
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::planner::Plan;
 use super::snapshot::Snapshot;
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, counted, print_json, print_line};
+use crate::cli::output::{Column, Listing, counted, print_json, print_lines};
 use crate::cli::topic::joined;
 use crate::cli::units::show_bytes;
 use crate::client::reassignments::{Reassignment, TopicPartition};
@@ -163,7 +163,7 @@ impl Report {
         if !self.next_steps.is_empty() {
             parts.push(format!("next:\n  {}", self.next_steps.join("\n  ")));
         }
-        print_line(&parts.join("\n\n"))
+        print_lines(&parts.join("\n\n"))
     }
 
     fn nodes_text(&self) -> String {

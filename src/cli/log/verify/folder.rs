@@ -11,6 +11,7 @@ use super::promise::Promise;
 use crate::base::Offset;
 use crate::cli::log::segment::{Gap, Tail, Walked, walk_segment};
 use crate::cli::output::counted;
+use crate::cli::output::printable;
 use crate::partition::producers::read_snapshot;
 use crate::storage::aborted::decode_aborted;
 use crate::storage::dropped::{DROPPED_BELOW, decode_dropped_below};
@@ -31,7 +32,7 @@ impl Verification {
     ) -> io::Result<()> {
         self.found.partitions += 1;
         let name = folder.file_name().unwrap_or_default();
-        self.bar.set_message(name.to_string_lossy().into_owned());
+        self.bar.set_message(printable(&name.to_string_lossy()));
         let pending = folder.join(PENDING_TRUNCATION);
         if pending.exists() {
             if self.truncation(&pending)?.is_some() {
