@@ -10,7 +10,7 @@ use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
 use self::printing::Printing;
 use super::Failure;
-use super::options::{ConnectArgs, PartitionList, parse_partitions};
+use super::options::{ConnectArgs, PartitionList, parse_partitions, parse_separator};
 use super::when::{PlaceError, When, offsets_at, parse_when, ranges};
 use crate::client::consumer::{Consumer, ConsumerOptions, Stretch};
 use crate::client::topics::all_of;
@@ -71,8 +71,8 @@ pub struct ConsumeArgs {
     /// Output format: text (value only), json, or a template
     #[arg(long, value_name = "TEMPLATE", value_parser = parse_format, conflicts_with = "json")]
     format: Option<RecordFormat>,
-    /// Print each key, followed by this separator and the value
-    #[arg(long, short = 'K', value_name = "TEXT", conflicts_with_all = ["format", "json"])]
+    /// Print each key, followed by this separator and the value; '\t' is a tab
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = parse_separator, conflicts_with_all = ["format", "json"])]
     key_separator: Option<String>,
     /// Print one JSON object per record
     #[arg(long)]

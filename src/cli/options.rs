@@ -1,5 +1,6 @@
 //! Options that several commands have.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -97,6 +98,15 @@ pub fn parse_pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// A key separator, in which `\t` is a tab and `\\t` is a backslash and a t. Other backslashes are literal.
+pub fn parse_separator(text: &str) -> Result<String, Infallible> {
+    let parts: Vec<String> = text
+        .split(r"\\t")
+        .map(|it| it.replace(r"\t", "\t"))
+        .collect();
+    Ok(parts.join(r"\t"))
+}
+
 /// Numbers of partitions as `0,2-4`, each once and in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionList(pub Vec<i32>);
@@ -135,6 +145,18 @@ mod tests {
         }
         for text in ["", "x", "-1", "4-2", "0-", "0-2000000000", "1,,2"] {
             assert!(parse_partitions(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_tab_is_an_escape_in_a_separator() {
+        for (text, expected) in [
+            (r"\t", "\t"),
+            (r":\t\t", ":\t\t"),
+            (r"\\t", r"\t"),
+            (r"\", r"\"),
+        ] {
+            assert_eq!(parse_separator(text).unwrap(), expected, "{text}");
         }
     }
 

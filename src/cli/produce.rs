@@ -1,6 +1,7 @@
 //! `ringmain produce`: sends each line of standard input as a record.
 
 mod input;
+mod lines;
 
 use std::io::{self, BufReader, IsTerminal};
 use std::path::Path;
@@ -11,13 +12,15 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use self::input::{Defaults, InputError, LineFormat, send_lines};
+use self::lines::{Decoding, parse_encoding};
 use super::Failure;
 use super::interrupt::on_signal;
-use super::options::{CompressionArg, ConnectArgs, parse_acks, parse_pair};
+use super::options::{CompressionArg, ConnectArgs, parse_acks, parse_pair, parse_separator};
 use super::output::{counted, is_watched, print_json, print_line, tell};
 use super::when::parse_time;
 use crate::base::TimestampMs;
@@ -38,20 +41,31 @@ Examples:
   echo 'user-7:paid' | ringmain produce orders --key-separator :
   echo '{\"key\":\"user-7\",\"value\":null}' | ringmain produce users --format json
   ringmain consume orders --json | ringmain produce copy --json
+  ringmain consume orders --json | ringmain produce wider --json --repartition
+
+Lines end with LF, CRLF or CR. A byte order mark is removed, and UTF-16 that has one is converted
+to UTF-8. Use --raw for binary data.
 
 With --format json each line is an object with any of key, value, headers, partition and timestamp,
 as `ringmain consume --json` prints it:
   {\"key\":\"a\",\"value\":\"b\",\"headers\":[{\"key\":\"h\",\"value\":\"1\"}],\"timestamp\":1796119200000}
-Write binary data as {\"base64\":\"/wA=\"} instead of a string.")]
+A string is stored as its text, {\"base64\":\"/wA=\"} as those bytes, and any other JSON as written.
+Headers can also be a map: {\"h\":\"1\"}.")]
 pub struct ProduceArgs {
     /// Destination topic; create it with `ringmain topic create`
     topic: String,
     /// Input format: each line is a value (text) or a JSON object (json)
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<FormatArg>,
-    /// Split each line into key and value at this separator
-    #[arg(long, short = 'K', value_name = "TEXT")]
+    /// Split each line into key and value at this separator, and skip blank lines; '\t' is a tab
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = parse_separator)]
     key_separator: Option<String>,
+    /// Split lines at LF only and keep all other bytes, including CR and a byte order mark
+    #[arg(long)]
+    raw: bool,
+    /// Convert input without a byte order mark from this encoding, such as windows-1252 or utf-16le
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding, conflicts_with = "raw")]
+    encoding: Option<&'static Encoding>,
     /// Key for records that have none
     #[arg(long, short, conflicts_with = "key_separator")]
     key: Option<String>,
@@ -61,6 +75,9 @@ pub struct ProduceArgs {
     /// Destination partition [default: by key hash as in Kafka; records without a key are spread]
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
+    /// Ignore the partition field of JSON input and choose the partition by key
+    #[arg(long, conflicts_with = "partition")]
+    repartition: bool,
     /// Record timestamp, such as 2026-12-01T10:00 or -1h [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     timestamp: Option<TimestampMs>,
@@ -108,6 +125,10 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
         partition: args.partition,
         timestamp: args.timestamp,
     };
+    let decoding = match args.raw {
+        true => Decoding::Raw,
+        false => Decoding::Text(args.encoding),
+    };
     let read_bytes = Arc::new(AtomicU64::new(0));
     let (ends, ended) = channel();
     let on_end = ends.clone();
@@ -115,7 +136,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let (sending, counter) = (Arc::clone(&producer), Arc::clone(&read_bytes));
     thread::spawn(move || {
         let input = BufReader::with_capacity(INPUT_BUFFER_BYTES, io::stdin());
-        let result = send_lines(input, &format, &defaults, &sending, &counter);
+        let result = send_lines(input, decoding, &format, &defaults, &sending, &counter);
         // The command may have ended by a signal.
         let _ = ends.send(End::Input(result));
     });
@@ -146,7 +167,12 @@ fn line_format(args: &ProduceArgs) -> Result<LineFormat, Failure> {
         (_, Some(separator)) if separator.is_empty() => {
             Err(Failure::usage("--key-separator must not be empty"))
         }
-        (FormatArg::Json, None) => Ok(LineFormat::Json),
+        (FormatArg::Json, None) => Ok(LineFormat::Json {
+            repartition: args.repartition,
+        }),
+        (FormatArg::Text, _) if args.repartition => Err(Failure::usage(
+            "--repartition is for JSON input; lines of text are always partitioned by key",
+        )),
         (FormatArg::Text, separator) => Ok(LineFormat::Text {
             key_separator: separator.clone(),
         }),

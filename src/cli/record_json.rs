@@ -5,16 +5,19 @@
 //!  "value":{"base64":"/wA="},"headers":[{"key":"origin","value":"web"}]}
 //! ```
 //! Bytes that are UTF-8 are a string, all others an object with their base64, and null is null. So
-//! whatever a record holds comes back as it was.
+//! whatever a record holds comes back as it was. On input, any other JSON value stands for its own
+//! text, and headers can also be a map.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::de::{Error, MapAccess, Visitor};
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 
 use crate::protocol::contents::RecordContents;
 
@@ -65,7 +68,7 @@ pub struct ReadRecord<'a> {
     #[serde(default, borrow)]
     pub value: JsonBytes<'a>,
     #[serde(default, borrow)]
-    pub headers: Vec<ReadHeader<'a>>,
+    pub headers: ReadHeaders<'a>,
     pub partition: Option<i32>,
     pub timestamp: Option<i64>,
     /// Where it was read from, which does not count.
@@ -106,51 +109,74 @@ impl Serialize for JsonBytes<'_> {
 
 impl<'de: 'a, 'a> Deserialize<'de> for JsonBytes<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(BytesVisitor)
+        let json = <&RawValue>::deserialize(deserializer)?.get();
+        bytes_of(json).map(Self).map_err(D::Error::custom)
     }
 }
 
-struct BytesVisitor;
+/// The bytes that a valid JSON value stands for.
+fn bytes_of(json: &str) -> Result<Option<Cow<'_, [u8]>>, String> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Binary {
+        base64: String,
+    }
 
-impl<'de> Visitor<'de> for BytesVisitor {
-    type Value = JsonBytes<'de>;
+    if json == "null" {
+        return Ok(None);
+    }
+    let bytes = if let Some(text) = json.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+        if text.contains('\\') {
+            let text: String = serde_json::from_str(json)
+                .map_err(|_| "a string has a \\u escape that is half of a surrogate pair")?;
+            Cow::Owned(text.into_bytes())
+        } else {
+            Cow::Borrowed(text.as_bytes())
+        }
+    } else if json.starts_with('{')
+        && let Ok(Binary { base64 }) = serde_json::from_str(json)
+    {
+        let bytes = STANDARD.decode(&base64);
+        Cow::Owned(bytes.map_err(|error| format!("`{base64}` is no base64: {error}"))?)
+    } else {
+        Cow::Borrowed(json.as_bytes())
+    };
+    Ok(Some(bytes))
+}
+
+/// Headers in the order written, from an array of `{"key", "value"}` objects, a map or null.
+#[derive(Debug, Default)]
+pub struct ReadHeaders<'a>(pub Vec<ReadHeader<'a>>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for ReadHeaders<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(HeadersVisitor).map(Self)
+    }
+}
+
+struct HeadersVisitor;
+
+impl<'de> Visitor<'de> for HeadersVisitor {
+    type Value = Vec<ReadHeader<'de>>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a string, null or {\"base64\": \"...\"}")
+        formatter.write_str(r#"headers as {"h": "1"} or [{"key": "h", "value": "1"}]"#)
     }
 
     fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
-        Ok(JsonBytes(None))
+        Ok(Vec::new())
     }
 
-    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<Self::Value, E> {
-        Ok(JsonBytes(Some(Cow::Borrowed(text.as_bytes()))))
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
-        Ok(JsonBytes(Some(Cow::Owned(text.as_bytes().to_vec()))))
+    fn visit_seq<A: SeqAccess<'de>>(self, headers: A) -> Result<Self::Value, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(headers))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let wrong = || {
-            A::Error::custom(
-                "an object here must be {\"base64\": \"...\"}; put JSON documents in quotes",
-            )
-        };
-        let Some((name, text)) = map.next_entry::<Cow<'de, str>, serde_json::Value>()? else {
-            return Err(wrong());
-        };
-        let text = text
-            .as_str()
-            .filter(|_| name == "base64")
-            .ok_or_else(wrong)?;
-        let bytes = STANDARD
-            .decode(text)
-            .map_err(|error| A::Error::custom(format!("`{text}` is no base64: {error}")))?;
-        match map.next_key::<Cow<'de, str>>()? {
-            Some(_) => Err(wrong()),
-            None => Ok(JsonBytes(Some(Cow::Owned(bytes)))),
+        let mut headers = Vec::new();
+        while let Some((key, value)) = map.next_entry()? {
+            headers.push(ReadHeader { key, value });
         }
+        Ok(headers)
     }
 }
 
@@ -191,9 +217,28 @@ mod tests {
             prop_assert_eq!(back.key.0.as_deref(), key.as_deref());
             prop_assert_eq!(back.value.0.as_deref(), value.as_deref());
             prop_assert_eq!((back.partition, back.timestamp), (Some(partition), Some(timestamp.0)));
-            prop_assert_eq!(&back.headers[0].key, &text);
-            prop_assert_eq!(back.headers[0].value.0.as_deref(), header.as_deref());
-            prop_assert_eq!(back.headers[1].value.0.as_deref(), Some(text.as_bytes()));
+            prop_assert_eq!(&back.headers.0[0].key, &text);
+            prop_assert_eq!(back.headers.0[0].value.0.as_deref(), header.as_deref());
+            prop_assert_eq!(back.headers.0[1].value.0.as_deref(), Some(text.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn json_other_than_strings_and_base64_is_kept_as_written() {
+        for json in [
+            "true",
+            "-0.10",
+            "123456789012345678901234567890",
+            r#"["YQ=="]"#,
+            r#"{"b": "\u00fc", "a":1}"#,
+            r#"{"base64":1}"#,
+            r#"{"base64":"YQ==","name":"a"}"#,
+        ] {
+            let line = format!(r#"{{"value": {json} }}"#);
+            assert_eq!(
+                read(&line).unwrap().value.0.as_deref(),
+                Some(json.as_bytes())
+            );
         }
     }
 
@@ -201,8 +246,8 @@ mod tests {
     fn a_line_that_is_no_record_is_told_with_its_reason() {
         let table = [
             ("hello", "expected value"),
-            ("{\"value\":1}", "a string, null or"),
-            ("{\"value\":{\"a\":1}}", "put JSON documents in quotes"),
+            (r#"{"value":"\ud800"}"#, "half of a surrogate pair"),
+            (r#"{"headers":"h=1"}"#, "expected headers as"),
             ("{\"value\":{\"base64\":\"?\"}}", "`?` is no base64"),
             ("{\"valeu\":\"a\"}", "unknown field `valeu`"),
             ("{\"headers\":[{\"value\":\"a\"}]}", "missing field `key`"),

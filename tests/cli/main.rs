@@ -11,5 +11,6 @@ mod bench_retries;
 mod commands;
 mod data_directory;
 mod escaping;
+mod produce_input;
 mod runner;
 mod serve;

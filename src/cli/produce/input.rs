@@ -1,14 +1,18 @@
 //! Lines of standard input as records.
 
-use std::io::{self, BufRead};
+use std::io::BufRead;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::lines::{Decoding, Lines, ReadError};
 use crate::base::TimestampMs;
+use crate::cli::output::{is_watched, tell};
 use crate::cli::record_json::ReadRecord;
 use crate::client::producer::{OutgoingRecord, Producer, SendError};
 
 /// The last millisecond of the year 9999: beyond it differences of times could overflow.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
+
+const ENCODING_ADVICE: &str = "to convert text, give its --encoding, such as windows-1252";
 
 /// What every record gets unless its line says otherwise.
 #[derive(Debug, Default)]
@@ -23,10 +27,11 @@ pub struct Defaults {
 #[derive(Debug)]
 pub enum LineFormat {
     /// The value, or key and value with the text between them.
-    Text {
-        key_separator: Option<String>,
+    Text { key_separator: Option<String> },
+    Json {
+        /// Whether to ignore the `partition` field.
+        repartition: bool,
     },
-    Json,
 }
 
 /// Why the input was not read to its end.
@@ -37,35 +42,33 @@ pub enum InputError {
     Stopped,
     #[error("line {line} is no record: {reason}")]
     Line { line: u64, reason: String },
-    #[error("cannot read standard input: {0}")]
-    Read(io::Error),
+    #[error(transparent)]
+    Read(#[from] ReadError),
 }
 
 /// Sends every line of the input; `read_bytes` counts along.
-pub fn send_lines(
-    mut input: impl BufRead,
+pub(super) fn send_lines(
+    input: impl BufRead,
+    decoding: Decoding,
     format: &LineFormat,
     defaults: &Defaults,
     producer: &Producer,
     read_bytes: &AtomicU64,
 ) -> Result<(), InputError> {
+    let mut lines = Lines::new(input, decoding)?;
     let mut line = Vec::new();
-    let mut number = 0;
-    loop {
-        line.clear();
-        let bytes = input
-            .read_until(b'\n', &mut line)
-            .map_err(InputError::Read)?;
-        if bytes == 0 {
-            return Ok(());
-        }
-        number += 1;
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        }
+    let mut checks_utf8 = is_watched() && matches!(decoding, Decoding::Text(_));
+    while let Some(number) = lines.next(&mut line)? {
         send_line(&line, number, format, defaults, producer)?;
-        read_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        if checks_utf8 && str::from_utf8(&line).is_err() {
+            checks_utf8 = false;
+            tell(&format!(
+                "line {number} is not UTF-8 and is sent unchanged; {ENCODING_ADVICE}"
+            ));
+        }
+        read_bytes.store(lines.read_bytes(), Ordering::Relaxed);
     }
+    Ok(())
 }
 
 fn send_line(
@@ -89,12 +92,15 @@ fn send_line(
         LineFormat::Text { key_separator } => {
             let (key, value) = match key_separator {
                 None => (default_key, line),
-                Some(separator) => {
-                    let (key, value) = cut(line, separator.as_bytes()).ok_or_else(|| {
-                        wrong(format!("it has no `{separator}` between key and value"))
-                    })?;
-                    (Some(key), value)
-                }
+                Some(separator) => match cut(line, separator.as_bytes()) {
+                    Some((key, value)) => (Some(key), value),
+                    None if is_blank(line) => return Ok(()),
+                    None => {
+                        return Err(wrong(format!(
+                            "it has no `{separator}` between key and value"
+                        )));
+                    }
+                },
             };
             producer.send(&OutgoingRecord {
                 partition: defaults.partition,
@@ -106,10 +112,10 @@ fn send_line(
             })
         }
         // Blank lines between JSON documents mean nothing.
-        LineFormat::Json if line.trim_ascii().is_empty() => Ok(()),
-        LineFormat::Json => {
+        LineFormat::Json { .. } if is_blank(line) => Ok(()),
+        LineFormat::Json { repartition } => {
             let record: ReadRecord<'_> =
-                serde_json::from_slice(line).map_err(|error| wrong(json_reason(&error)))?;
+                serde_json::from_slice(line).map_err(|error| wrong(json_reason(line, &error)))?;
             let timestamp = match record.timestamp {
                 Some(time @ -1..=TIMESTAMP_MS_MAX) => TimestampMs(time),
                 Some(time) => {
@@ -118,10 +124,12 @@ fn send_line(
                 }
                 None => now(),
             };
-            let own = record.headers.iter();
+            let own = record.headers.0.iter();
             headers.extend(own.map(|header| (&*header.key, header.value.0.as_deref())));
             producer.send(&OutgoingRecord {
-                partition: defaults.partition.or(record.partition),
+                partition: defaults
+                    .partition
+                    .or(record.partition.filter(|_| !repartition)),
                 timestamp,
                 key: record.key.0.as_deref().or(default_key),
                 value: record.value.0.as_deref(),
@@ -132,8 +140,15 @@ fn send_line(
     };
     sent.map_err(|error| match error {
         SendError::Stopped => InputError::Stopped,
+        SendError::NoPartition { .. } if defaults.partition.is_none() => {
+            wrong(format!("{error}, or partition by key with --repartition"))
+        }
         other => wrong(other.to_string()),
     })
+}
+
+fn is_blank(line: &[u8]) -> bool {
+    str::from_utf8(line).is_ok_and(|text| text.trim().is_empty())
 }
 
 /// What is before and behind the first `separator`.
@@ -148,13 +163,26 @@ fn cut<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((&line[..at], &line[at + separator.len()..]))
 }
 
-/// serde_json's words without "at line 1", which would be taken for the input's line.
-fn json_reason(error: &serde_json::Error) -> String {
+/// Why a line is not a JSON record, with advice for the common mistakes.
+fn json_reason(line: &[u8], error: &serde_json::Error) -> String {
+    if str::from_utf8(line).is_err() {
+        return format!("it is not UTF-8; {ENCODING_ADVICE}");
+    }
+    // serde_json's "at line 1" would be taken for the input's line.
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
-    match text.strip_suffix(&place) {
+    let reason = match text.strip_suffix(&place) {
         Some(reason) => format!("{reason} (at its byte {})", error.column()),
         None => text,
+    };
+    if line.trim_ascii_start().starts_with(b"[") {
+        "it is an array; write one object per line, as `jq -c '.[]'` does".to_owned()
+    } else if error.is_eof() {
+        format!("{reason}; write each object on one line, as `jq -c .` does")
+    } else if reason.starts_with("unknown field") {
+        format!("{reason}; to send each whole line as a value, give --format text")
+    } else {
+        reason
     }
 }
 
@@ -180,8 +208,9 @@ mod tests {
 
     #[test]
     fn a_reason_does_not_speak_of_json_s_own_lines() {
-        let error = serde_json::from_str::<ReadRecord<'_>>("{\"key\":}").unwrap_err();
-        let reason = json_reason(&error);
+        let line = b"{\"key\":}";
+        let error = serde_json::from_slice::<ReadRecord<'_>>(line).unwrap_err();
+        let reason = json_reason(line, &error);
         assert!(!reason.contains("line"), "{reason}");
         assert!(reason.contains("byte 8"), "{reason}");
     }
