@@ -1,6 +1,8 @@
 //! `ringmain group`: who reads which topics, how far, and how to set that back.
 
 mod describe;
+mod lag;
+mod list;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -29,21 +31,11 @@ pub struct GroupArgs {
 #[derive(Debug, Subcommand)]
 enum GroupCommand {
     #[command(visible_alias = "ls")]
-    List(ListArgs),
+    List(list::ListArgs),
     Describe(describe::DescribeArgs),
     ResetOffsets(ResetArgs),
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
-}
-
-/// List consumer groups.
-#[derive(Debug, Args)]
-struct ListArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    connect: ConnectArgs,
 }
 
 /// Reset a group's committed offsets. Stop its consumers first.
@@ -97,47 +89,11 @@ struct DeleteArgs {
 
 pub fn run(args: GroupArgs) -> Result<(), Failure> {
     match args.command {
-        GroupCommand::List(args) => list(&args),
+        GroupCommand::List(args) => list::run(&args),
         GroupCommand::Describe(args) => describe::run(&args),
         GroupCommand::ResetOffsets(args) => reset(&args),
         GroupCommand::Delete(args) => delete(&args),
     }
-}
-
-#[derive(Debug, Serialize)]
-struct ListedGroup {
-    name: String,
-    state: Option<String>,
-    #[serde(rename = "type")]
-    kind: Option<String>,
-}
-
-fn list(args: &ListArgs) -> Result<(), Failure> {
-    let groups = args.connect.connect()?.groups()?;
-    let groups: Vec<ListedGroup> = groups
-        .into_iter()
-        .map(|group| ListedGroup {
-            name: group.name,
-            state: group.state,
-            kind: group.kind.map(|kind| kind.to_ascii_lowercase()),
-        })
-        .collect();
-    if args.json {
-        return print_json(&groups);
-    }
-    if groups.is_empty() {
-        return print_line("there are no consumer groups");
-    }
-    let mut listing = Listing::new(&[
-        Column::Text("GROUP"),
-        Column::Text("STATE"),
-        Column::Text("TYPE"),
-    ]);
-    for group in groups {
-        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        listing.row([group.name, or_dash(group.state), or_dash(group.kind)]);
-    }
-    print_lines(&listing.text())
 }
 
 /// A group with its offsets. One that only ever committed has no members, but is there.

@@ -854,6 +854,10 @@ fn a_damaged_partition_keeps_nobody_from_the_others() {
     };
     assert_eq!(described("topic", &topic), [json!(1), Value::Null]);
     assert_eq!(described("group", &group), [json!(1), Value::Null]);
+    let lag = run(&at, &["group", "describe", &group], b"").ok();
+    assert!(lag.text().contains("at least 0 records"), "{}", lag.text());
+    let listed = run(&at, &["group", "list"], b"").ok();
+    assert!(listed.text().ends_with(" 0+\n"), "{}", listed.text());
     let refused = run(&at, &["consume", &topic], b"");
     assert_eq!(refused.code, Some(1));
     for word in ["partition 1 of", "--partition"] {

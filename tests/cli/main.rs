@@ -11,6 +11,7 @@ mod bench_retries;
 mod commands;
 mod data_directory;
 mod escaping;
+mod groups;
 mod produce_input;
 mod runner;
 mod serve;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Serialize;
 
-use super::{find, topics_of};
+use super::find;
+use super::lag::{self, LagReader};
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
 use crate::cli::output::{Column, Listing, counted, print_json, print_lines, printable};
-use crate::cli::when::ranges;
 use crate::client::groups::MemberInfo;
 
 /// Show a group's members, committed offsets and lag.
@@ -17,7 +17,10 @@ use crate::client::groups::MemberInfo;
 #[command(after_help = "\
 Examples:
   ringmain group describe billing
-  ringmain group describe billing --json | jq .lag")]
+  ringmain group describe billing --json | jq .lag
+
+Lists all partitions of the topics that the group reads. In a partition without a committed offset,
+every record counts as lag.")]
 pub(super) struct DescribeArgs {
     /// Consumer group ID
     group: String,
@@ -40,6 +43,10 @@ struct DescribedGroup {
     member_list: Vec<DescribedMember>,
     /// Records that the group has not read, in all.
     lag: i64,
+    /// The part of `lag` in partitions without a committed offset.
+    uncommitted_lag: i64,
+    /// Partitions that `lag` leaves out, because they are offline or deleted.
+    unknown_lag_partitions: usize,
     partitions: Vec<DescribedPartition>,
 }
 
@@ -76,39 +83,21 @@ pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
     for member in &info.members {
         owners.extend(member.partitions.iter().map(|it| (it.clone(), member)));
     }
-    let mut places: Vec<(String, i32)> = offsets.keys().chain(owners.keys()).cloned().collect();
-    places.sort();
-    places.dedup();
-    let mut ends = BTreeMap::new();
-    for topic in topics_of(&places) {
-        // A topic may be gone while its offsets are still there.
-        let Some(found) = cluster.find_topic(&topic)? else {
-            continue;
-        };
-        let indexes: Vec<i32> = found.partitions.iter().map(|it| it.index).collect();
-        let ranges = ranges(&mut cluster, &found, &indexes, false)?;
-        ends.extend(ranges.into_iter().filter_map(|(index, range)| {
-            let (_, end) = range.ok()?;
-            Some(((topic.clone(), index), end))
-        }));
-    }
-    let partitions: Vec<DescribedPartition> = places
-        .into_iter()
-        .map(|place| {
-            let (offset, end) = (offsets.get(&place).copied(), ends.get(&place).copied());
-            let owner = owners.get(&place);
+    let lags = LagReader::default().partitions(&mut cluster, &info.members, &offsets)?;
+    let partitions = lags
+        .iter()
+        .map(|it| {
+            let owner = owners.get(&(it.topic.clone(), it.partition));
             DescribedPartition {
-                offset,
-                end_offset: end,
-                lag: offset
-                    .zip(end)
-                    .map(|(offset, end)| end.saturating_sub(offset).max(0)),
+                topic: it.topic.clone(),
+                partition: it.partition,
+                offset: it.committed,
+                end_offset: it.range.map(|(_, end)| end),
+                lag: it.lag(),
                 client_id: owner.map(|it| it.client_id.clone()),
                 host: owner.map(|it| it.host.clone()),
                 member: owner.map(|it| it.id.clone()),
                 member_epoch: owner.and_then(|it| it.epoch),
-                topic: place.0,
-                partition: place.1,
             }
         })
         .collect();
@@ -116,10 +105,9 @@ pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
         name: args.group.clone(),
         members: info.members.len(),
         member_list: info.members.iter().map(described_member).collect(),
-        lag: partitions
-            .iter()
-            .filter_map(|it| it.lag)
-            .fold(0, i64::saturating_add),
+        lag: lag::total(&lags),
+        uncommitted_lag: lag::total(lags.iter().filter(|it| it.committed.is_none())),
+        unknown_lag_partitions: lag::unknown_count(&lags),
         state: info.state,
         assignor: info.assignor,
         epoch: info.epoch,
@@ -151,14 +139,33 @@ impl DescribedGroup {
         let epoch = self
             .epoch
             .map_or(String::new(), |epoch| format!(", epoch {epoch}"));
+        let at_least = if self.unknown_lag_partitions > 0 {
+            "at least "
+        } else {
+            ""
+        };
         let mut text = printable(&format!(
-            "group `{}`: {}, {}{epoch}{assignor}, {} behind, coordinator {}",
+            "group `{}`: {}, {}{epoch}{assignor}, {at_least}{} behind, coordinator {}",
             self.name,
             self.state.to_lowercase(),
             counted(self.members as u64, "member"),
             counted(self.lag.max(0) as u64, "record"),
             self.coordinator
         ));
+        let uncommitted = self.partitions.iter().filter(|it| it.offset.is_none());
+        if let count @ 1.. = uncommitted.count() {
+            text.push_str(&format!(
+                "\nno committed offset in {}: {} counted as unread",
+                counted(count as u64, "partition"),
+                counted(self.uncommitted_lag as u64, "record")
+            ));
+        }
+        if self.unknown_lag_partitions > 0 {
+            text.push_str(&format!(
+                "\nunknown lag in {}: offline or deleted",
+                counted(self.unknown_lag_partitions as u64, "partition")
+            ));
+        }
         if !self.member_list.is_empty() {
             let mut listing = Listing::new(&[
                 Column::Text("MEMBER"),
