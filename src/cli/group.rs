@@ -1,19 +1,21 @@
 //! `ringmain group`: who reads which topics, how far, and how to set that back.
 
+mod delete_offsets;
 mod describe;
 mod lag;
 mod list;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::json;
 
 use super::Failure;
-use super::options::{ConnectArgs, PartitionList, parse_partitions};
+use super::options::{ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions};
 use super::output::{Column, Listing, confirm, counted, print_json, print_line, print_lines};
-use super::when::{PlaceError, When, offsets_at, parse_when, ranges};
+use super::when::{When, offsets_at, parse_when, ranges};
+use crate::client::Cluster;
 use crate::client::groups::{GroupInfo, GroupOffsets};
 use crate::client::topics::all_of;
-use crate::client::{Cluster, TopicInfo};
 
 /// List, describe, reset and delete consumer groups.
 #[derive(Debug, Args)]
@@ -22,6 +24,7 @@ Examples:
   ringmain group list
   ringmain group describe billing
   ringmain group reset-offsets billing --topic orders --to -1h
+  ringmain group delete-offsets billing --topic orders
   ringmain group delete billing")]
 pub struct GroupArgs {
     #[command(subcommand)]
@@ -34,6 +37,7 @@ enum GroupCommand {
     List(list::ListArgs),
     Describe(describe::DescribeArgs),
     ResetOffsets(ResetArgs),
+    DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
 }
@@ -83,6 +87,9 @@ struct DeleteArgs {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -92,6 +99,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         GroupCommand::List(args) => list::run(&args),
         GroupCommand::Describe(args) => describe::run(&args),
         GroupCommand::ResetOffsets(args) => reset(&args),
+        GroupCommand::DeleteOffsets(args) => delete_offsets::run(&args),
         GroupCommand::Delete(args) => delete(&args),
     }
 }
@@ -141,18 +149,14 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let mut resets = Vec::new();
     for name in &topics {
         let topic = cluster.topic(name)?;
-        let partitions = chosen(args, &topic)?;
+        let partitions = select_partitions(&topic, args.partition.as_ref())?;
         let ranges = all_of(ranges(&mut cluster, &topic, &partitions, false)?);
         let ranges = ranges.map_err(|error| {
             Failure::run(format!(
                 "{error}; to reset the others, name them with --partition"
             ))
         })?;
-        let new = offsets_at(&mut cluster, &topic, &ranges, args.to);
-        let new = new.map_err(|error| match error {
-            PlaceError::Client(error) => Failure::from(error),
-            outside @ PlaceError::Outside { .. } => Failure::run(outside),
-        })?;
+        let new = offsets_at(&mut cluster, &topic, &ranges, args.to)?;
         resets.extend(new.into_iter().map(|(partition, new_offset)| Reset {
             topic: name.clone(),
             partition,
@@ -194,21 +198,6 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     }
 }
 
-fn chosen(args: &ResetArgs, topic: &TopicInfo) -> Result<Vec<i32>, Failure> {
-    let there: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
-    let Some(PartitionList(wanted)) = &args.partition else {
-        return Ok(there);
-    };
-    match wanted.iter().find(|it| !there.contains(it)) {
-        None => Ok(wanted.clone()),
-        Some(missing) => Err(Failure::run(format!(
-            "`{}` has no partition {missing}, it has 0 to {}",
-            topic.name,
-            there.len().saturating_sub(1)
-        ))),
-    }
-}
-
 fn resets_text(resets: &[Reset]) -> String {
     let mut listing = Listing::new(&[
         Column::Text("TOPIC"),
@@ -229,18 +218,31 @@ fn resets_text(resets: &[Reset]) -> String {
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
-    for group in &args.groups {
+    let groups = distinct(&args.groups);
+    for group in &groups {
         find(&mut cluster, group)?;
     }
-    let groups = args.groups.join("` and `");
-    if !args.yes && !confirm(|| format!("Delete group `{groups}` with its offsets?"))? {
+    let question = || {
+        format!(
+            "Delete group `{}` with its offsets?",
+            groups.join("` and `")
+        )
+    };
+    if !args.yes && !confirm(question)? {
         return Err(Failure::run("nothing was deleted"));
     }
     // All are deleted, whether or not somebody still reads.
-    let mut printed = Ok(());
-    for group in &args.groups {
+    let (mut printed, mut deleted) = (Ok(()), Vec::new());
+    let result: Result<(), Failure> = groups.into_iter().try_for_each(|group| {
         cluster.ask_coordinator(group, |coordinator| coordinator.delete_group(group))?;
-        printed = printed.and(print_line(&format!("deleted group `{group}`")));
+        deleted.push(group);
+        if !args.json && printed.is_ok() {
+            printed = print_line(&format!("deleted group `{group}`"));
+        }
+        Ok(())
+    });
+    if args.json {
+        printed = print_json(&json!({ "deleted": deleted }));
     }
-    printed
+    result.and(printed)
 }

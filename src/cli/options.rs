@@ -1,5 +1,6 @@
 //! Options that several commands have.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use clap::{Args, ValueEnum};
 
 use super::Failure;
 use crate::client::connection::host_of;
-use crate::client::{Cluster, ConnectOptions};
+use crate::client::{Cluster, ConnectOptions, TopicInfo};
 use crate::protocol::batch::Compression;
 
 /// Which cluster, and how patiently.
@@ -128,6 +129,35 @@ pub fn parse_partitions(text: &str) -> Result<PartitionList, String> {
     partitions.sort_unstable();
     partitions.dedup();
     Ok(PartitionList(partitions))
+}
+
+/// The partitions that `--partition` names, or all of them.
+pub fn select_partitions(
+    topic: &TopicInfo,
+    list: Option<&PartitionList>,
+) -> Result<Vec<i32>, Failure> {
+    let all: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    let Some(PartitionList(wanted)) = list else {
+        return Ok(all);
+    };
+    match wanted.iter().find(|it| !all.contains(it)) {
+        None => Ok(wanted.clone()),
+        Some(missing) => Err(Failure::run(format!(
+            "`{}` has no partition {missing}, it has 0 to {}",
+            topic.name,
+            all.len().saturating_sub(1)
+        ))),
+    }
+}
+
+/// The names in their order, without repetitions.
+pub fn distinct(names: &[String]) -> Vec<&str> {
+    let mut seen = BTreeSet::new();
+    names
+        .iter()
+        .map(String::as_str)
+        .filter(|it| seen.insert(*it))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! `ringmain topic`: make, look at, change and delete topics.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::Failure;
-use super::options::{ConnectArgs, parse_pair};
+use super::options::{ConnectArgs, distinct, parse_pair};
 use super::output::{
     Column, Listing, confirm, counted, print_json, print_line, print_lines, printable,
 };
@@ -17,6 +19,7 @@ use crate::client::configs::{ConfigChange, ConfigEntry};
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, PartitionInfo, TopicInfo};
 
+mod delete_records;
 mod replication_factor;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -29,6 +32,7 @@ Examples:
   ringmain topic list
   ringmain topic describe orders
   ringmain topic alter orders --config cleanup.policy=compact --unset retention.ms
+  ringmain topic delete-records orders --before -7d
   ringmain topic delete orders")]
 pub struct TopicArgs {
     #[command(subcommand)]
@@ -44,6 +48,7 @@ enum TopicCommand {
     Alter(AlterArgs),
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
+    DeleteRecords(delete_records::DeleteRecordsArgs),
 }
 
 /// Create a topic.
@@ -168,6 +173,9 @@ struct DeleteArgs {
     /// Ignore topics that do not exist
     #[arg(long)]
     if_exists: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -179,6 +187,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         TopicCommand::Describe(args) => describe(&args),
         TopicCommand::Alter(args) => alter(&args),
         TopicCommand::Delete(args) => delete(&args),
+        TopicCommand::DeleteRecords(args) => delete_records::run(&args),
     }
 }
 
@@ -427,9 +436,9 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
             &args.moves,
         );
     }
-    if args.moves.dry_run || args.moves.json || args.moves.throttle.is_some() {
+    if args.moves.dry_run || args.moves.throttle.is_some() {
         return Err(Failure::usage(
-            "--dry-run, --throttle and --json need --replication-factor",
+            "--dry-run and --throttle need --replication-factor",
         ));
     }
     let set = args.config.iter().cloned();
@@ -442,7 +451,8 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
         ));
     }
     let mut cluster = args.connect.connect()?;
-    let name = &cluster.topic(&args.topic)?.name;
+    let topic = cluster.topic(&args.topic)?;
+    let name = &topic.name;
     let mut done = Vec::new();
     if !changes.is_empty() {
         let controller = cluster.controller()?;
@@ -463,37 +473,52 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
         cluster.await_metadata(name, |partitions| partitions >= count as usize);
         done.push(format!("made it {}", counted(count as u64, "partition")));
     }
+    if args.moves.json {
+        return print_json(&json!({
+            "name": name,
+            "partition_count": args.partitions.map_or(topic.partitions.len(), |it| it as usize),
+            "set": args.config.iter().cloned().collect::<BTreeMap<_, _>>(),
+            "unset": args.unset,
+        }));
+    }
     print_line(&format!("topic `{name}`: {}", done.join(", ")))
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
-    let mut topics = Vec::new();
-    for name in &args.topics {
+    let (mut topics, mut missing) = (Vec::new(), Vec::new());
+    for name in distinct(&args.topics) {
         match cluster.find_topic(name)? {
             Some(topic) => topics.push(topic),
-            None if args.if_exists => {}
+            None if args.if_exists => missing.push(name),
             // The same error, with the name that was probably meant.
             None => topics.push(cluster.topic(name)?),
         }
     }
-    if topics.is_empty() {
+    if topics.is_empty() && !args.json {
         return print_line("nothing to delete");
     }
-    if !args.yes && !confirm(|| question(&mut cluster, &topics))? {
+    if !topics.is_empty() && !args.yes && !confirm(|| question(&mut cluster, &topics))? {
         return Err(Failure::run("nothing was deleted"));
     }
     // All are deleted, whether or not somebody still reads.
-    let mut printed = Ok(());
-    for topic in &topics {
+    let (mut printed, mut deleted) = (Ok(()), Vec::new());
+    let result: Result<(), Failure> = topics.iter().try_for_each(|topic| {
         let timeout_ms = args.connect.timeout_ms();
         cluster
             .controller()?
             .delete_topic(&topic.name, timeout_ms)?;
         cluster.await_metadata(&topic.name, |partitions| partitions == 0);
-        printed = printed.and(print_line(&format!("deleted topic `{}`", topic.name)));
+        deleted.push(&topic.name);
+        if !args.json && printed.is_ok() {
+            printed = print_line(&format!("deleted topic `{}`", topic.name));
+        }
+        Ok(())
+    });
+    if args.json {
+        printed = print_json(&json!({ "deleted": deleted, "missing": missing }));
     }
-    printed
+    result.and(printed)
 }
 
 /// Says what would be lost, as far as the cluster tells.

@@ -6,6 +6,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ZonedDateTime};
 
+use super::Failure;
 use crate::base::TimestampMs;
 use crate::client::topics::{EARLIEST, LATEST, PerPartition, all_of};
 use crate::client::{ClientError, Cluster, TopicInfo};
@@ -137,6 +138,7 @@ pub fn offsets_at(
             When::Offset(offset) if (first..=end).contains(&offset) => offset,
             When::Offset(offset) => {
                 return Err(PlaceError::Outside {
+                    topic: topic.name.clone(),
                     offset,
                     partition,
                     first,
@@ -159,18 +161,28 @@ pub enum PlaceError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error(
-        "offset {offset} is outside of partition {partition}, {}; choose another, or other partitions with --partition",
+        "offset {offset} is outside of partition {partition} of `{topic}`, {}; choose another, or other partitions with --partition",
         match .end == .first {
             true => format!("which is empty and goes on at {end}"),
             false => format!("which has {first} to {}", .end.saturating_sub(1)),
         }
     )]
     Outside {
+        topic: String,
         offset: i64,
         partition: i32,
         first: i64,
         end: i64,
     },
+}
+
+impl From<PlaceError> for Failure {
+    fn from(error: PlaceError) -> Self {
+        match error {
+            PlaceError::Client(error) => error.into(),
+            PlaceError::Outside { .. } => Self::run(error),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -436,7 +436,7 @@ impl Cluster {
 }
 
 /// Whether the broker no longer leads a partition, or does not serve it yet.
-fn is_leader_change(code: i16) -> bool {
+pub(super) fn is_leader_change(code: i16) -> bool {
     use kafka_protocol::ResponseError::{
         self, LeaderNotAvailable, NotLeaderOrFollower, OffsetNotAvailable, UnknownTopicOrPartition,
     };

@@ -210,6 +210,10 @@ fn explain(code: i16) -> (&'static str, &'static str) {
             "there is no such group",
             "`ringmain group list` shows what there is",
         ),
+        86 => (
+            "a member of the group is subscribed to the topic",
+            "stop its consumers first",
+        ),
         _ => ("the broker refused it; its log may say more", ""),
     }
 }

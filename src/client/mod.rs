@@ -17,6 +17,7 @@ pub mod cluster;
 pub mod configs;
 pub mod connection;
 pub mod consumer;
+mod deletions;
 pub mod error;
 pub mod fetched;
 pub mod groups;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::runner::run;
 use crate::support::calls::create_topic;
-use crate::support::groups::{commit, find_coordinator};
+use crate::support::groups::{Consumer, commit, committed, find_coordinator};
 use crate::support::{Broker, unique_topic};
 
 #[test]
@@ -47,4 +47,77 @@ fn lag_includes_partitions_without_a_committed_offset() {
     let listed = run(&at, &["group", "list"], b"").ok();
     let row = listed.text().lines().find(|it| it.starts_with(&group));
     assert!(row.unwrap().ends_with(" 7"), "{}", listed.text());
+}
+
+#[test]
+fn offsets_are_deleted_unless_a_member_is_subscribed() {
+    let broker = Broker::start();
+    let (at, mut wire) = (broker.bootstrap(), broker.wire());
+    let [idle, active, group, other] = ["idle", "active", "group", "other"].map(unique_topic);
+    find_coordinator(&mut wire, &group);
+    for topic in [&idle, &active] {
+        create_topic(&mut wire, topic, 2);
+        for partition in [0, 1] {
+            assert_eq!(
+                commit(&mut wire, &group, (-1, ""), topic, (partition, 5)),
+                0
+            );
+        }
+    }
+    let join = Consumer::new("member", &group).full_heartbeat(&active);
+    assert_eq!(wire.call(1, &join).error_code, 0);
+    let delete = |options: &[&str]| {
+        run(
+            &at,
+            &[&["group", "delete-offsets", &group], options].concat(),
+            b"",
+        )
+    };
+    let mut offsets = |topic: &str| [0, 1].map(|it| committed(&mut wire, &group, topic, it).1);
+
+    delete(&["--topic", &idle, "--dry-run"]).ok();
+    assert_eq!(offsets(&idle), [5, 5]);
+    let deleted = delete(&["--topic", &idle, "-p", "1", "--json"]).ok().json();
+    assert_eq!(
+        deleted,
+        json!([{"topic": idle, "partition": 1, "old_offset": 5, "deleted": true}])
+    );
+    assert_eq!(offsets(&idle), [5, -1]);
+
+    let partly = delete(&["--topic", &idle, "--topic", &active, "--json"]);
+    assert_eq!(partly.code, Some(1));
+    assert!(
+        partly.stderr.contains("stop its consumers"),
+        "{}",
+        partly.stderr
+    );
+    assert_eq!(
+        [0, 1, 2].map(|it| partly.json()[it]["deleted"].clone()),
+        [true, false, false]
+    );
+    assert_eq!((offsets(&idle), offsets(&active)), ([-1, -1], [5, 5]));
+    let again = delete(&["--topic", &idle]);
+    assert_eq!(again.code, Some(1));
+    assert!(
+        again.stderr.contains("no committed offsets"),
+        "{}",
+        again.stderr
+    );
+
+    find_coordinator(&mut wire, &other);
+    assert_eq!(commit(&mut wire, &other, (-1, ""), &idle, (0, 1)), 0);
+    let partly = run(
+        &at,
+        &["group", "delete", &other, &other, &group, "--json"],
+        b"",
+    );
+    assert_eq!(
+        (partly.code, partly.json()),
+        (Some(1), json!({"deleted": [other]}))
+    );
+    assert!(
+        partly.stderr.contains("NON_EMPTY_GROUP"),
+        "{}",
+        partly.stderr
+    );
 }

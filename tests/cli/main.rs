@@ -15,3 +15,4 @@ mod groups;
 mod produce_input;
 mod runner;
 mod serve;
+mod topics;

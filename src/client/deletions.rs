@@ -1,0 +1,151 @@
+//! DeleteRecords and OffsetDelete. Both succeed or fail per partition.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError::PolicyViolation;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest, GroupId, OffsetDeleteRequest};
+use kafka_protocol::protocol::StrBytes;
+
+use super::cluster::{Cluster, by_leader, is_leader_change};
+use super::connection::Client;
+use super::error::ClientError;
+use super::metadata::TopicInfo;
+use super::topics::{PerPartition, topic_name};
+use crate::protocol::wire::{Reader, WireError};
+
+impl Cluster {
+    /// Deletes the records below an offset in each partition, and adds each new start offset to
+    /// `starts`. After an error, `starts` has the partitions that succeeded.
+    pub(crate) fn delete_records(
+        &mut self,
+        topic: &TopicInfo,
+        before: &BTreeMap<i32, i64>,
+        timeout_ms: i32,
+        starts: &mut BTreeMap<i32, i64>,
+    ) -> Result<(), ClientError> {
+        self.ask_leaders(topic, |cluster, topic| {
+            let pending = before.keys().filter(|it| !starts.contains_key(it));
+            let pending: Vec<i32> = pending.copied().collect();
+            let mut failures = Vec::new();
+            for (leader, led) in by_leader(topic, &pending) {
+                let offsets = led.iter().map(|it| (*it, before[it]));
+                let client = cluster.broker(&leader)?;
+                for (partition, start, code) in
+                    client.delete_records(&topic.name, offsets, timeout_ms)?
+                {
+                    match code {
+                        0 => drop(starts.insert(partition, start)),
+                        _ => failures.push((partition, code)),
+                    }
+                }
+            }
+            // A leader change comes first, because only that is retried.
+            if let Some((partition, code)) =
+                failures.iter().min_by_key(|it| !is_leader_change(it.1))
+            {
+                let what = format!(
+                    "cannot delete records of partition {partition} of `{}`",
+                    topic.name
+                );
+                let reason = (*code == PolicyViolation.code())
+                    .then_some("the topic's cleanup.policy must include `delete`");
+                return Err(ClientError::refused(what, *code, reason));
+            }
+            match before.keys().find(|it| !starts.contains_key(it)) {
+                Some(partition) => Err(ClientError::NoLeader {
+                    topic: topic.name.clone(),
+                    partition: *partition,
+                }),
+                None => Ok(()),
+            }
+        })
+    }
+}
+
+impl Client {
+    /// Returns partition, new start offset and error code. Ask the leader of the partitions.
+    fn delete_records(
+        &mut self,
+        topic: &str,
+        before: impl Iterator<Item = (i32, i64)>,
+        timeout_ms: i32,
+    ) -> Result<Vec<(i32, i64, i16)>, ClientError> {
+        let partitions = before.map(|(partition, offset)| {
+            DeleteRecordsPartition::default()
+                .with_partition_index(partition)
+                .with_offset(offset)
+        });
+        let topic = DeleteRecordsTopic::default()
+            .with_name(topic_name(topic))
+            .with_partitions(partitions.collect());
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(timeout_ms);
+        self.call_and_read(ApiKey::DeleteRecords, 1, &request, |reader| {
+            let mut rows = Vec::new();
+            for _ in 0..reader.read_count(false, 6)? {
+                reader.read_string(false)?;
+                for _ in 0..reader.read_count(false, 14)? {
+                    rows.push((reader.read_i32()?, reader.read_i64()?, reader.read_i16()?));
+                }
+            }
+            Ok(rows)
+        })
+    }
+
+    /// Deletes a group's committed offsets in one topic. Ask its coordinator.
+    pub(crate) fn delete_offsets(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partitions: &[i32],
+    ) -> Result<PerPartition<()>, ClientError> {
+        let version = self.version(ApiKey::OffsetDelete, 0, 0)?;
+        let partitions = partitions
+            .iter()
+            .map(|it| OffsetDeleteRequestPartition::default().with_partition_index(*it));
+        let request = OffsetDeleteRequest::default()
+            .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
+            .with_topics(vec![
+                OffsetDeleteRequestTopic::default()
+                    .with_name(topic_name(topic))
+                    .with_partitions(partitions.collect()),
+            ]);
+        let body = self.call(ApiKey::OffsetDelete, version, &request)?;
+        let (code, rows) = read_offset_delete(&body)
+            .map_err(|source| self.unreadable(ApiKey::OffsetDelete, source))?;
+        let check = |code| match code {
+            0 => Ok(()),
+            _ => {
+                let what = format!("cannot delete offsets of group `{group}` in `{topic}`");
+                Err(ClientError::refused(what, code, None))
+            }
+        };
+        check(code)?;
+        Ok(rows
+            .into_iter()
+            .map(|(partition, code)| (partition, check(code)))
+            .collect())
+    }
+}
+
+/// OffsetDelete 0: the group's error code, and each partition with its own.
+fn read_offset_delete(body: &[u8]) -> Result<(i16, Vec<(i32, i16)>), WireError> {
+    let mut reader = Reader::of_response(body);
+    let code = reader.read_i16()?;
+    reader.read_i32()?; // throttle time
+    let mut rows = Vec::new();
+    for _ in 0..reader.read_count(false, 6)? {
+        reader.read_string(false)?;
+        for _ in 0..reader.read_count(false, 6)? {
+            rows.push((reader.read_i32()?, reader.read_i16()?));
+        }
+    }
+    Ok((code, rows))
+}
