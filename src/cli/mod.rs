@@ -1,7 +1,7 @@
 //! The command line: one file a command.
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
-//! [`cluster`], [`log`], [`bench`], [`tune`]), then what they share: [`options`], [`output`] (tables, JSON,
+//! [`config`], [`cluster`], [`log`], [`bench`], [`tune`]), then what they share: [`options`], [`output`] (tables, JSON,
 //! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
 //! JSON lines), [`units`], [`reassign`] (moving replicas).
 
@@ -16,6 +16,7 @@ pub mod topic;
 pub mod tune;
 pub mod txn;
 
+mod config;
 mod interrupt;
 mod options;
 mod output;
@@ -61,6 +62,7 @@ enum Command {
     Consume(consume::ConsumeArgs),
     Group(group::GroupArgs),
     Txn(txn::TxnArgs),
+    Config(config::ConfigArgs),
     Cluster(cluster::ClusterArgs),
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
@@ -117,6 +119,7 @@ pub fn main() -> ExitCode {
             Command::Consume(args) => consume::run(args),
             Command::Group(args) => group::run(args),
             Command::Txn(args) => txn::run(args),
+            Command::Config(args) => config::run(args),
             Command::Cluster(args) => cluster::run(args),
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),

@@ -11,10 +11,10 @@ use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::topics::{PartitionSizes, PerPartition};
 
 /// How long to wait between two looks at metadata that is about to change.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// How long a command waits for one broker to learn of its change.
-const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(super) const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The furthest that a wrong name may be from an existing one to be taken for it (Jaro-Winkler).
 const LIKENESS_MIN: f64 = 0.8;
 

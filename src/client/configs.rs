@@ -60,6 +60,42 @@ pub struct ConfigEntry {
     pub is_own: bool,
 }
 
+/// A setting with all that DescribeConfigs says about it. Ordered by name.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DescribedConfig {
+    pub name: String,
+    /// None if it is unset or sensitive.
+    pub value: Option<String>,
+    pub source: ConfigSource,
+    pub is_read_only: bool,
+    pub is_sensitive: bool,
+}
+
+/// Where a value comes from, highest precedence first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ConfigSource {
+    Topic,
+    Broker,
+    ClusterDefault,
+    /// The broker's configuration file or command line.
+    Static,
+    Default,
+    Unknown,
+}
+
+impl ConfigSource {
+    fn from_code(code: i8) -> Self {
+        match code {
+            1 => Self::Topic,
+            2 => Self::Broker,
+            3 => Self::ClusterDefault,
+            4 => Self::Static,
+            5 => Self::Default,
+            _ => Self::Unknown,
+        }
+    }
+}
+
 /// What shall become of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
@@ -83,6 +119,20 @@ impl Client {
         owner: Resource<'_>,
         names: Option<&[&str]>,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
+        let configs = self.describe_configs(owner, names)?.into_iter();
+        let entries = configs.map(|config| ConfigEntry {
+            name: config.name,
+            value: config.value,
+            is_own: config.source == ConfigSource::Topic,
+        });
+        Ok(entries.collect())
+    }
+
+    pub(super) fn describe_configs(
+        &mut self,
+        owner: Resource<'_>,
+        names: Option<&[&str]>,
+    ) -> Result<Vec<DescribedConfig>, ClientError> {
         let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
         let names = names.map(|names| {
             let names = names.iter().map(|name| text(name));
@@ -158,9 +208,10 @@ fn text(text: &str) -> StrBytes {
 type Refusal = (i16, Option<String>);
 
 /// DescribeConfigs 1 to 4, of one resource.
-fn read_configs(body: &[u8], version: i16) -> Result<Result<Vec<ConfigEntry>, Refusal>, WireError> {
-    /// The source of a setting that was made for the topic itself.
-    const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+fn read_configs(
+    body: &[u8],
+    version: i16,
+) -> Result<Result<Vec<DescribedConfig>, Refusal>, WireError> {
     let flexible = version >= 4;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
@@ -176,9 +227,9 @@ fn read_configs(body: &[u8], version: i16) -> Result<Result<Vec<ConfigEntry>, Re
         for _ in 0..reader.read_count(flexible, 6)? {
             let name = reader.read_string(flexible)?.to_owned();
             let value = reader.read_nullable_string(flexible)?.map(str::to_owned);
-            reader.read_bool()?; // read only
-            let source = reader.read_i8()?;
-            reader.read_bool()?; // sensitive
+            let is_read_only = reader.read_bool()?;
+            let source = ConfigSource::from_code(reader.read_i8()?);
+            let is_sensitive = reader.read_bool()?;
             for _ in 0..reader.read_count(flexible, 4)? {
                 // A synonym: name, value, source.
                 reader.read_string(flexible)?;
@@ -191,10 +242,12 @@ fn read_configs(body: &[u8], version: i16) -> Result<Result<Vec<ConfigEntry>, Re
                 reader.read_nullable_string(flexible)?; // documentation
             }
             reader.skip_tagged_fields(flexible)?;
-            entries.push(ConfigEntry {
+            entries.push(DescribedConfig {
                 name,
                 value,
-                is_own: source == DYNAMIC_TOPIC_CONFIG,
+                source,
+                is_read_only,
+                is_sensitive,
             });
         }
         reader.skip_tagged_fields(flexible)?;
@@ -252,9 +305,12 @@ mod tests {
             let entries = read_configs(&body, version).unwrap().unwrap();
             let seen: Vec<_> = entries
                 .iter()
-                .map(|entry| (entry.name.as_str(), entry.value.as_deref(), entry.is_own))
+                .map(|entry| (entry.name.as_str(), entry.value.as_deref(), entry.source))
                 .collect();
-            let wanted = [("a", Some("x"), true), ("b", None, false)];
+            let wanted = [
+                ("a", Some("x"), ConfigSource::Topic),
+                ("b", None, ConfigSource::Default),
+            ];
             assert_eq!(seen, wanted, "version {version}");
         }
     }

@@ -12,6 +12,7 @@
 //!
 //! Deliberately absent: an asynchronous runtime, and transactions of our own.
 
+pub(crate) mod broker_configs;
 mod brokers;
 pub mod cluster;
 pub mod configs;

@@ -8,6 +8,7 @@ mod confine;
 
 mod bench;
 mod bench_retries;
+mod broker_configs;
 mod commands;
 mod data_directory;
 mod escaping;

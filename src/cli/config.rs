@@ -1,0 +1,183 @@
+//! `ringmain config`: the settings of running brokers.
+
+mod get;
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::Failure;
+use super::options::{ConnectArgs, distinct, parse_pair};
+use super::output::{print_json, print_line, tell};
+use super::topic::joined;
+use crate::client::broker_configs::Scope;
+use crate::client::configs::{ConfigChange, ConfigSource};
+use crate::client::{BrokerInfo, Cluster};
+
+/// Show and change the settings of running brokers.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain config get                              # all settings that are not at their default
+  ringmain config get log.retention.ms
+  ringmain config set log.retention.ms=86400000    # the default for all brokers
+  ringmain config set max.connections=5000 --broker 2
+  ringmain config unset log.retention.ms
+
+A broker's own value overrides the cluster default, which overrides its configuration file. For
+topic settings, see `ringmain topic alter`.")]
+pub(super) struct ConfigArgs {
+    #[command(subcommand)]
+    command: ConfigCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ConfigCommand {
+    Get(get::GetArgs),
+    Set(SetArgs),
+    Unset(UnsetArgs),
+}
+
+/// Change dynamic settings of one broker, or the default for all brokers.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain config set log.retention.ms=86400000 message.max.bytes=4194304
+  ringmain config set max.connections=5000 --broker 2
+
+The changes apply together, without a restart, and are stored in the cluster's metadata.")]
+struct SetArgs {
+    /// Settings to change
+    #[arg(required = true, value_name = "NAME=VALUE", value_parser = parse_pair)]
+    settings: Vec<(String, String)>,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+/// Remove dynamic settings of one broker, or the default for all brokers.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain config unset log.retention.ms
+  ringmain config unset max.connections --broker 2")]
+struct UnsetArgs {
+    /// Settings to remove
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Debug, Args)]
+struct TargetArgs {
+    /// Change only this broker [default: the cluster default]
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub(super) fn run(args: ConfigArgs) -> Result<(), Failure> {
+    match args.command {
+        ConfigCommand::Get(args) => get::run(&args),
+        ConfigCommand::Set(args) => alter(&args.target, &args.settings, &[]),
+        ConfigCommand::Unset(args) => alter(&args.target, &[], &distinct(&args.names)),
+    }
+}
+
+/// The live brokers, or the one with this id.
+fn select_brokers(cluster: &mut Cluster, id: Option<i32>) -> Result<Vec<BrokerInfo>, Failure> {
+    let mut brokers = cluster.live_brokers()?;
+    if let Some(id) = id {
+        let live: Vec<i32> = brokers.iter().map(|it| it.id).collect();
+        if !live.contains(&id) {
+            return Err(Failure::run(format!(
+                "broker {id} is unknown or not running; the live brokers are {}",
+                joined(&live)
+            )));
+        }
+        brokers.retain(|it| it.id == id);
+    }
+    Ok(brokers)
+}
+
+fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<(), Failure> {
+    let mut cluster = args.connect.connect()?;
+    let brokers = select_brokers(&mut cluster, args.broker)?;
+    let own = brokers.iter().find(|it| Some(it.id) == args.broker);
+    let scope = own.map_or(Scope::ClusterDefault, Scope::Broker);
+    let target = match args.broker {
+        Some(id) => format!("for broker {id}"),
+        None => "as cluster default".to_owned(),
+    };
+    // Brokers accept the removal of any name, so a typo would look like a success.
+    let stored = cluster.broker_configs(scope)?;
+    let is_stored = |name: &str| {
+        stored
+            .iter()
+            .any(|it| it.name == name && it.source == scope.source())
+    };
+    let (removed, absent): (Vec<&str>, Vec<&str>) = unset.iter().partition(|it| is_stored(it));
+
+    let changes: Vec<ConfigChange> = set
+        .iter()
+        .map(|(name, value)| ConfigChange::Set(name.clone(), value.clone()))
+        .chain(
+            unset
+                .iter()
+                .map(|name| ConfigChange::Unset((*name).to_owned())),
+        )
+        .collect();
+    cluster.alter_broker_configs(scope, &changes)?;
+    cluster.await_broker_configs(scope, &brokers, &changes);
+
+    for name in absent {
+        tell(&format!(
+            "`{name}` was not set {target}; `ringmain config get` shows where each value comes from"
+        ));
+    }
+    let names: Vec<&str> = set.iter().map(|(name, _)| name.as_str()).collect();
+    if args.broker.is_none() && !names.is_empty() {
+        warn_of_overrides(&mut cluster, &brokers, &names);
+    }
+    if args.json {
+        let set: BTreeMap<_, _> = set.iter().cloned().collect();
+        return print_json(&json!({ "broker": args.broker, "set": set, "unset": removed }));
+    }
+    print_line(&match (names.is_empty(), removed.is_empty()) {
+        (false, _) => format!("set `{}` {target}", names.join("`, `")),
+        (true, false) => format!("unset `{}` {target}", removed.join("`, `")),
+        (true, true) => "nothing to unset".to_owned(),
+    })
+}
+
+/// Names the brokers on which a new cluster default has no effect.
+fn warn_of_overrides(cluster: &mut Cluster, brokers: &[BrokerInfo], names: &[&str]) {
+    for broker in brokers {
+        let id = broker.id;
+        let configs = match cluster.broker_configs(Scope::Broker(broker)) {
+            Ok(configs) => configs,
+            // The change itself has succeeded.
+            Err(error) => {
+                return tell(&format!(
+                    "cannot check broker {id} for its own values: {error}"
+                ));
+            }
+        };
+        let own = configs
+            .iter()
+            .filter(|it| it.source == ConfigSource::Broker);
+        for name in own
+            .map(|it| it.name.as_str())
+            .filter(|it| names.contains(it))
+        {
+            tell(&format!(
+                "broker {id} keeps its own value; remove it with `ringmain config unset {name} --broker {id}`"
+            ));
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! `ringmain config get`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde::Serialize;
+
+use super::select_brokers;
+use crate::cli::Failure;
+use crate::cli::options::ConnectArgs;
+use crate::cli::output::{Column, Listing, print_json, print_line, print_lines};
+use crate::cli::topic::joined;
+use crate::client::broker_configs::Scope;
+use crate::client::configs::{ConfigSource, DescribedConfig};
+
+/// How similar a known name must be to be suggested for an unknown one (Jaro-Winkler).
+const SIMILARITY_MIN: f64 = 0.9;
+
+/// Show the brokers' settings and where each value comes from.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain config get                              # all settings that are not at their default
+  ringmain config get --all --broker 2
+  ringmain config get --cluster-default
+  ringmain config get message.max.bytes --json | jq -r '.[0].value'
+
+Brokers with the same value share a row. SOURCE is broker or cluster-default for a dynamic value,
+static for the configuration file and command line, or default. DYNAMIC says whether
+`ringmain config set` can change the setting.")]
+pub(super) struct GetArgs {
+    /// Settings to show [default: those that are not at their default]
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Show all settings, including defaults
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
+    /// Only this broker [default: all live brokers]
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
+    /// Show the stored cluster defaults instead of the values in effect
+    #[arg(long, conflicts_with = "broker")]
+    cluster_default: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct Row<'a> {
+    name: &'a str,
+    /// None if it is unset or sensitive.
+    value: Option<&'a str>,
+    source: &'static str,
+    is_dynamic: bool,
+    is_sensitive: bool,
+    /// Empty with `--cluster-default`.
+    brokers: &'a [i32],
+}
+
+/// Each distinct setting and value, with the brokers that have it.
+type Settings = BTreeMap<DescribedConfig, Vec<i32>>;
+
+pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
+    let settings = describe(args)?;
+    let is_known = |name: &&String| settings.keys().any(|it| it.name == **name);
+    if let Some(name) = args.names.iter().find(|it| !is_known(it)) {
+        return Err(Failure::run(not_found(args, name, &settings)));
+    }
+    let rows: Vec<Row<'_>> = settings
+        .iter()
+        .filter(|(config, _)| match args.names.is_empty() {
+            true => args.all || config.source != ConfigSource::Default,
+            false => args.names.contains(&config.name),
+        })
+        .map(|(config, brokers)| Row {
+            name: &config.name,
+            value: config.value.as_deref(),
+            source: source_name(config.source),
+            is_dynamic: !config.is_read_only,
+            is_sensitive: config.is_sensitive,
+            brokers,
+        })
+        .collect();
+    if args.json {
+        return print_json(&rows);
+    }
+    if rows.is_empty() {
+        return print_line(match args.cluster_default {
+            true => "no cluster default is set",
+            false => "all settings have their defaults; --all shows them",
+        });
+    }
+    // The value is last because it can be long.
+    let mut listing =
+        Listing::new(&["NAME", "BROKERS", "SOURCE", "DYNAMIC", "VALUE"].map(Column::Text));
+    for row in rows {
+        let dynamic = if row.is_dynamic { "yes" } else { "no" };
+        let absent = if row.is_sensitive { "(hidden)" } else { "-" };
+        listing.row([
+            row.name,
+            &joined(row.brokers),
+            row.source,
+            dynamic,
+            row.value.unwrap_or(absent),
+        ]);
+    }
+    print_lines(&listing.text())
+}
+
+fn describe(args: &GetArgs) -> Result<Settings, Failure> {
+    let mut cluster = args.connect.connect()?;
+    if args.cluster_default {
+        let configs = cluster.broker_configs(Scope::ClusterDefault)?;
+        return Ok(configs.into_iter().map(|it| (it, Vec::new())).collect());
+    }
+    let mut settings = Settings::new();
+    for broker in select_brokers(&mut cluster, args.broker)? {
+        for config in cluster.broker_configs(Scope::Broker(&broker))? {
+            settings.entry(config).or_default().push(broker.id);
+        }
+    }
+    Ok(settings)
+}
+
+fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {
+    if args.cluster_default {
+        return format!(
+            "`{name}` has no cluster default; `ringmain config get {name}` shows the value in effect"
+        );
+    }
+    let nearest = settings
+        .keys()
+        .map(|it| (strsim::jaro_winkler(&it.name, name), &it.name))
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
+        .max_by(|a, b| a.0.total_cmp(&b.0));
+    match nearest {
+        Some((_, nearest)) => {
+            format!("there is no broker setting `{name}`; did you mean `{nearest}`?")
+        }
+        None => {
+            format!("there is no broker setting `{name}`; `ringmain config get --all` lists them")
+        }
+    }
+}
+
+fn source_name(source: ConfigSource) -> &'static str {
+    match source {
+        ConfigSource::Topic => "topic",
+        ConfigSource::Broker => "broker",
+        ConfigSource::ClusterDefault => "cluster-default",
+        ConfigSource::Static => "static",
+        ConfigSource::Default => "default",
+        ConfigSource::Unknown => "unknown",
+    }
+}

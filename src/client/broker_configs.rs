@@ -1,0 +1,100 @@
+//! Broker settings across a cluster: each broker's own, and the cluster-wide defaults.
+
+use std::time::Instant;
+
+use super::cluster::{Cluster, LOOK_AGAIN, PROPAGATION_WAIT_MAX};
+use super::configs::{ConfigChange, ConfigSource, DescribedConfig, Resource};
+use super::connection::Client;
+use super::error::ClientError;
+use super::metadata::BrokerInfo;
+
+/// Whose dynamic settings are meant.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Scope<'a> {
+    /// Only that broker itself can describe and validate them.
+    Broker(&'a BrokerInfo),
+    ClusterDefault,
+}
+
+impl Scope<'_> {
+    pub fn resource(self) -> Resource<'static> {
+        match self {
+            Self::Broker(broker) => Resource::Broker(broker.id),
+            Self::ClusterDefault => Resource::BrokerDefault,
+        }
+    }
+
+    /// The source of the values that were set in this scope.
+    pub fn source(self) -> ConfigSource {
+        match self {
+            Self::Broker(_) => ConfigSource::Broker,
+            Self::ClusterDefault => ConfigSource::ClusterDefault,
+        }
+    }
+}
+
+impl Cluster {
+    /// A broker's effective settings, or the cluster defaults that are set. In name order.
+    pub(crate) fn broker_configs(
+        &mut self,
+        scope: Scope<'_>,
+    ) -> Result<Vec<DescribedConfig>, ClientError> {
+        self.patiently(|cluster| {
+            cluster
+                .client_for(scope)?
+                .describe_configs(scope.resource(), None)
+        })
+    }
+
+    /// Applies all changes or none.
+    pub(crate) fn alter_broker_configs(
+        &mut self,
+        scope: Scope<'_>,
+        changes: &[ConfigChange],
+    ) -> Result<(), ClientError> {
+        let what = format!("cannot change settings of {}", scope.resource());
+        self.with_failover(|it| {
+            it.client_for(scope)?
+                .alter_configs(scope.resource(), changes, &what)
+        })
+    }
+
+    /// Gives the brokers a moment to apply committed changes, so that the next command sees them.
+    pub(crate) fn await_broker_configs(
+        &mut self,
+        scope: Scope<'_>,
+        brokers: &[BrokerInfo],
+        changes: &[ConfigChange],
+    ) {
+        let is_applied = |configs: &[DescribedConfig], change: &ConfigChange| {
+            let stored = |name: &str| {
+                configs
+                    .iter()
+                    .find(|it| it.name == name && it.source == scope.source())
+            };
+            match change {
+                ConfigChange::Set(name, value) => {
+                    stored(name).is_some_and(|it| it.value.as_ref().is_none_or(|it| it == value))
+                }
+                ConfigChange::Unset(name) => stored(name).is_none(),
+            }
+        };
+        let end = Instant::now() + PROPAGATION_WAIT_MAX;
+        for broker in brokers {
+            while Instant::now() < end
+                && let Ok(client) = self.broker(&broker.address)
+                && let Ok(configs) = client.describe_configs(scope.resource(), None)
+                && !changes.iter().all(|it| is_applied(&configs, it))
+            {
+                std::thread::sleep(LOOK_AGAIN);
+            }
+        }
+    }
+
+    fn client_for(&mut self, scope: Scope<'_>) -> Result<&mut Client, ClientError> {
+        match scope {
+            Scope::Broker(broker) => self.broker(&broker.address),
+            Scope::ClusterDefault => Ok(self.home()),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! `ringmain config`.
+
+use serde_json::json;
+
+use crate::runner::run;
+use crate::support::Broker;
+
+#[test]
+fn a_brokers_value_overrides_the_cluster_default_until_it_is_unset() {
+    const NAME: &str = "max.connections.per.ip";
+    let broker = Broker::start();
+    let at = broker.bootstrap();
+    let config = |words: &[&str]| run(&at, &[&["config"], words].concat(), b"");
+    let get = |options: &[&str]| {
+        let rows = config(&[&["get", NAME, "--json"], options].concat())
+            .ok()
+            .json();
+        json!([rows[0]["value"], rows[0]["source"]])
+    };
+    let id = config(&["get", NAME, "--json"]).ok().json()[0]["brokers"][0].to_string();
+    assert_eq!(get(&[]), json!(["2147483647", "default"]));
+    assert!(!config(&["get"]).ok().text().contains(NAME));
+    assert!(config(&["get", "--all"]).ok().text().contains(NAME));
+
+    let set = config(&["set", &format!("{NAME}=5000"), "--json"])
+        .ok()
+        .json();
+    assert_eq!(
+        set,
+        json!({"broker": null, "set": {NAME: "5000"}, "unset": []})
+    );
+    assert_eq!(get(&[]), json!(["5000", "cluster-default"]));
+    config(&["set", &format!("{NAME}=6000"), "--broker", &id]).ok();
+    let shadowed = config(&["set", &format!("{NAME}=7000")]);
+    assert_eq!(shadowed.code, Some(0));
+    assert!(
+        shadowed.stderr.contains("keeps its own value"),
+        "{}",
+        shadowed.stderr
+    );
+    assert_eq!(get(&["--broker", &id]), json!(["6000", "broker"]));
+    assert_eq!(
+        get(&["--cluster-default"]),
+        json!(["7000", "cluster-default"])
+    );
+    let table = config(&["get"]).ok();
+    let row = table
+        .text()
+        .lines()
+        .find(|it| it.starts_with(NAME))
+        .unwrap();
+    assert!(
+        row.split_whitespace()
+            .eq([NAME, &id, "broker", "yes", "6000"]),
+        "{row}"
+    );
+
+    config(&["unset", NAME, "--broker", &id]).ok();
+    assert_eq!(get(&[]), json!(["7000", "cluster-default"]));
+    config(&["unset", NAME]).ok();
+    assert_eq!(get(&[]), json!(["2147483647", "default"]));
+
+    let table: [(&[&str], i32, &str); 7] = [
+        (
+            &["get", "log.retenton.ms"],
+            1,
+            "did you mean `log.retention.ms`?",
+        ),
+        (
+            &["get", NAME, "--cluster-default"],
+            1,
+            "has no cluster default",
+        ),
+        (&["get", "--broker", "99"], 1, "the live brokers are"),
+        (&["set", NAME], 2, "give NAME=VALUE"),
+        (&["set", "log.retention.ms=soon"], 1, "soon"),
+        (&["set", "num.partitions=3", "node.id=7"], 1, "node.id"),
+        (&["unset", "log.retenton.ms"], 0, "was not set"),
+    ];
+    for (words, code, reason) in table {
+        let ended = config(words);
+        assert_eq!(ended.code, Some(code), "{words:?}: {}", ended.stderr);
+        assert!(ended.stderr.contains(reason), "{words:?}: {}", ended.stderr);
+    }
+}
