@@ -1,4 +1,4 @@
-//! `ringmain consume`: prints the records of a topic.
+//! `ringmain consume`: prints the records of topics.
 
 mod format;
 mod group;
@@ -10,16 +10,18 @@ use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
 use self::printing::Printing;
 use super::Failure;
-use super::options::{ConnectArgs, PartitionList, parse_partitions, parse_separator};
-use super::when::{PlaceError, When, offsets_at, parse_when, ranges};
+use super::options::{
+    ConnectArgs, PartitionList, distinct, parse_partitions, parse_separator, select_partitions,
+};
+use super::when::{When, offsets_at, parse_when, ranges};
 use crate::client::consumer::{Consumer, ConsumerOptions, Stretch};
 use crate::client::topics::all_of;
-use crate::client::{Cluster, TopicInfo};
+use crate::client::{ClientError, Cluster, TopicInfo};
 
-/// Print the records of a topic.
+/// Print the records of topics.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Reads from the start of the topic to its current end. With --follow, waits for new records like
+Reads from the start of each topic to its current end. With --follow, waits for new records like
 tail -f. Records are ordered within a partition; partitions are interleaved.
 
 Examples:
@@ -29,6 +31,7 @@ Examples:
   ringmain consume orders --from -1h --until 10:30
   ringmain consume orders --partition 3 --from 1200 --count 1
   ringmain consume orders --format '{time} {key} {value}'
+  ringmain consume orders refunds --format '{topic} {value}'
   ringmain consume orders --json | jq .value
   ringmain consume orders --group billing          # resume from the group's committed offsets
 
@@ -45,8 +48,9 @@ With --group, offsets of printed records are committed at least every five secon
 In JSON, data that is not valid UTF-8 is printed as {\"base64\":\"...\"}. `ringmain produce --json`
 accepts the same format.")]
 pub struct ConsumeArgs {
-    /// Topic to read
-    topic: String,
+    /// Topics to read, separated by spaces or commas
+    #[arg(required = true, value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<String>,
     /// Start position [default: start]
     #[arg(long, value_name = "WHERE", value_parser = parse_when, allow_hyphen_values = true)]
     from: Option<When>,
@@ -65,7 +69,7 @@ pub struct ConsumeArgs {
     /// Join this consumer group and resume from its committed offsets
     #[arg(long, short, conflicts_with_all = ["partition", "until"])]
     group: Option<String>,
-    /// Only these partitions, such as 0 or 0,2-4
+    /// Only these partitions of each topic, such as 0 or 0,2-4
     #[arg(long, short, value_name = "LIST", value_parser = parse_partitions)]
     partition: Option<PartitionList>,
     /// Output format: text (value only), json, or a template
@@ -108,43 +112,40 @@ impl ConsumeArgs {
 
 pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
+    let names = distinct(&args.topics);
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
-    let topic = cluster.led_topic(&args.topic, wanted)?;
-    let mut printing = Printing::new(&topic.name, args.format(), args.count)?;
+    let topics = led_topics(&mut cluster, &names, wanted)?;
+    let mut printing = Printing::new(&names, &args.format(), args.count)?;
     if let Some(group) = &args.group {
-        return read_in_group(&args, group, &mut cluster, &topic, &mut printing);
+        return read_in_group(&args, group, &mut cluster, &names, &mut printing);
     }
-    let stretches = stretches(&args, &mut cluster, &topic)?;
-    let mut consumer = Consumer::start(&mut cluster, &topic, &stretches, args.options())?;
-    printing.show_progress(&stretches);
+    let mut reads = Vec::new();
+    for topic in &topics {
+        let partitions = select_partitions(topic, args.partition.as_ref())?;
+        reads.push((
+            topic,
+            stretches_of(&args, args.from, &mut cluster, topic, &partitions)?,
+        ));
+    }
+    let mut consumer = Consumer::start_topics(&mut cluster, &reads, args.options())?;
+    printing.show_progress(&reads);
     while printing.turn(&mut consumer)? {}
     printing.finish(&format!(
         "no records there in `{}`; --follow waits for new ones",
-        topic.name
+        names.join("`, `")
     ))
 }
 
-/// What to read of each partition.
-fn stretches(
-    args: &ConsumeArgs,
+/// [`Cluster::led_topic`] for each name, in order.
+fn led_topics(
     cluster: &mut Cluster,
-    topic: &TopicInfo,
-) -> Result<Vec<Stretch>, Failure> {
-    let there: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
-    let partitions = match &args.partition {
-        None => there,
-        Some(PartitionList(wanted)) => {
-            if let Some(missing) = wanted.iter().find(|it| !there.contains(it)) {
-                return Err(Failure::run(format!(
-                    "`{}` has no partition {missing}, it has 0 to {}",
-                    topic.name,
-                    there.len().saturating_sub(1)
-                )));
-            }
-            wanted.clone()
-        }
-    };
-    stretches_of(args, args.from, cluster, topic, &partitions)
+    names: &[&str],
+    partitions: Option<&[i32]>,
+) -> Result<Vec<TopicInfo>, ClientError> {
+    names
+        .iter()
+        .map(|name| cluster.led_topic(name, partitions))
+        .collect()
 }
 
 /// `from` is the start where it says nothing.
@@ -165,12 +166,7 @@ fn stretches_of(
             "{error}; to read the others, name them with --partition{instead}"
         ))
     })?;
-    let mut at = |when| {
-        offsets_at(cluster, topic, &ranges, when).map_err(|error| match error {
-            PlaceError::Client(error) => Failure::from(error),
-            outside @ PlaceError::Outside { .. } => Failure::run(outside),
-        })
-    };
+    let mut at = |when| offsets_at(cluster, topic, &ranges, when);
     let from = at(from.unwrap_or(When::Start))?;
     let until = at(args.until.unwrap_or(When::End))?;
     let stretches = from.into_iter().map(|(partition, next)| Stretch {

@@ -1,4 +1,4 @@
-//! Reads stretches of a topic's partitions: a thread for each leader fetches ahead, the caller
+//! Reads stretches of partitions: a thread for each topic and leader fetches ahead, the caller
 //! takes batches from all of them in the order in which they come.
 //!
 //! A thread that loses its broker looks for the partitions' new leaders and goes on there, with a
@@ -108,7 +108,8 @@ pub enum Next {
 
 #[derive(Debug)]
 pub struct Consumer {
-    events: Receiver<Result<Event, ClientError>>,
+    events: Receiver<TopicEvent>,
+    topic_index: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -127,36 +128,78 @@ impl Consumer {
         stretches: &[Stretch],
         options: ConsumerOptions,
     ) -> Result<Self, ClientError> {
+        Self::start_topics(cluster, &[(topic, stretches.to_vec())], options)
+    }
+
+    /// Like [`Consumer::start`], for several topics at once.
+    pub(crate) fn start_topics(
+        cluster: &mut Cluster,
+        topics: &[(&TopicInfo, Vec<Stretch>)],
+        options: ConsumerOptions,
+    ) -> Result<Self, ClientError> {
         let (sender, events) = sync_channel(BATCHES_AHEAD_MAX);
-        let reader = Arc::new(Reader {
-            addresses: cluster.patiently(Cluster::addresses)?,
-            connect: cluster.options().clone(),
-            topic: topic.name.clone(),
-            options: ConsumerOptions {
-                patience: options.patience.map(|it| cluster.retry_time(topic, it)),
-                ..options
-            },
-        });
-        let open: Vec<Stretch> = stretches
-            .iter()
-            .filter(|stretch| !stretch.is_read())
-            .copied()
-            .collect();
-        reader.spread(topic, &open, Outage::none(), &sender);
-        Ok(Self { events })
+        let addresses = cluster.patiently(Cluster::addresses)?;
+        for (topic_index, (topic, stretches)) in topics.iter().enumerate() {
+            let reader = Arc::new(Reader {
+                addresses: addresses.clone(),
+                connect: cluster.options().clone(),
+                topic: topic.name.clone(),
+                options: ConsumerOptions {
+                    patience: options.patience.map(|it| cluster.retry_time(topic, it)),
+                    ..options
+                },
+            });
+            let open: Vec<Stretch> = stretches
+                .iter()
+                .filter(|stretch| !stretch.is_read())
+                .copied()
+                .collect();
+            let events = Events {
+                topic_index,
+                sender: sender.clone(),
+            };
+            reader.spread(topic, &open, Outage::none(), &events);
+        }
+        Ok(Self {
+            events,
+            topic_index: 0,
+        })
     }
 
     /// Waits at most `patience`.
     pub fn next(&mut self, patience: Duration) -> Result<Next, ClientError> {
         match self.events.recv_timeout(patience) {
-            Ok(event) => Ok(Next::Event(event?)),
+            Ok((topic_index, event)) => {
+                self.topic_index = topic_index;
+                Ok(Next::Event(event?))
+            }
             Err(RecvTimeoutError::Timeout) => Ok(Next::Nothing),
             Err(RecvTimeoutError::Disconnected) => Ok(Next::End),
         }
     }
+
+    /// The topic of the last event, as an index into the list of [`Consumer::start_topics`].
+    pub(crate) fn topic_index(&self) -> usize {
+        self.topic_index
+    }
 }
 
-type Events = SyncSender<Result<Event, ClientError>>;
+type TopicEvent = (usize, Result<Event, ClientError>);
+
+/// Where the threads of one topic send their events.
+#[derive(Clone)]
+struct Events {
+    topic_index: usize,
+    sender: SyncSender<TopicEvent>,
+}
+
+impl Events {
+    fn send(&self, event: Result<Event, ClientError>) -> Result<(), Stop> {
+        self.sender
+            .send((self.topic_index, event))
+            .map_err(|_| Stop::Unwanted)
+    }
+}
 
 /// Why a thread stops fetching from a broker.
 enum Stop {
@@ -415,14 +458,13 @@ impl Reader {
         match found.remove(&partition).transpose()? {
             Some(first) if first > stretch.next => {
                 let notice = format!(
-                    "records {} to {} of partition {partition} were deleted before they were read; going on at {first}",
+                    "records {} to {} of partition {partition} of `{}` were deleted before they were read; going on at {first}",
                     stretch.next,
-                    first - 1
+                    first - 1,
+                    self.topic
                 );
                 stretch.next = first;
-                events
-                    .send(Ok(Event::Notice(notice)))
-                    .map_err(|_| Stop::Unwanted)
+                events.send(Ok(Event::Notice(notice)))
             }
             _ => {
                 let what = format!(

@@ -57,10 +57,20 @@ impl Membership {
         topic: &str,
         member_id: &str,
     ) -> Result<Self, ClientError> {
+        Self::join_topics(cluster, group, &[topic], member_id)
+    }
+
+    /// Like [`Membership::join`], for several topics.
+    pub(crate) fn join_topics(
+        cluster: &mut Cluster,
+        group: &str,
+        topics: &[&str],
+        member_id: &str,
+    ) -> Result<Self, ClientError> {
         let mut member_id = member_id.to_owned();
         loop {
             let joined = cluster.ask_coordinator(group, |coordinator| {
-                coordinator.join_group(group, topic, &member_id)
+                coordinator.join_group(group, topics, &member_id)
             })?;
             match joined.error_code {
                 0 => match Self::learn(cluster, group, joined)? {
@@ -219,13 +229,13 @@ impl Client {
     fn join_group(
         &mut self,
         group: &str,
-        topic: &str,
+        topics: &[&str],
         member_id: &str,
     ) -> Result<Joined, ClientError> {
         let version = self.version(ApiKey::JoinGroup, 0, 5)?;
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(StrBytes::from_static_str(ASSIGNOR))
-            .with_metadata(subscription(topic));
+            .with_metadata(subscription(topics));
         let mut request = JoinGroupRequest::default()
             .with_group_id(id(group))
             .with_session_timeout_ms(SESSION_TIMEOUT_MS)
@@ -283,11 +293,13 @@ fn id(group: &str) -> GroupId {
 }
 
 /// Version 0 of a consumer's subscription: topics, and no data of the user's.
-fn subscription(topic: &str) -> Bytes {
+fn subscription(topics: &[&str]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
-    bytes.put_i32(1);
-    bytes.put_string(topic, false);
+    bytes.put_count(topics.len(), false);
+    for topic in topics {
+        bytes.put_string(topic, false);
+    }
     bytes.put_i32(-1);
     bytes.freeze()
 }
@@ -449,8 +461,8 @@ mod tests {
     #[test]
     fn a_subscription_is_read_back() {
         assert_eq!(
-            read_subscription(&subscription("orders")).unwrap(),
-            ["orders"]
+            read_subscription(&subscription(&["orders", "users"])).unwrap(),
+            ["orders", "users"]
         );
     }
 

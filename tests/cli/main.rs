@@ -10,6 +10,7 @@ mod bench;
 mod bench_retries;
 mod broker_configs;
 mod commands;
+mod consume_topics;
 mod data_directory;
 mod escaping;
 mod groups;

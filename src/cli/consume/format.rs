@@ -157,6 +157,10 @@ impl Printer {
         }
     }
 
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
     /// Adds a record and a line end.
     pub fn print(&self, out: &mut Vec<u8>, partition: i32, record: &RecordContents<'_>) {
         match &self.format {

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::printing::Printing;
-use super::{ConsumeArgs, stretches_of};
+use super::{ConsumeArgs, led_topics, stretches_of};
 use crate::cli::Failure;
 use crate::client::consumer::{Consumer, Stretch};
 use crate::client::groups::GroupOffsets;
@@ -23,21 +23,21 @@ pub fn read_in_group(
     args: &ConsumeArgs,
     group: &str,
     cluster: &mut Cluster,
-    topic: &TopicInfo,
+    names: &[&str],
     printing: &mut Printing,
 ) -> Result<(), Failure> {
     let mut member_id = String::new();
     loop {
         // Partitions may have come since.
-        let topic = &cluster.patiently(|it| it.led_topic(&topic.name, None))?;
+        let topics = &cluster.patiently(|it| led_topics(it, names, None))?;
         // The others may take minutes to come.
-        let joining = || Membership::join(cluster, group, &topic.name, &member_id);
+        let joining = || Membership::join_topics(cluster, group, names, &member_id);
         let membership = printing.interruptibly(joining)?;
         member_id = membership.member_id().to_owned();
         printing.positions.clear();
-        let end = read_while_stable(args, group, cluster, topic, printing, &membership);
+        let end = read_while_stable(args, group, cluster, topics, printing, &membership);
         let committed = match end {
-            Ok(_) | Err(Failure::Signal(_)) => commit(cluster, topic, printing, &membership),
+            Ok(_) | Err(Failure::Signal(_)) => commit(cluster, topics, printing, &membership),
             // Nobody knows what was written.
             Err(_) => Ok(()),
         };
@@ -52,7 +52,7 @@ pub fn read_in_group(
         left?;
         return printing.finish(&format!(
             "nothing new in `{}` for group `{group}`; --follow waits for it",
-            topic.name
+            names.join("`, `")
         ));
     }
 }
@@ -62,34 +62,37 @@ fn read_while_stable(
     args: &ConsumeArgs,
     group: &str,
     cluster: &mut Cluster,
-    topic: &TopicInfo,
+    topics: &[TopicInfo],
     printing: &mut Printing,
     membership: &Membership,
 ) -> Result<bool, Failure> {
-    let own = membership.partitions.iter();
-    let own: Vec<i32> = own
-        .filter(|(name, _)| *name == topic.name)
-        .map(|(_, partition)| *partition)
-        .collect();
     let committed = cluster.ask_coordinator(group, |it| it.group_offsets(group))?;
-    let next = |partition| committed.get(&(topic.name.clone(), partition)).copied();
-    let (known, new): (Vec<i32>, Vec<i32>) = own.iter().partition(|it| next(**it).is_some());
-    let mut stretches = stretches_of(args, args.from, cluster, topic, &new)?;
-    if args.from.is_some() {
-        // The group's place from now on: after a rebalance, `--from end` would be another one.
-        let begun = stretches.iter().map(|it| (it.partition, it.next));
-        printing.positions.extend(begun);
-        commit(cluster, topic, printing, membership)?;
+    let mut reads = Vec::new();
+    for (index, topic) in topics.iter().enumerate() {
+        let own = membership.partitions.iter();
+        let own = own
+            .filter(|(name, _)| *name == topic.name)
+            .map(|(_, partition)| *partition);
+        let next = |partition| committed.get(&(topic.name.clone(), partition)).copied();
+        let (known, new): (Vec<i32>, Vec<i32>) = own.partition(|it| next(*it).is_some());
+        let mut stretches = stretches_of(args, args.from, cluster, topic, &new)?;
+        if args.from.is_some() {
+            // The group's place from now on: after a rebalance, `--from end` would be another one.
+            let begun = stretches.iter().map(|it| ((index, it.partition), it.next));
+            printing.positions.extend(begun);
+            commit(cluster, topics, printing, membership)?;
+        }
+        for stretch in stretches_of(args, None, cluster, topic, &known)? {
+            let next = next(stretch.partition).unwrap_or(stretch.next);
+            stretches.push(Stretch { next, ..stretch });
+        }
+        reads.push((topic, stretches));
     }
-    for stretch in stretches_of(args, None, cluster, topic, &known)? {
-        let next = next(stretch.partition).unwrap_or(stretch.next);
-        stretches.push(Stretch { next, ..stretch });
-    }
-    let mut consumer = Consumer::start(cluster, topic, &stretches, args.options())?;
-    printing.show_progress(&stretches);
+    let mut consumer = Consumer::start_topics(cluster, &reads, args.options())?;
+    printing.show_progress(&reads);
     let mut committed_at = Instant::now();
     // Without a partition there is nothing to read until the group changes.
-    let waits = own.is_empty() && args.follows();
+    let waits = reads.iter().all(|(_, it)| it.is_empty()) && args.follows();
     while printing.turn(&mut consumer)? || (waits && !printing.has_enough()) {
         if !membership.is_stable() {
             return Ok(false);
@@ -99,7 +102,7 @@ fn read_while_stable(
             thread::sleep(LOOK_AROUND);
         }
         if committed_at.elapsed() >= COMMIT_EVERY {
-            commit(cluster, topic, printing, membership)?;
+            commit(cluster, topics, printing, membership)?;
             committed_at = Instant::now();
         }
     }
@@ -108,7 +111,7 @@ fn read_while_stable(
 
 fn commit(
     cluster: &mut Cluster,
-    topic: &TopicInfo,
+    topics: &[TopicInfo],
     printing: &mut Printing,
     membership: &Membership,
 ) -> Result<(), Failure> {
@@ -116,7 +119,7 @@ fn commit(
     let positions = std::mem::take(&mut printing.positions);
     let offsets: GroupOffsets = positions
         .into_iter()
-        .map(|(partition, next)| ((topic.name.clone(), partition), next))
+        .map(|((index, partition), next)| ((topics[index].name.clone(), partition), next))
         .collect();
     Ok(membership.commit(cluster, &offsets)?)
 }

@@ -12,20 +12,22 @@ use super::format::{Printer, RecordFormat};
 use crate::cli::Failure;
 use crate::cli::interrupt::{die_of, on_signal};
 use crate::cli::output::{Output, is_watched, tell};
+use crate::client::TopicInfo;
 use crate::client::consumer::{Consumer, Event, FetchedBatch, Next, Stretch};
 
 /// How long to wait for records before looking around: for Ctrl-C, and for a closed pipe.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
 
 pub struct Printing {
-    printer: Printer,
+    /// One for each topic, in the order in which the consumer has them.
+    printers: Vec<Printer>,
     output: Output,
     is_terminal: bool,
     /// How many more are wanted.
     left: u64,
     pub printed: u64,
-    /// By partition, the offset behind the last record that was printed or passed over.
-    pub positions: BTreeMap<i32, i64>,
+    /// By topic index and partition, the offset behind the last record that was printed or passed over.
+    pub positions: BTreeMap<(usize, i32), i64>,
     patience: Duration,
     /// The one that was caught, or 0.
     signal: Arc<AtomicI32>,
@@ -35,7 +37,11 @@ pub struct Printing {
 }
 
 impl Printing {
-    pub fn new(topic: &str, format: RecordFormat, count: Option<u64>) -> Result<Self, Failure> {
+    pub fn new(
+        topics: &[&str],
+        format: &RecordFormat,
+        count: Option<u64>,
+    ) -> Result<Self, Failure> {
         let signal = Arc::new(AtomicI32::new(0));
         let may_die = Arc::new(AtomicBool::new(false));
         let (caught, dies) = (Arc::clone(&signal), Arc::clone(&may_die));
@@ -45,7 +51,10 @@ impl Printing {
         })?;
         let is_terminal = io::stdout().is_terminal();
         Ok(Self {
-            printer: Printer::new(topic, format, is_terminal),
+            printers: topics
+                .iter()
+                .map(|topic| Printer::new(topic, format.clone(), is_terminal))
+                .collect(),
             output: Output::new(),
             is_terminal,
             left: count.unwrap_or(u64::MAX),
@@ -67,9 +76,10 @@ impl Printing {
     }
 
     /// Shows how far it is, unless the records themselves do.
-    pub fn show_progress(&mut self, stretches: &[Stretch]) {
+    pub fn show_progress(&mut self, reads: &[(&TopicInfo, Vec<Stretch>)]) {
         if !self.is_terminal && is_watched() {
-            self.bar = progress_bar(stretches);
+            let stretches = reads.iter().flat_map(|(_, stretches)| stretches);
+            self.bar = progress_bar(&stretches.copied().collect::<Vec<_>>());
         }
     }
 
@@ -86,10 +96,11 @@ impl Printing {
         match consumer.next(self.patience)? {
             Next::Event(Event::Batch(batch)) => {
                 self.patience = Duration::ZERO;
-                self.print_batch(&batch)?;
+                self.print_batch(consumer.topic_index(), &batch)?;
             }
             Next::Event(Event::Passed { partition, next }) => {
-                self.positions.insert(partition, next);
+                self.positions
+                    .insert((consumer.topic_index(), partition), next);
             }
             Next::Event(Event::Notice(notice)) => self.bar.suspend(|| tell(&notice)),
             Next::Nothing => {
@@ -126,28 +137,31 @@ impl Printing {
         Ok(())
     }
 
-    fn print_batch(&mut self, batch: &FetchedBatch) -> Result<(), Failure> {
+    fn print_batch(&mut self, topic_index: usize, batch: &FetchedBatch) -> Result<(), Failure> {
+        let printer = &self.printers[topic_index];
         for record in batch.records() {
             let record = record.map_err(|error| {
                 Failure::run(format!(
-                    "partition {} has a batch that cannot be read: {error}; read on with --from {}",
+                    "partition {} of `{}` has a batch that cannot be read: {error}; read on with --from {}",
                     batch.partition,
+ printer.topic(),
                     batch.next_offset()
                 ))
             })?;
             let buffer = self.output.buffer();
-            self.printer.print(buffer, batch.partition, &record);
+            printer.print(buffer, batch.partition, &record);
             self.output.write_if_full()?;
             self.printed += 1;
             self.left -= 1;
             let next = record.offset.next().0;
-            self.positions.insert(batch.partition, next);
+            self.positions.insert((topic_index, batch.partition), next);
             if self.left == 0 {
                 self.bar.set_position(self.printed);
                 return Ok(());
             }
         }
-        self.positions.insert(batch.partition, batch.next_offset());
+        self.positions
+            .insert((topic_index, batch.partition), batch.next_offset());
         self.bar.set_position(self.printed);
         Ok(())
     }
