@@ -1,7 +1,8 @@
 //! The command line: one file a command.
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
-//! [`config`], [`cluster`], [`log`], [`bench`], [`tune`]), then what they share: [`options`], [`output`] (tables, JSON,
+//! [`config`], [`cluster`], [`log`], [`bench`], [`tune`], [`generate`]), then what they
+//! share: [`options`], [`output`] (tables, JSON,
 //! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
 //! JSON lines), [`units`], [`reassign`] (moving replicas).
 
@@ -17,6 +18,7 @@ pub mod tune;
 pub mod txn;
 
 mod config;
+mod generate;
 mod interrupt;
 mod options;
 mod output;
@@ -28,7 +30,7 @@ mod when;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::client::ClientError;
 
@@ -67,6 +69,8 @@ enum Command {
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
+    Completions(generate::CompletionsArgs),
+    Man(generate::ManArgs),
 }
 
 /// Why a command ends otherwise than well.
@@ -124,6 +128,8 @@ pub fn main() -> ExitCode {
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),
+            Command::Completions(args) => generate::completions(&args, Cli::command()),
+            Command::Man(args) => generate::man(&args, Cli::command()),
         });
     match result {
         Ok(()) | Err(Failure::NoReader) => ExitCode::SUCCESS,

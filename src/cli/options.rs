@@ -18,6 +18,7 @@ pub struct ConnectArgs {
     #[arg(
         long,
         short = 'b',
+        visible_alias = "bootstrap-server",
         value_name = "HOST:PORT",
         default_value = "127.0.0.1:9092",
         env = "RINGMAIN_BOOTSTRAP"

@@ -13,6 +13,7 @@ mod commands;
 mod consume_topics;
 mod data_directory;
 mod escaping;
+mod generated;
 mod groups;
 mod produce_input;
 mod runner;

@@ -99,9 +99,17 @@ fn alter_and_delete_print_json() {
         run(&at, &words, b"").ok().json(),
         json!({"deleted": [topic], "missing": ["absent"]})
     );
-    let words = ["topic", "delete", "absent", "--if-exists", "--json"];
+    let words = [
+        "topic",
+        "delete",
+        "absent",
+        "--if-exists",
+        "--json",
+        "--bootstrap-server",
+        &at,
+    ];
     assert_eq!(
-        run(&at, &words, b"").ok().json(),
+        run("", &words, b"").ok().json(),
         json!({"deleted": [], "missing": ["absent"]})
     );
 }

@@ -85,6 +85,7 @@ struct TargetArgs {
     /// Broker address.
     #[arg(
         long,
+        visible_alias = "bootstrap-server",
         value_name = "HOST:PORT",
         default_value = "127.0.0.1:9092",
         env = "RINGMAIN_BOOTSTRAP"
