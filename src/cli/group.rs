@@ -1,17 +1,21 @@
 //! `ringmain group`: who reads which topics, how far, and how to set that back.
 
-use std::collections::BTreeMap;
+mod delete_offsets;
+mod describe;
+mod lag;
+mod list;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::json;
 
 use super::Failure;
-use super::options::{ConnectArgs, PartitionList, parse_partitions};
-use super::output::{Column, Listing, confirm, counted, print_json, print_line};
-use super::when::{PlaceError, When, offsets_at, parse_when, ranges};
-use crate::client::groups::{GroupInfo, GroupOffsets, MemberInfo};
+use super::options::{ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions};
+use super::output::{Column, Listing, confirm, counted, print_json, print_line, print_lines};
+use super::when::{When, offsets_at, parse_when, ranges};
+use crate::client::Cluster;
+use crate::client::groups::{GroupInfo, GroupOffsets};
 use crate::client::topics::all_of;
-use crate::client::{Cluster, TopicInfo};
 
 /// List, describe, reset and delete consumer groups.
 #[derive(Debug, Args)]
@@ -20,6 +24,7 @@ Examples:
   ringmain group list
   ringmain group describe billing
   ringmain group reset-offsets billing --topic orders --to -1h
+  ringmain group delete-offsets billing --topic orders
   ringmain group delete billing")]
 pub struct GroupArgs {
     #[command(subcommand)]
@@ -29,37 +34,12 @@ pub struct GroupArgs {
 #[derive(Debug, Subcommand)]
 enum GroupCommand {
     #[command(visible_alias = "ls")]
-    List(ListArgs),
-    Describe(DescribeArgs),
+    List(list::ListArgs),
+    Describe(describe::DescribeArgs),
     ResetOffsets(ResetArgs),
+    DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
-}
-
-/// List consumer groups.
-#[derive(Debug, Args)]
-struct ListArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
-/// Show a group's members, committed offsets and lag.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  ringmain group describe billing
-  ringmain group describe billing --json | jq .lag")]
-struct DescribeArgs {
-    /// Consumer group ID
-    group: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    connect: ConnectArgs,
 }
 
 /// Reset a group's committed offsets. Stop its consumers first.
@@ -107,234 +87,20 @@ struct DeleteArgs {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
 
 pub fn run(args: GroupArgs) -> Result<(), Failure> {
     match args.command {
-        GroupCommand::List(args) => list(&args),
-        GroupCommand::Describe(args) => describe(&args),
+        GroupCommand::List(args) => list::run(&args),
+        GroupCommand::Describe(args) => describe::run(&args),
         GroupCommand::ResetOffsets(args) => reset(&args),
+        GroupCommand::DeleteOffsets(args) => delete_offsets::run(&args),
         GroupCommand::Delete(args) => delete(&args),
-    }
-}
-
-#[derive(Debug, Serialize)]
-struct ListedGroup {
-    name: String,
-    state: Option<String>,
-    #[serde(rename = "type")]
-    kind: Option<String>,
-}
-
-fn list(args: &ListArgs) -> Result<(), Failure> {
-    let groups = args.connect.connect()?.groups()?;
-    let groups: Vec<ListedGroup> = groups
-        .into_iter()
-        .map(|group| ListedGroup {
-            name: group.name,
-            state: group.state,
-            kind: group.kind.map(|kind| kind.to_ascii_lowercase()),
-        })
-        .collect();
-    if args.json {
-        return print_json(&groups);
-    }
-    if groups.is_empty() {
-        return print_line("there are no consumer groups");
-    }
-    let mut listing = Listing::new(&[
-        Column::Text("GROUP"),
-        Column::Text("STATE"),
-        Column::Text("TYPE"),
-    ]);
-    for group in groups {
-        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        listing.row([group.name, or_dash(group.state), or_dash(group.kind)]);
-    }
-    print_line(&listing.text())
-}
-
-#[derive(Debug, Serialize)]
-struct DescribedGroup {
-    name: String,
-    state: String,
-    assignor: String,
-    /// Of a group of KIP-848.
-    epoch: Option<i32>,
-    coordinator: String,
-    members: usize,
-    member_list: Vec<DescribedMember>,
-    /// Records that the group has not read, in all.
-    lag: i64,
-    partitions: Vec<DescribedPartition>,
-}
-
-#[derive(Debug, Serialize)]
-struct DescribedMember {
-    id: String,
-    client_id: String,
-    host: String,
-    /// The epoch of the group that the member has come to, with KIP-848.
-    epoch: Option<i32>,
-    partitions: usize,
-}
-
-#[derive(Debug, Serialize)]
-struct DescribedPartition {
-    topic: String,
-    partition: i32,
-    /// Where the group goes on; none if it never committed there.
-    offset: Option<i64>,
-    end_offset: Option<i64>,
-    lag: Option<i64>,
-    client_id: Option<String>,
-    host: Option<String>,
-    member: Option<String>,
-    /// The epoch of the group that the member has come to.
-    member_epoch: Option<i32>,
-}
-
-fn describe(args: &DescribeArgs) -> Result<(), Failure> {
-    let mut cluster = args.connect.connect()?;
-    let (info, offsets) = find(&mut cluster, &args.group)?;
-    let coordinator = cluster.ask_coordinator(&args.group, |it| Ok(it.address().to_owned()))?;
-    let mut owners: BTreeMap<(String, i32), &MemberInfo> = BTreeMap::new();
-    for member in &info.members {
-        owners.extend(member.partitions.iter().map(|it| (it.clone(), member)));
-    }
-    let mut places: Vec<(String, i32)> = offsets.keys().chain(owners.keys()).cloned().collect();
-    places.sort();
-    places.dedup();
-    let mut ends = BTreeMap::new();
-    for topic in topics_of(&places) {
-        // A topic may be gone while its offsets are still there.
-        let Some(found) = cluster.find_topic(&topic)? else {
-            continue;
-        };
-        let indexes: Vec<i32> = found.partitions.iter().map(|it| it.index).collect();
-        let ranges = ranges(&mut cluster, &found, &indexes, false)?;
-        ends.extend(ranges.into_iter().filter_map(|(index, range)| {
-            let (_, end) = range.ok()?;
-            Some(((topic.clone(), index), end))
-        }));
-    }
-    let partitions: Vec<DescribedPartition> = places
-        .into_iter()
-        .map(|place| {
-            let (offset, end) = (offsets.get(&place).copied(), ends.get(&place).copied());
-            let owner = owners.get(&place);
-            DescribedPartition {
-                offset,
-                end_offset: end,
-                lag: offset
-                    .zip(end)
-                    .map(|(offset, end)| end.saturating_sub(offset).max(0)),
-                client_id: owner.map(|it| it.client_id.clone()),
-                host: owner.map(|it| it.host.clone()),
-                member: owner.map(|it| it.id.clone()),
-                member_epoch: owner.and_then(|it| it.epoch),
-                topic: place.0,
-                partition: place.1,
-            }
-        })
-        .collect();
-    let described = DescribedGroup {
-        name: args.group.clone(),
-        members: info.members.len(),
-        member_list: info.members.iter().map(described_member).collect(),
-        lag: partitions
-            .iter()
-            .filter_map(|it| it.lag)
-            .fold(0, i64::saturating_add),
-        state: info.state,
-        assignor: info.assignor,
-        epoch: info.epoch,
-        coordinator,
-        partitions,
-    };
-    match args.json {
-        true => print_json(&described),
-        false => print_line(&described.text()),
-    }
-}
-
-fn described_member(member: &MemberInfo) -> DescribedMember {
-    DescribedMember {
-        id: member.id.clone(),
-        client_id: member.client_id.clone(),
-        host: member.host.clone(),
-        epoch: member.epoch,
-        partitions: member.partitions.len(),
-    }
-}
-
-impl DescribedGroup {
-    fn text(&self) -> String {
-        let assignor = match self.assignor.as_str() {
-            "" => String::new(),
-            assignor => format!(", assigned by {assignor}"),
-        };
-        let epoch = self
-            .epoch
-            .map_or(String::new(), |epoch| format!(", epoch {epoch}"));
-        let mut text = format!(
-            "group `{}`: {}, {}{epoch}{assignor}, {} behind, coordinator {}",
-            self.name,
-            self.state.to_lowercase(),
-            counted(self.members as u64, "member"),
-            counted(self.lag.max(0) as u64, "record"),
-            self.coordinator
-        );
-        if !self.member_list.is_empty() {
-            let mut listing = Listing::new(&[
-                Column::Text("MEMBER"),
-                Column::Text("CLIENT"),
-                Column::Text("HOST"),
-                Column::Number("EPOCH"),
-                Column::Number("PARTITIONS"),
-            ]);
-            for member in &self.member_list {
-                listing.row([
-                    member.id.clone(),
-                    member.client_id.clone(),
-                    member.host.clone(),
-                    member.epoch.map_or("-".to_owned(), |it| it.to_string()),
-                    member.partitions.to_string(),
-                ]);
-            }
-            text.push_str("\n\n");
-            text.push_str(&listing.text());
-        }
-        if self.partitions.is_empty() {
-            return text;
-        }
-        let mut listing = Listing::new(&[
-            Column::Text("TOPIC"),
-            Column::Number("PARTITION"),
-            Column::Number("OFFSET"),
-            Column::Number("END"),
-            Column::Number("LAG"),
-            Column::Text("CLIENT"),
-            Column::Text("HOST"),
-        ]);
-        for partition in &self.partitions {
-            let number = |number: Option<i64>| number.map_or("-".to_owned(), |it| it.to_string());
-            let text = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
-            listing.row([
-                partition.topic.clone(),
-                partition.partition.to_string(),
-                number(partition.offset),
-                number(partition.end_offset),
-                number(partition.lag),
-                text(&partition.client_id),
-                text(&partition.host),
-            ]);
-        }
-        text.push_str("\n\n");
-        text.push_str(&listing.text());
-        text
     }
 }
 
@@ -383,18 +149,14 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let mut resets = Vec::new();
     for name in &topics {
         let topic = cluster.topic(name)?;
-        let partitions = chosen(args, &topic)?;
+        let partitions = select_partitions(&topic, args.partition.as_ref())?;
         let ranges = all_of(ranges(&mut cluster, &topic, &partitions, false)?);
         let ranges = ranges.map_err(|error| {
             Failure::run(format!(
                 "{error}; to reset the others, name them with --partition"
             ))
         })?;
-        let new = offsets_at(&mut cluster, &topic, &ranges, args.to);
-        let new = new.map_err(|error| match error {
-            PlaceError::Client(error) => Failure::from(error),
-            outside @ PlaceError::Outside { .. } => Failure::run(outside),
-        })?;
+        let new = offsets_at(&mut cluster, &topic, &ranges, args.to)?;
         resets.extend(new.into_iter().map(|(partition, new_offset)| Reset {
             topic: name.clone(),
             partition,
@@ -404,7 +166,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     }
     let printed = match args.json {
         true => print_json(&resets),
-        false => print_line(&resets_text(&resets)),
+        false => print_lines(&resets_text(&resets)),
     };
     if args.dry_run {
         return printed;
@@ -436,21 +198,6 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     }
 }
 
-fn chosen(args: &ResetArgs, topic: &TopicInfo) -> Result<Vec<i32>, Failure> {
-    let there: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
-    let Some(PartitionList(wanted)) = &args.partition else {
-        return Ok(there);
-    };
-    match wanted.iter().find(|it| !there.contains(it)) {
-        None => Ok(wanted.clone()),
-        Some(missing) => Err(Failure::run(format!(
-            "`{}` has no partition {missing}, it has 0 to {}",
-            topic.name,
-            there.len().saturating_sub(1)
-        ))),
-    }
-}
-
 fn resets_text(resets: &[Reset]) -> String {
     let mut listing = Listing::new(&[
         Column::Text("TOPIC"),
@@ -471,18 +218,31 @@ fn resets_text(resets: &[Reset]) -> String {
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
-    for group in &args.groups {
+    let groups = distinct(&args.groups);
+    for group in &groups {
         find(&mut cluster, group)?;
     }
-    let groups = args.groups.join("` and `");
-    if !args.yes && !confirm(|| format!("Delete group `{groups}` with its offsets?"))? {
+    let question = || {
+        format!(
+            "Delete group `{}` with its offsets?",
+            groups.join("` and `")
+        )
+    };
+    if !args.yes && !confirm(question)? {
         return Err(Failure::run("nothing was deleted"));
     }
     // All are deleted, whether or not somebody still reads.
-    let mut printed = Ok(());
-    for group in &args.groups {
+    let (mut printed, mut deleted) = (Ok(()), Vec::new());
+    let result: Result<(), Failure> = groups.into_iter().try_for_each(|group| {
         cluster.ask_coordinator(group, |coordinator| coordinator.delete_group(group))?;
-        printed = printed.and(print_line(&format!("deleted group `{group}`")));
+        deleted.push(group);
+        if !args.json && printed.is_ok() {
+            printed = print_line(&format!("deleted group `{group}`"));
+        }
+        Ok(())
+    });
+    if args.json {
+        printed = print_json(&json!({ "deleted": deleted }));
     }
-    printed
+    result.and(printed)
 }

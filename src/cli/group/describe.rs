@@ -1,0 +1,218 @@
+//! `ringmain group describe`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde::Serialize;
+
+use super::find;
+use super::lag::{self, LagReader};
+use crate::cli::Failure;
+use crate::cli::options::ConnectArgs;
+use crate::cli::output::{Column, Listing, counted, print_json, print_lines, printable};
+use crate::client::groups::MemberInfo;
+
+/// Show a group's members, committed offsets and lag.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain group describe billing
+  ringmain group describe billing --json | jq .lag
+
+Lists all partitions of the topics that the group reads. In a partition without a committed offset,
+every record counts as lag.")]
+pub(super) struct DescribeArgs {
+    /// Consumer group ID
+    group: String,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct DescribedGroup {
+    name: String,
+    state: String,
+    assignor: String,
+    /// Of a group of KIP-848.
+    epoch: Option<i32>,
+    coordinator: String,
+    members: usize,
+    member_list: Vec<DescribedMember>,
+    /// Records that the group has not read, in all.
+    lag: i64,
+    /// The part of `lag` in partitions without a committed offset.
+    uncommitted_lag: i64,
+    /// Partitions that `lag` leaves out, because they are offline or deleted.
+    unknown_lag_partitions: usize,
+    partitions: Vec<DescribedPartition>,
+}
+
+#[derive(Debug, Serialize)]
+struct DescribedMember {
+    id: String,
+    client_id: String,
+    host: String,
+    /// The epoch of the group that the member has come to, with KIP-848.
+    epoch: Option<i32>,
+    partitions: usize,
+}
+
+#[derive(Debug, Serialize)]
+struct DescribedPartition {
+    topic: String,
+    partition: i32,
+    /// Where the group goes on; none if it never committed there.
+    offset: Option<i64>,
+    end_offset: Option<i64>,
+    lag: Option<i64>,
+    client_id: Option<String>,
+    host: Option<String>,
+    member: Option<String>,
+    /// The epoch of the group that the member has come to.
+    member_epoch: Option<i32>,
+}
+
+pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
+    let mut cluster = args.connect.connect()?;
+    let (info, offsets) = find(&mut cluster, &args.group)?;
+    let coordinator = cluster.ask_coordinator(&args.group, |it| Ok(it.address().to_owned()))?;
+    let mut owners: BTreeMap<(String, i32), &MemberInfo> = BTreeMap::new();
+    for member in &info.members {
+        owners.extend(member.partitions.iter().map(|it| (it.clone(), member)));
+    }
+    let lags = LagReader::default().partitions(&mut cluster, &info.members, &offsets)?;
+    let partitions = lags
+        .iter()
+        .map(|it| {
+            let owner = owners.get(&(it.topic.clone(), it.partition));
+            DescribedPartition {
+                topic: it.topic.clone(),
+                partition: it.partition,
+                offset: it.committed,
+                end_offset: it.range.map(|(_, end)| end),
+                lag: it.lag(),
+                client_id: owner.map(|it| it.client_id.clone()),
+                host: owner.map(|it| it.host.clone()),
+                member: owner.map(|it| it.id.clone()),
+                member_epoch: owner.and_then(|it| it.epoch),
+            }
+        })
+        .collect();
+    let described = DescribedGroup {
+        name: args.group.clone(),
+        members: info.members.len(),
+        member_list: info.members.iter().map(described_member).collect(),
+        lag: lag::total(&lags),
+        uncommitted_lag: lag::total(lags.iter().filter(|it| it.committed.is_none())),
+        unknown_lag_partitions: lag::unknown_count(&lags),
+        state: info.state,
+        assignor: info.assignor,
+        epoch: info.epoch,
+        coordinator,
+        partitions,
+    };
+    match args.json {
+        true => print_json(&described),
+        false => print_lines(&described.text()),
+    }
+}
+
+fn described_member(member: &MemberInfo) -> DescribedMember {
+    DescribedMember {
+        id: member.id.clone(),
+        client_id: member.client_id.clone(),
+        host: member.host.clone(),
+        epoch: member.epoch,
+        partitions: member.partitions.len(),
+    }
+}
+
+impl DescribedGroup {
+    fn text(&self) -> String {
+        let assignor = match self.assignor.as_str() {
+            "" => String::new(),
+            assignor => format!(", assigned by {assignor}"),
+        };
+        let epoch = self
+            .epoch
+            .map_or(String::new(), |epoch| format!(", epoch {epoch}"));
+        let at_least = if self.unknown_lag_partitions > 0 {
+            "at least "
+        } else {
+            ""
+        };
+        let mut text = printable(&format!(
+            "group `{}`: {}, {}{epoch}{assignor}, {at_least}{} behind, coordinator {}",
+            self.name,
+            self.state.to_lowercase(),
+            counted(self.members as u64, "member"),
+            counted(self.lag.max(0) as u64, "record"),
+            self.coordinator
+        ));
+        let uncommitted = self.partitions.iter().filter(|it| it.offset.is_none());
+        if let count @ 1.. = uncommitted.count() {
+            text.push_str(&format!(
+                "\nno committed offset in {}: {} counted as unread",
+                counted(count as u64, "partition"),
+                counted(self.uncommitted_lag as u64, "record")
+            ));
+        }
+        if self.unknown_lag_partitions > 0 {
+            text.push_str(&format!(
+                "\nunknown lag in {}: offline or deleted",
+                counted(self.unknown_lag_partitions as u64, "partition")
+            ));
+        }
+        if !self.member_list.is_empty() {
+            let mut listing = Listing::new(&[
+                Column::Text("MEMBER"),
+                Column::Text("CLIENT"),
+                Column::Text("HOST"),
+                Column::Number("EPOCH"),
+                Column::Number("PARTITIONS"),
+            ]);
+            for member in &self.member_list {
+                listing.row([
+                    member.id.clone(),
+                    member.client_id.clone(),
+                    member.host.clone(),
+                    member.epoch.map_or("-".to_owned(), |it| it.to_string()),
+                    member.partitions.to_string(),
+                ]);
+            }
+            text.push_str("\n\n");
+            text.push_str(&listing.text());
+        }
+        if self.partitions.is_empty() {
+            return text;
+        }
+        let mut listing = Listing::new(&[
+            Column::Text("TOPIC"),
+            Column::Number("PARTITION"),
+            Column::Number("OFFSET"),
+            Column::Number("END"),
+            Column::Number("LAG"),
+            Column::Text("CLIENT"),
+            Column::Text("HOST"),
+        ]);
+        for partition in &self.partitions {
+            let number = |number: Option<i64>| number.map_or("-".to_owned(), |it| it.to_string());
+            let text = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+            listing.row([
+                partition.topic.clone(),
+                partition.partition.to_string(),
+                number(partition.offset),
+                number(partition.end_offset),
+                number(partition.lag),
+                text(&partition.client_id),
+                text(&partition.host),
+            ]);
+        }
+        text.push_str("\n\n");
+        text.push_str(&listing.text());
+        text
+    }
+}
