@@ -1,7 +1,8 @@
 //! The command line: one file a command.
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
-//! [`cluster`], [`log`], [`bench`], [`tune`]), then what they share: [`options`], [`output`] (tables, JSON,
+//! [`config`], [`cluster`], [`log`], [`bench`], [`tune`], [`generate`]), then what they
+//! share: [`options`], [`output`] (tables, JSON,
 //! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
 //! JSON lines), [`units`], [`reassign`] (moving replicas).
 
@@ -17,6 +18,8 @@ mod topic;
 pub mod tune;
 pub mod txn;
 
+mod config;
+mod generate;
 mod interrupt;
 mod options;
 mod output;
@@ -28,7 +31,7 @@ mod when;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::client::ClientError;
 
@@ -62,10 +65,13 @@ enum Command {
     Consume(consume::ConsumeArgs),
     Group(group::GroupArgs),
     Txn(txn::TxnArgs),
+    Config(config::ConfigArgs),
     Cluster(cluster::ClusterArgs),
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
+    Completions(generate::CompletionsArgs),
+    Man(generate::ManArgs),
 }
 
 /// Why a command ends otherwise than well.
@@ -118,10 +124,13 @@ pub fn main() -> ExitCode {
             Command::Consume(args) => consume::run(args),
             Command::Group(args) => group::run(args),
             Command::Txn(args) => txn::run(args),
+            Command::Config(args) => config::run(args),
             Command::Cluster(args) => cluster::run(args),
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),
+            Command::Completions(args) => generate::completions(&args, Cli::command()),
+            Command::Man(args) => generate::man(&args, Cli::command()),
         });
     match result {
         Ok(()) | Err(Failure::NoReader) => ExitCode::SUCCESS,

@@ -1,12 +1,14 @@
 //! Options that several commands have.
 
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
 use super::Failure;
 use crate::client::connection::host_of;
-use crate::client::{Cluster, ConnectOptions};
+use crate::client::{Cluster, ConnectOptions, TopicInfo};
 use crate::protocol::batch::Compression;
 
 /// Which cluster, and how patiently.
@@ -16,6 +18,7 @@ pub struct ConnectArgs {
     #[arg(
         long,
         short = 'b',
+        visible_alias = "bootstrap-server",
         value_name = "HOST:PORT",
         default_value = "127.0.0.1:9092",
         env = "RINGMAIN_BOOTSTRAP"
@@ -97,6 +100,15 @@ pub fn parse_pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// A key separator, in which `\t` is a tab and `\\t` is a backslash and a t. Other backslashes are literal.
+pub fn parse_separator(text: &str) -> Result<String, Infallible> {
+    let parts: Vec<String> = text
+        .split(r"\\t")
+        .map(|it| it.replace(r"\t", "\t"))
+        .collect();
+    Ok(parts.join(r"\t"))
+}
+
 /// Numbers of partitions as `0,2-4`, each once and in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionList(pub Vec<i32>);
@@ -120,6 +132,35 @@ pub fn parse_partitions(text: &str) -> Result<PartitionList, String> {
     Ok(PartitionList(partitions))
 }
 
+/// The partitions that `--partition` names, or all of them.
+pub fn select_partitions(
+    topic: &TopicInfo,
+    list: Option<&PartitionList>,
+) -> Result<Vec<i32>, Failure> {
+    let all: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    let Some(PartitionList(wanted)) = list else {
+        return Ok(all);
+    };
+    match wanted.iter().find(|it| !all.contains(it)) {
+        None => Ok(wanted.clone()),
+        Some(missing) => Err(Failure::run(format!(
+            "`{}` has no partition {missing}, it has 0 to {}",
+            topic.name,
+            all.len().saturating_sub(1)
+        ))),
+    }
+}
+
+/// The names in their order, without repetitions.
+pub fn distinct(names: &[String]) -> Vec<&str> {
+    let mut seen = BTreeSet::new();
+    names
+        .iter()
+        .map(String::as_str)
+        .filter(|it| seen.insert(*it))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,6 +176,18 @@ mod tests {
         }
         for text in ["", "x", "-1", "4-2", "0-", "0-2000000000", "1,,2"] {
             assert!(parse_partitions(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_tab_is_an_escape_in_a_separator() {
+        for (text, expected) in [
+            (r"\t", "\t"),
+            (r":\t\t", ":\t\t"),
+            (r"\\t", r"\t"),
+            (r"\", r"\"),
+        ] {
+            assert_eq!(parse_separator(text).unwrap(), expected, "{text}");
         }
     }
 

@@ -26,9 +26,10 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::output::{counted, print_json, print_line, printable};
+use super::output::{counted, print_json, print_line, print_lines, printable};
 use super::serve::one_line;
 use super::sizing::Host;
+use crate::cluster::quorum::is_single_node;
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::probe;
 use check::Plan;
@@ -112,7 +113,7 @@ pub fn run(args: TuneArgs) -> Result<(), Failure> {
             let report = Report::new(check::check(&machine, &args.broker.plan()?));
             let printed = match args.json {
                 true => print_json(&report),
-                false => print_line(&report.text()),
+                false => print_lines(&report.text()),
             };
             report.result().and(printed)
         }
@@ -160,7 +161,8 @@ impl BrokerArgs {
             data_dir: self.data_dir,
             ..Overrides::default()
         };
-        let (config, _) = BrokerConfig::load(overrides).map_err(one_line)?;
+        let (config, _) = BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
+            .map_err(one_line)?;
         let host = Host::look(&config)?;
         let fitted = host.fit(&config)?;
         Ok(Plan {

@@ -12,11 +12,13 @@
 //!
 //! Deliberately absent: an asynchronous runtime, and transactions of our own.
 
+pub(crate) mod broker_configs;
 mod brokers;
 pub mod cluster;
 pub mod configs;
 pub mod connection;
 pub mod consumer;
+mod deletions;
 pub mod error;
 pub mod fetched;
 pub mod groups;

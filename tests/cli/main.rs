@@ -8,6 +8,15 @@ mod confine;
 
 mod bench;
 mod bench_retries;
+mod broker_configs;
 mod commands;
+mod consume_topics;
 mod data_directory;
+mod escaping;
+mod generated;
+mod groups;
+mod kafka_config;
+mod produce_input;
+mod runner;
 mod serve;
+mod topics;

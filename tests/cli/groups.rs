@@ -1,0 +1,123 @@
+//! Lag in `group describe` and `group list`, and deleting groups and their offsets.
+
+use serde_json::{Value, json};
+
+use crate::runner::run;
+use crate::support::calls::create_topic;
+use crate::support::groups::{Consumer, commit, committed, find_coordinator};
+use crate::support::{Broker, unique_topic};
+
+#[test]
+fn lag_includes_partitions_without_a_committed_offset() {
+    let broker = Broker::start();
+    let (at, mut wire) = (broker.bootstrap(), broker.wire());
+    let (topic, group) = (unique_topic("lag"), unique_topic("group"));
+    create_topic(&mut wire, &topic, 3);
+    run(&at, &["produce", &topic, "-p", "0"], b"a\nb\nc\n").ok();
+    run(&at, &["produce", &topic, "-p", "1"], b"a\nb\nc\nd\ne\n").ok();
+    find_coordinator(&mut wire, &group);
+    assert_eq!(commit(&mut wire, &group, (-1, ""), &topic, (0, 1)), 0);
+
+    let described = run(&at, &["group", "describe", &group, "--json"], b"")
+        .ok()
+        .json();
+    let partitions = described["partitions"].as_array().unwrap().iter();
+    let rows: Value = partitions
+        .map(|it| json!([it["offset"], it["lag"]]))
+        .collect();
+    assert_eq!(rows, json!([[1, 2], [null, 5], [null, 0]]));
+    assert_eq!(described["lag"], 7);
+    let text = run(&at, &["group", "describe", &group], b"").ok();
+    for part in [
+        "7 records behind",
+        "no committed offset in 2 partitions: 5 records",
+    ] {
+        assert!(text.text().contains(part), "{}", text.text());
+    }
+
+    let lag_in_list = |options: &[&str]| {
+        let listed = run(&at, &[&["group", "list", "--json"], options].concat(), b"")
+            .ok()
+            .json();
+        let mut groups = listed.as_array().unwrap().iter();
+        groups.find(|it| it["name"] == group).unwrap()["lag"].clone()
+    };
+    assert_eq!(lag_in_list(&[]), 7);
+    assert_eq!(lag_in_list(&["--no-lag"]), Value::Null);
+    let listed = run(&at, &["group", "list"], b"").ok();
+    let row = listed.text().lines().find(|it| it.starts_with(&group));
+    assert!(row.unwrap().ends_with(" 7"), "{}", listed.text());
+}
+
+#[test]
+fn offsets_are_deleted_unless_a_member_is_subscribed() {
+    let broker = Broker::start();
+    let (at, mut wire) = (broker.bootstrap(), broker.wire());
+    let [idle, active, group, other] = ["idle", "active", "group", "other"].map(unique_topic);
+    find_coordinator(&mut wire, &group);
+    for topic in [&idle, &active] {
+        create_topic(&mut wire, topic, 2);
+        for partition in [0, 1] {
+            assert_eq!(
+                commit(&mut wire, &group, (-1, ""), topic, (partition, 5)),
+                0
+            );
+        }
+    }
+    let join = Consumer::new("member", &group).full_heartbeat(&active);
+    assert_eq!(wire.call(1, &join).error_code, 0);
+    let delete = |options: &[&str]| {
+        run(
+            &at,
+            &[&["group", "delete-offsets", &group], options].concat(),
+            b"",
+        )
+    };
+    let mut offsets = |topic: &str| [0, 1].map(|it| committed(&mut wire, &group, topic, it).1);
+
+    delete(&["--topic", &idle, "--dry-run"]).ok();
+    assert_eq!(offsets(&idle), [5, 5]);
+    let deleted = delete(&["--topic", &idle, "-p", "1", "--json"]).ok().json();
+    assert_eq!(
+        deleted,
+        json!([{"topic": idle, "partition": 1, "old_offset": 5, "deleted": true}])
+    );
+    assert_eq!(offsets(&idle), [5, -1]);
+
+    let partly = delete(&["--topic", &idle, "--topic", &active, "--json"]);
+    assert_eq!(partly.code, Some(1));
+    assert!(
+        partly.stderr.contains("stop its consumers"),
+        "{}",
+        partly.stderr
+    );
+    assert_eq!(
+        [0, 1, 2].map(|it| partly.json()[it]["deleted"].clone()),
+        [true, false, false]
+    );
+    assert_eq!((offsets(&idle), offsets(&active)), ([-1, -1], [5, 5]));
+    let again = delete(&["--topic", &idle]);
+    assert_eq!(again.code, Some(1));
+    assert!(
+        again.stderr.contains("no committed offsets"),
+        "{}",
+        again.stderr
+    );
+
+    find_coordinator(&mut wire, &other);
+    assert_eq!(commit(&mut wire, &other, (-1, ""), &idle, (0, 1)), 0);
+    let partly = run(
+        &at,
+        &["group", "delete", &other, &other, &group, "--json"],
+        b"",
+    );
+    assert_eq!(
+        (partly.code, partly.json()),
+        (Some(1), json!({"deleted": [other]}))
+    );
+    assert!(
+        partly.stderr.contains("NON_EMPTY_GROUP"),
+        "{}",
+        partly.stderr
+    );
+}
