@@ -27,16 +27,27 @@ pub fn print_lines(text: &str) -> Result<(), Failure> {
 
 /// Prints one JSON value on a line of its own.
 pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
-    let json = serde_json::to_string(value).map_err(Failure::run)?;
+    let mut output = Output::new();
+    append_json(output.buffer(), value).map_err(Failure::run)?;
+    output.buffer().push(b'\n');
+    output.flush()
+}
+
+/// Appends JSON without raw control characters.
+pub(super) fn append_json(out: &mut Vec<u8>, value: &impl Serialize) -> serde_json::Result<()> {
+    let start = out.len();
+    serde_json::to_writer(&mut *out, value)?;
+    if out[start..].iter().all(|byte| *byte < 0x7f) {
+        return Ok(());
+    }
     // serde_json escapes only C0. The others can occur only in strings, where `\uXXXX` is equivalent.
-    let mut escaped = String::with_capacity(json.len());
-    for character in json.chars() {
+    for character in String::from_utf8_lossy(&out.split_off(start)).chars() {
         match needs_escape(character) {
-            true => escaped.push_str(&format!("\\u{:04x}", u32::from(character))),
-            false => escaped.push(character),
+            true => out.extend(format!("\\u{:04x}", u32::from(character)).bytes()),
+            false => out.extend(character.encode_utf8(&mut [0; 4]).bytes()),
         }
     }
-    write_line(&escaped)
+    Ok(())
 }
 
 fn write_line(text: &str) -> Result<(), Failure> {

@@ -1,8 +1,8 @@
 //! `controller.quorum.bootstrap.servers`: the controller listeners of a cluster, without node ids.
 //!
-//! A node that lists only itself runs alone and opens no controller listener. If others could join it, it would found
-//! a second cluster after losing its disk. For the same reason host names are compared as written and not resolved: a
-//! name with several addresses may lead to this node now and to the running cluster a moment later.
+//! A node that lists only itself founds a cluster at once, as Kafka's standalone controller does. Host names are compared
+//! as written and not resolved: a name with several addresses may lead to this node now and to the running cluster a
+//! moment later.
 
 use std::net::IpAddr;
 
@@ -23,7 +23,12 @@ pub(super) fn servers(settings: &BrokerSettings) -> Result<Vec<Endpoint>, Proble
     let servers: Result<Vec<_>, _> = entries.iter().map(|entry| parse(entry)).collect();
     let mut servers = servers?;
     if servers.iter().all(|it| is_own(settings, it)) {
-        return Ok(Vec::new());
+        // Without an address that others could use, it runs alone.
+        let entry = servers
+            .first()
+            .filter(|it| !it.is_wildcard() && it.port != 0);
+        let own = entry.and_then(|it| listener(settings, Some(it)).ok());
+        return Ok(own.map(|it| it.advertised).into_iter().collect());
     }
     if let Some(address) = servers.iter().find(|it| it.is_wildcard() || it.port == 0) {
         let sentence = format!(
@@ -63,7 +68,8 @@ pub(super) fn listener(
 
 /// Whether the list has one entry, and that is not this node's.
 pub(super) fn names_one_other_node(settings: &BrokerSettings) -> bool {
-    list(settings, SERVERS).len() == 1 && servers(settings) != Ok(Vec::new())
+    list(settings, SERVERS).len() == 1
+        && !servers(settings).is_ok_and(|all| all.iter().all(|it| is_own(settings, it)))
 }
 
 pub(super) fn unused_warning(settings: &BrokerSettings) -> Option<String> {
@@ -98,6 +104,7 @@ fn is_own(settings: &BrokerSettings, server: &Endpoint) -> bool {
     let has_host = |it: &Endpoint| it.host.eq_ignore_ascii_case(&server.host);
     let is_server = |it: &Endpoint| it.port == server.port && has_host(it);
     let (bind, advertised) = controller_addresses(settings);
+    let is_advertised = advertised.as_ref().is_some_and(|it| !it.is_wildcard());
     if advertised
         .into_iter()
         .chain(own_voter_entry(settings))
@@ -111,7 +118,7 @@ fn is_own(settings: &BrokerSettings, server: &Endpoint) -> bool {
     if bind.is_wildcard() {
         return server.is_wildcard()
             || is_loopback(server)
-            || inter_broker_address(settings).is_some_and(|it| has_host(&it));
+            || (!is_advertised && inter_broker_address(settings).is_some_and(|it| has_host(&it)));
     }
     has_host(&bind) || (is_localhost(&bind) && is_localhost(server))
 }

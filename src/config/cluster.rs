@@ -84,6 +84,12 @@ impl ClusterConfig {
         self.controller_listener.is_some()
     }
 
+    /// Whether this node is its only bootstrap server, and so needs nobody to form a cluster.
+    pub(crate) fn is_standalone(&self) -> bool {
+        let own = self.controller_listener.as_ref();
+        own.is_some_and(|own| self.bootstrap_servers == std::slice::from_ref(&own.advertised))
+    }
+
     /// The setting that leads this node to the quorum, for messages.
     pub(crate) fn quorum_setting(&self) -> &'static str {
         match self.bootstrap_servers.is_empty() {

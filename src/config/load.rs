@@ -339,7 +339,11 @@ fn check(setting: &Setting, text: &str) -> Result<(), Problem> {
         Support::Refused(reason) if setting.default_value().as_ref() != Some(&value) => {
             Err(Problem::Refused {
                 key: setting.name.to_owned(),
-                value: value.to_string(),
+                // A trailing backslash joins the next line, which may set a password.
+                value: match value.to_string() {
+                    joined if joined.contains("password") => "(hidden)".to_owned(),
+                    value => value,
+                },
                 reason,
             })
         }

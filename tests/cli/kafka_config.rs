@@ -15,7 +15,7 @@ const PROPERTIES: &str = "\
 process.roles=broker,controller
 node.id=5
 controller.quorum.bootstrap.servers=localhost:9093
-listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+listeners=PLAINTEXT://:9092,CONTROLLER://localhost:9093
 controller.listener.names=CONTROLLER
 broker.rack=file
 default.replication.factor=3
@@ -33,7 +33,15 @@ impl Drop for Running {
 
 fn serve(home: &Path, properties: &str) -> Command {
     let path = home.join("server.properties");
-    fs::write(&path, properties).unwrap();
+    let free = std::net::TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap();
+    fs::write(
+        &path,
+        properties.replace("localhost:9093", &free.to_string()),
+    )
+    .unwrap();
     let mut command = Settings::default().command_without_config(&home.join("data"));
     command.arg("--config").arg(path);
     command
@@ -65,7 +73,7 @@ fn a_properties_file_starts_a_node_and_variables_need_the_flag() {
     assert_eq!((node, &*rack), (5, "file"));
     for warning in [
         "ignoring KAFKA_BROKER_RACK; pass --kafka-env",
-        "server.properties:8: `default.replication.factor` is 3, but the cluster has 1 broker",
+        "`default.replication.factor` is 3, but the cluster has 1 broker",
     ] {
         assert!(log.contains(warning), "{log}");
     }
@@ -89,7 +97,7 @@ fn a_broker_that_cannot_join_its_bootstrap_server_runs_alone_only_on_its_own_dat
     let home = temp_dir();
     let broker_only = PROPERTIES
         .replace(",controller", "")
-        .replace(",CONTROLLER://:9093", "");
+        .replace(",CONTROLLER://localhost:9093", "");
     let ended = run_to_end(serve(home.path(), &broker_only));
     assert_eq!(ended.code, Some(2), "{ended:?}");
     let advice =

@@ -37,6 +37,16 @@ fn empty_nodes_form_one_cluster_which_wiped_and_new_nodes_join() {
     set_servers(&mut cluster, 4, &[follower]);
     cluster[4].start();
 
+    // An empty node cannot take the place of a stopped voter.
+    cluster[3].kill();
+    cluster.add_node(3).set("node.id", "3");
+    cluster[5].set("process.roles", "broker");
+    set_servers(&mut cluster, 5, &[1, 2]);
+    cluster[5].spawn();
+    assert_eq!(cluster[5].wait_exit(), Some(1));
+    cluster[5].wait_log(&["duplicate node id"]);
+    cluster.nodes.pop();
+
     cluster.end_all(libc::SIGKILL);
     cluster.revive();
     cluster.write("t", "after");
@@ -52,33 +62,30 @@ fn empty_nodes_form_one_cluster_which_wiped_and_new_nodes_join() {
 }
 
 #[test]
-fn a_node_that_lists_only_itself_runs_alone_until_it_lists_the_others() {
+fn a_node_that_lists_only_itself_starts_alone_and_others_join_it() {
     let mut cluster = Cluster::configure(3, None, &[]);
-    // Not the lowest id, which would found the cluster if all were empty.
-    set_servers(&mut cluster, 2, &[2]);
+    // Not the lowest id, which would found the cluster if all were listed.
+    for id in 1..=3 {
+        set_servers(&mut cluster, id, &[2]);
+    }
     cluster[2].start();
     let cluster_id = cluster[2].metadata().cluster_id;
     cluster.create("t", &[2], &[]);
     cluster.write("t", "alone");
-
-    for id in [1, 3] {
-        set_servers(&mut cluster, id, &[1, 2, 3]);
-        cluster[id].spawn();
-    }
-    let missing = cluster[2].address(CONTROLLER_PORT).to_string();
-    cluster[1].wait_log(&["no answer from", &missing, "list other nodes than itself"]);
-    assert!(!cluster[1].data_dir.join("ringmain.json").exists());
-
     cluster[2].stop();
-    set_servers(&mut cluster, 2, &[1, 2, 3]);
-    cluster.revive();
-    cluster.wait_healthy();
-    assert_eq!(cluster[1].metadata().cluster_id, cluster_id);
-    assert_eq!(cluster.read("t"), ["alone"]);
-
+    cluster[2].start();
     cluster[2].kill();
-    set_servers(&mut cluster, 2, &[2]);
-    cluster[2].spawn();
-    assert_eq!(cluster[2].wait_exit(), Some(1));
-    cluster[2].wait_log(&["belongs to a cluster of several nodes"]);
+    cluster[2].start();
+
+    cluster.revive();
+    assert_eq!(cluster[1].metadata().cluster_id, cluster_id);
+    for id in [1, 3] {
+        cluster.run(&format!("cluster add-voter {id}"));
+    }
+    cluster.run("topic alter t --replication-factor 3");
+    cluster[2].kill();
+    cluster.write("t", "without the founder");
+    cluster[2].start();
+    cluster.wait_healthy();
+    assert_eq!(cluster.read("t"), ["alone", "without the founder"]);
 }

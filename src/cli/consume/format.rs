@@ -4,6 +4,8 @@ use std::io::Write;
 
 use jiff::tz::TimeZone;
 
+use crate::base::text::needs_escape;
+use crate::cli::output::append_json;
 use crate::cli::record_json::PrintedRecord;
 use crate::cli::when::show_time;
 use crate::protocol::contents::RecordContents;
@@ -167,7 +169,7 @@ impl Printer {
             RecordFormat::Json => {
                 let printed = PrintedRecord::new(&self.topic, partition, record);
                 // Memory takes all bytes, and none of the fields can fail.
-                let _ = serde_json::to_writer(&mut *out, &printed);
+                let _ = append_json(out, &printed);
             }
             RecordFormat::Template(template) => {
                 for piece in &template.0 {
@@ -226,7 +228,7 @@ impl Printer {
         }
         for chunk in bytes.utf8_chunks() {
             for character in chunk.valid().chars() {
-                if character.is_control() && !['\n', '\t'].contains(&character) {
+                if needs_escape(character) && !['\n', '\t'].contains(&character) {
                     let _ = write!(out, "{}", character.escape_default());
                 } else {
                     let _ = write!(out, "{character}");

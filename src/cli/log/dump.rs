@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::base::{Offset, ShardId, TimestampMs};
 use crate::cli::Failure;
 use crate::cli::output::{
-    Column, Listing, Output, grouped, print_json, print_line, print_lines, tell,
+    Column, Listing, Output, append_json, grouped, print_json, print_line, print_lines, tell,
 };
 use crate::cli::record_json::PrintedRecord;
 use crate::cli::when::show_time;
@@ -228,7 +228,7 @@ impl SegmentDump<'_> {
                 .map(|record| PrintedRecord::new(&self.topic, self.partition, record));
             let mut batch = printed_batch(position, &contents.header, marker);
             batch.records = (!self.args.batches).then(|| printed.collect());
-            serde_json::to_writer(self.output.buffer(), &batch).map_err(Failure::run)?;
+            append_json(self.output.buffer(), &batch).map_err(Failure::run)?;
             self.output.buffer().push(b'\n');
         } else {
             let line = batch_line(position, &contents.header, marker, &self.zone);

@@ -22,7 +22,9 @@ pub(super) fn identity_to_rejoin(
     error: QuorumError,
 ) -> Result<Identity, QuorumError> {
     let reason = match &error {
-        _ if !settings.cluster.is_clustered() => return Err(error),
+        _ if !settings.cluster.is_clustered() || settings.cluster.is_standalone() => {
+            return Err(error);
+        }
         QuorumError::Store(StoreError::Damaged {
             position, damage, ..
         }) => format!("at byte {position}: {damage}"),

@@ -140,7 +140,12 @@ impl<F: MetadataFiles> Quorum<F> {
             .chain(self.voters())
             .chain(self.joining.leader.clone())
             .collect();
+        // A member with this node's id is asked too, so that it refuses the duplicate.
+        let twin = self
+            .discovered_members()
+            .find(|(node, _)| *node == self.settings.node);
         nodes.remove(&self.settings.node);
+        nodes.extend(twin.filter(|_| self.known_identity().is_none()));
         nodes
     }
 
@@ -223,9 +228,13 @@ impl<F: MetadataFiles> Quorum<F> {
         if is_free || (!is_member && from.cluster_id.is_some()) {
             return None;
         }
-        let listed = self
-            .listed_address(node)
-            .filter(|listed| *listed != address)?;
+        // A bootstrap server belongs to the voter that has its address, also while that is stopped.
+        let servers = &self.settings.cluster.bootstrap_servers;
+        let is_its_server =
+            |(voter, at): &(NodeId, Endpoint)| *voter == node && !is_member && servers.contains(at);
+        let listed = self.listed_address(node).cloned();
+        let listed = listed.or_else(|| Some(self.voters().into_iter().find(is_its_server)?.1));
+        let listed = listed.filter(|listed| listed != address)?;
         Some(format!(
             "duplicate node id: the process at {address} has node.id {node}, which {} gives to {listed}; give each node its own node.id, and all the same voters",
             self.settings.cluster.quorum_setting()

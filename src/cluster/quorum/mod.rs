@@ -194,6 +194,13 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             if !quorum.may_run_alone() {
                 return Err(QuorumError::NoVoters);
             }
+        } else if quorum.settings.cluster.is_standalone() {
+            if quorum.stored.is_none() {
+                quorum.found_cluster()?;
+            }
+            if quorum.is_sole_voter() {
+                quorum.raft.campaign()?;
+            }
         }
         Ok(quorum)
     }
@@ -426,7 +433,7 @@ impl<F: MetadataFiles> Quorum<F> {
 
     /// Whether the first voters have been promoted. From then on the log decides who votes.
     fn is_formed(&self) -> bool {
-        !self.is_clustered() || self.has_had_peers()
+        !self.is_clustered() || self.settings.cluster.is_standalone() || self.has_had_peers()
     }
 
     /// The election defaults are stored with the second broker, and outlast a return to one voter.

@@ -311,14 +311,14 @@ fn with_servers(servers: &str, bind: &str, advertised: &str) -> Loaded {
 }
 
 #[test]
-fn a_node_runs_alone_only_if_it_lists_no_other_bootstrap_server() {
+fn a_node_with_bootstrap_servers_finds_its_own_address() {
     for (servers, bind, advertised, expected) in [
         ("", ":2", "", None),
-        ("localhost:2", ":2", "", None),
-        ("localhost:2", "127.0.0.1:2", "", None),
+        ("localhost:2", ":2", "", Some("localhost:2")),
+        ("localhost:2", "127.0.0.1:2", "", Some("localhost:2")),
         ("0.0.0.0:2", ":2", "", None),
-        ("A:2,", ":2", "", None),
-        ("C://b:3", ":2", "C://b:3", None),
+        ("A:2,", ":2", "", Some("A:2")),
+        ("C://b:3", ":2", "C://b:3", Some("b:3")),
         ("localhost:3", "localhost:2", "", Some("localhost:2")),
         ("localhost:2", "127.0.0.2:2", "", Some("127.0.0.2:2")),
         ("a:2", "127.0.0.2:2", "", Some("127.0.0.2:2")),
@@ -332,6 +332,9 @@ fn a_node_runs_alone_only_if_it_lists_no_other_bootstrap_server() {
         assert_eq!(address.as_deref(), expected, "{servers} at {bind}");
         assert_eq!(warnings, [""; 0]);
     }
+    // Another container of the same host.
+    let (config, _) = with_servers("a:2", ":2", "C://a:3").unwrap();
+    assert!(config.cluster().is_clustered() && !config.cluster().is_standalone());
     for (servers, expected) in [
         ("b:2", "add C://HOST:PORT to `advertised.listeners`"),
         ("b:2,0.0.0.0:2", "no node can connect"),

@@ -25,7 +25,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["controller.quorum.bootstrap.servers", List, "", Any, High, ReadOnly, Effective,
       "Controller listeners as `host:port`, through which a node joins its cluster; an alternative to \
        `controller.quorum.voters`. Empty nodes with the same list form a cluster. A node that lists only \
-       itself runs alone."],
+       itself forms a cluster of one."],
     ["controller.quorum.election.backoff.max.ms", Int, "1000", AtLeast(0), High, ReadOnly,
       Inert(QUORUM),
       "The longest wait before a new election, in milliseconds."],
@@ -41,7 +41,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How long a voter waits before it asks again, in milliseconds."],
     ["controller.quorum.voters", List, "", Any, High, ReadOnly, Effective,
       "The first voters as `id@host:port`, the same on each of them. Later, a node finds the \
-       quorum through any listed node. With fewer than two, and no other node in \
+       quorum through any listed node. With fewer than two, and no \
        `controller.quorum.bootstrap.servers`, the node runs alone."],
     ["controller.socket.timeout.ms", Int, "30000", Any, Medium, ReadOnly, Inert(PEER_TIMEOUTS),
       "How long the controller's connections wait, in milliseconds."],

@@ -61,7 +61,7 @@ fn one_cluster_forms_and_lasts_through_lost_messages_power_cuts_and_wipes() {
 #[test]
 fn nodes_whose_lists_overlap_never_found_two_clusters() {
     let lists: [&[u16]; 7] = [&[1], &[2], &[3], &[1, 2], &[1, 3], &[2, 3], &[1, 2, 3]];
-    // A node that lists only itself is not clustered.
+    // A node that lists only itself founds its own.
     let lists_of = |node| lists.into_iter().filter(move |it| *it != [node]);
     let mut formed = 0;
     for first in lists_of(1) {
@@ -134,6 +134,7 @@ fn a_duplicate_id_and_another_clusters_directory_are_refused() {
     let foreign = empty_files(9);
     Quorum::open(foreign.clone(), settings(5, 5, 0), Duration::ZERO).unwrap();
     for (node, files, cause) in [
+        (1, empty_files(1), "duplicate node id"),
         (2, empty_files(1), "duplicate node id"),
         (5, foreign, "has cluster id"),
     ] {
