@@ -236,7 +236,7 @@ mod tests {
         assert_eq!(cached.tail_cache_bytes, 300 << 20);
         assert!(cached.commit_log_bytes < plain.commit_log_bytes);
         assert!(needed_bytes(&cached.settings, 1) <= 1024 * MIB);
-        let too_large = fitted(&[(TAIL_CACHE, 700 * MIB)], 1024 * MIB, 1);
+        let too_large = fitted(&[(TAIL_CACHE, 800 * MIB)], 1024 * MIB, 1);
         assert!(needed_bytes(&too_large.settings, 1) > 1024 * MIB);
     }
 

@@ -1,4 +1,4 @@
-//! Locked memory. Newer kernels charge every io_uring's queues to the user's RLIMIT_MEMLOCK, usually 8 MiB, unless
+//! Locked memory. Some kernels, such as 6.18, charge every io_uring's queues to the user's RLIMIT_MEMLOCK, usually 8 MiB, unless
 //! the process has CAP_IPC_LOCK. Each executor has glommio's three rings and our own, which is sized to the limit.
 
 use std::io;

@@ -36,6 +36,10 @@ pub use startup::Found;
 /// An ownership epoch is a run's generation and, in so many low bits, the moves of the partition in it.
 const MOVES_BITS: u32 = u16::BITS;
 
+/// A core with more logs closes them [in a hurry](Log::close_with), or it would outlast a container's grace period.
+/// Simulations have few.
+const UNHURRIED_LOGS_MAX: usize = if cfg!(test) { 2 } else { 64 };
+
 /// A partition, by what never changes its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PartitionKey {
@@ -210,8 +214,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let online = self.online();
         let mut entries = self.absent_entries();
         self.slots.borrow_mut().clear();
-        let closings = online.into_iter().map(async |(key, owner)| {
-            let closed = owner.log().close().await;
+        let is_hurried = online.len() > UNHURRIED_LOGS_MAX;
+        let closings = online.into_iter().map(|(key, owner)| async move {
+            let closed = owner.log().close_with(is_hurried).await;
             (key, owner, closed)
         });
         let mut unclosed = Vec::new();

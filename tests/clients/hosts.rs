@@ -93,6 +93,11 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
     }
     let broker = with_memlock(with_shards(64), 8 * MIB).start();
     assert_eq!(broker.ready().cores, "0-63");
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    if ringmain::io::probe::parse_release(&release) >= Some((6, 12)) {
+        // Also where the kernel charges no rings, so that the startup proves nothing.
+        assert_eq!(broker.memory_bytes("VmPin"), 0);
+    }
     write(&broker, "wide", 128, &[10, 200_000, 10]);
     check(&broker, "wide", 128, &[10, 200_000, 10]);
     // The kernel picks the shard of each connection, and each keeps the pipes that it may.
@@ -171,6 +176,30 @@ fn a_startup_reads_each_commit_log_once_and_none_after_a_clean_stop() {
     let read = read_bytes(&broker);
     assert!(read < COMMIT_LOG_BYTES, "{read} bytes read");
     check(&broker, "t", 32, &[100; 3]);
+}
+
+#[test]
+fn a_clean_stop_of_many_small_partitions_writes_only_their_segments() {
+    if lacks_own_process(&current_test()) {
+        return;
+    }
+    let mut broker = with_shards(1).start();
+    write(&broker, "t", 100, &[3000; 3]);
+    broker.restart();
+    let files = std::fs::read_dir(broker.data_dir().join("t-7")).unwrap();
+    let mut names: Vec<_> = files
+        .map(|it| it.unwrap().file_name().into_string().unwrap())
+        .collect();
+    names.sort();
+    assert_eq!(
+        names,
+        [
+            "00000000000000000000.log",
+            "leader-epoch-checkpoint",
+            "partition.metadata"
+        ]
+    );
+    check(&broker, "t", 100, &[3000; 3]);
 }
 
 #[test]

@@ -26,6 +26,9 @@ const SNAPSHOTS_KEPT: usize = 2;
 /// bytes of log behind: recovery then reads no more than that to mend them.
 const INDEX_BEHIND_BYTES_MAX: u64 = 8 << 20;
 
+/// A hurried close leaves so many bytes of log unindexed: the startup reads them at once.
+const UNINDEXED_BYTES_MAX: u64 = 64 << 10;
+
 /// Segments whose files are removed by one call: others have their turn after it.
 const REMOVED_AT_A_TIME: usize = 32;
 /// The same in bytes, but for the last segment: the device may take seconds for a GiB, and whoever deletes the
@@ -297,6 +300,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// # Errors
     /// Something could not be written; recovery will find the log as after a crash.
     pub async fn close(&self) -> io::Result<PartitionCheckpoint> {
+        self.close_with(false).await
+    }
+
+    /// The same. In a hurry it leaves out the files that a startup can do without at no cost: an index that lacks
+    /// little, and a snapshot that the checkpoint holds.
+    pub(crate) async fn close_with(&self, is_hurried: bool) -> io::Result<PartitionCheckpoint> {
         let inner = &self.inner;
         drop(inner.truncating.acquire(1).await);
         if self.is_broken() {
@@ -340,8 +349,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             inner.save_last_append(&active).await;
             let index = active.index.borrow_mut().take();
+            let spared_bytes = if is_hurried { UNINDEXED_BYTES_MAX } else { 0 };
             if let Some(mut index) = index
-                && active.index_saved_bytes.get() < size_bytes
+                && active.index_saved_bytes.get() + spared_bytes < size_bytes
             {
                 index.note_time();
                 inner.save_index(&active, &index, size_bytes, end).await?;
@@ -350,7 +360,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let snapshot = inner.derived.borrow().encode_snapshot();
         let has_changed = inner.state.borrow().last_checkpoint.durable_offset != end;
         let embedded = embedded_snapshot(end, &snapshot);
-        if (has_changed || embedded.is_none()) && !snapshot.is_empty() {
+        if ((has_changed && !is_hurried) || embedded.is_none()) && !snapshot.is_empty() {
             inner.save_snapshot(end, &snapshot).await?;
         }
         let first_base = inner.state.borrow().segments[0].base;
