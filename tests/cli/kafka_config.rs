@@ -85,6 +85,20 @@ fn variables_override_the_file_and_the_option_overrides_them() {
 }
 
 #[test]
+fn a_character_that_only_looks_like_toml_is_named() {
+    let home = temp_dir();
+    for (text, expected) in [
+        ("node.id\u{a0}= 1", "U+00A0"),
+        ("broker.rack = “a”", "U+201C"),
+    ] {
+        let ended = Settings::default()
+            .config(text)
+            .run_to_end(&home.path().join("data"));
+        assert!(ended.stderr.contains(expected), "{ended:?}");
+    }
+}
+
+#[test]
 fn a_broker_that_cannot_join_its_bootstrap_server_runs_alone_only_on_its_own_data() {
     let home = temp_dir();
     let broker_only = PROPERTIES

@@ -49,12 +49,11 @@ impl Loading {
         let entries = match file::parse(text) {
             Ok(entries) => entries,
             Err((line, mut problem)) => {
-                if let Problem::Syntax(message) = &mut problem
-                    && !properties::has_toml_syntax(text)
-                {
-                    message.push_str("; if this is Java properties, name the file *.properties");
+                let line = line.unwrap_or(1);
+                if let Problem::Syntax(message) = &mut problem {
+                    message.extend(syntax_hint(text, line));
                 }
-                return self.problem(Some(Place::line(path, line.unwrap_or(1))), problem);
+                return self.problem(Some(Place::line(path, line)), problem);
             }
         };
         let mut lines = BTreeMap::new();
@@ -126,6 +125,21 @@ impl Loading {
                 self.warnings.push(place.clone().locate(warning));
             }
         }
+    }
+}
+
+/// A likely cause of a TOML syntax error that the parser's message does not show.
+fn syntax_hint(text: &str, line: usize) -> Option<String> {
+    let is_lookalike =
+        |c: &char| (c.is_whitespace() && !c.is_ascii()) || "\u{200b}\u{feff}‘’“”".contains(*c);
+    let source = text.lines().nth(line - 1).unwrap_or_default();
+    match source.chars().find(is_lookalike) {
+        Some(c) => Some(format!(
+            "; the line has U+{:04X}, where TOML needs a plain space or quote",
+            u32::from(c)
+        )),
+        None => (!properties::has_toml_syntax(text))
+            .then(|| "; if this is Java properties, name the file *.properties".to_owned()),
     }
 }
 
