@@ -58,23 +58,19 @@ pub(super) fn man(args: &ManArgs, root: Command) -> Result<(), Failure> {
 
 /// Writes the pages of a command and its subcommands, and returns their number.
 fn write_pages(command: &Command, dir: &Path) -> io::Result<u64> {
-    let without_examples = command.clone().after_help(None::<&str>);
-    let page = Man::new(without_examples).source(concat!("ringmain ", env!("CARGO_PKG_VERSION")));
+    let page = Man::new(command.clone()).source(concat!("ringmain ", env!("CARGO_PKG_VERSION")));
     let mut roff = Vec::new();
     page.render(&mut roff)?;
-    if command.get_after_help().is_some() {
-        // Without .nf, roff would join the examples into one paragraph.
-        let mut section = Vec::new();
-        Man::new(command.clone()).render_extra_section(&mut section)?;
-        let section = String::from_utf8_lossy(&section);
-        roff.extend(
-            section
-                .replacen(".SH EXTRA\n", ".SH NOTES\n.nf\n", 1)
-                .bytes(),
-        );
-        roff.extend(b".fi\n");
+    let mut text = String::new();
+    for line in String::from_utf8_lossy(&roff).lines() {
+        text += &match line {
+            ".SH EXTRA" => ".SH NOTES\n".to_owned(),
+            // An example, which roff must not justify or join with the next line.
+            _ if line.starts_with("  ") => format!(".nf\n{line}\n.fi\n"),
+            _ => format!("{line}\n"),
+        };
     }
-    fs::write(dir.join(page.get_filename()), roff)?;
+    fs::write(dir.join(page.get_filename()), text)?;
     let subcommands = command.get_subcommands().filter(|it| !it.is_hide_set());
     Ok(1 + subcommands
         .map(|it| write_pages(it, dir))

@@ -60,6 +60,13 @@ fn a_brokers_value_overrides_the_cluster_default_until_it_is_unset() {
     config(&["unset", NAME]).ok();
     assert_eq!(get(&[]), json!(["2147483647", "default"]));
 
+    config(&["set", "log.retention.ms=999999999999"]).ok();
+    let hours = config(&["get", "log.retention.hours", "--json"])
+        .ok()
+        .json();
+    assert_eq!(hours[0]["source"], "overridden");
+    config(&["unset", "log.retention.ms"]).ok();
+
     let table: [(&[&str], i32, &str); 7] = [
         (
             &["get", "log.retenton.ms"],

@@ -3,7 +3,7 @@
 use crate::runner::run;
 use crate::support::calls::create_topic;
 use crate::support::groups::{Consumer, find_coordinator};
-use crate::support::{Broker, Settings, lacks_own_process, transactions, unique_topic};
+use crate::support::{Broker, Settings, lacks_own_process, temp_dir, transactions, unique_topic};
 
 /// C0, a line break, C1 and a bidirectional override.
 const CONTROLS: &str = "\x1b[2J\n\u{9b}\u{202e}";
@@ -21,6 +21,7 @@ fn ids_are_escaped_in_tables_headlines_errors_and_json() {
     find_coordinator(&mut wire, &id);
     let join = Consumer::new(&id, &id).full_heartbeat(&topic);
     assert_eq!(wire.call(1, &join).error_code, 0);
+    transactions::find_coordinator(&mut wire, &id);
     transactions::producer(&mut wire, &id);
 
     let setting = format!("retention.ms=x{CONTROLS}");
@@ -62,10 +63,19 @@ fn the_broker_escapes_values_in_its_log() {
     if lacks_own_process("the_broker_escapes_values_in_its_log") {
         return;
     }
-    let config = r#"max.connections.per.ip.overrides = "a\nforged\u202eb""#;
-    let log = Settings::default()
-        .config(config)
-        .start()
-        .stop_and_read_log();
-    assert!(log.contains(r"a\nforged\u{202e}b"), "{log:?}");
+    // The log names the path of a damaged segment.
+    let home = temp_dir();
+    let dir = home.path().join("a\x07\u{202e}b");
+    let mut broker = Settings::default().data_dir(&dir).start();
+    create_topic(&mut broker.wire(), "t", 1);
+    run(&broker.bootstrap(), &["produce", "t"], b"a").ok();
+    broker.stop();
+    std::fs::write(dir.join("t-0/00000000000000000000.log"), b"no batch").unwrap();
+    broker.start_again();
+    let log = broker.stop_and_read_log();
+    assert!(
+        log.contains(r"b/t-0") && log.contains(r"\u{202e}"),
+        "{log:?}"
+    );
+    assert!(!log.contains(['\x07', '\u{202e}']), "{log:?}");
 }

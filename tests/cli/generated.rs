@@ -51,7 +51,7 @@ fn each_command_has_a_man_page_with_its_examples() {
         ("ringmain-serve.1", r"\-\-data\-dir"),
         (
             "ringmain-topic-create.1",
-            ".nf\nExamples:\n  ringmain topic create orders\n",
+            ".nf\n  ringmain topic create orders\n.fi\n",
         ),
     ] {
         let text = fs::read_to_string(dir.join(page)).unwrap();

@@ -106,6 +106,23 @@ fn offsets_are_deleted_unless_a_member_is_subscribed() {
 
     find_coordinator(&mut wire, &other);
     assert_eq!(commit(&mut wire, &other, (-1, ""), &idle, (0, 1)), 0);
+    let internal = run(
+        &at,
+        &[
+            "topic",
+            "delete-records",
+            "__consumer_offsets",
+            "--before",
+            "end",
+        ],
+        b"",
+    );
+    assert_eq!(internal.code, Some(1));
+    assert!(
+        internal.stderr.contains("internal topic"),
+        "{}",
+        internal.stderr
+    );
     let partly = run(
         &at,
         &["group", "delete", &other, &other, &group, "--json"],

@@ -3,6 +3,8 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+#[path = "../support/clients.rs"]
+mod clients;
 #[path = "../support/confine.rs"]
 mod confine;
 

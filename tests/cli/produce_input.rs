@@ -3,9 +3,10 @@
 use rdkafka::Message;
 use rdkafka::message::Headers;
 
+use crate::clients;
 use crate::runner::{PATIENCE, run};
 use crate::support::calls::create_topic;
-use crate::support::{Broker, clients, unique_topic};
+use crate::support::{Broker, unique_topic};
 
 /// Options, input, and its records as `key|value|headers` with `-` for null.
 type Case<'a> = (&'a [&'a str], &'a [u8], &'a [&'a str]);
@@ -105,12 +106,14 @@ fn json_input_takes_any_value_and_can_be_repartitioned() {
     // Kafka's hash of the key is 479,470,107.
     assert_eq!(sent.json()["partitions"][0]["partition"], 3);
 
-    let table: [(&[&str], &[u8], i32, &str); 6] = [
+    let table: [(&[&str], &[u8], i32, &str); 8] = [
         (&["--repartition"], b"", 2, "--repartition is for JSON"),
         (&["--encoding", "klingon"], b"", 2, "windows-1252"),
         (&[], &utf16("a:b\n"), 1, "--encoding UTF-16LE"),
         (&json, b"{\"value\":\"\xfc\"}", 1, "--encoding"),
         (&json, b"{\n\"value\":1}", 1, "jq -c"),
+        (&json, b"# comment", 1, "not a JSON object"),
+        (&json, br#"{"timestamp":"now"}"#, 1, "must be integers"),
         (&json, b"{\"id\":1}", 1, "--format text"),
     ];
     for (options, input, code, advice) in table {

@@ -3,9 +3,10 @@
 use rdkafka::consumer::Consumer;
 use serde_json::json;
 
+use crate::clients;
 use crate::runner::{PATIENCE, run};
 use crate::support::calls::{create_topic, create_topic_with};
-use crate::support::{Broker, clients, unique_topic};
+use crate::support::{Broker, unique_topic};
 
 #[test]
 fn records_are_deleted_before_an_offset_or_time() {

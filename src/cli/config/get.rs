@@ -26,8 +26,8 @@ Examples:
   ringmain config get message.max.bytes --json | jq -r '.[0].value'
 
 Brokers with the same value share a row. SOURCE is broker or cluster-default for a dynamic value,
-static for the configuration file and command line, or default. DYNAMIC says whether
-`ringmain config set` can change the setting.")]
+static for the configuration file and command line, default, or overridden if the same setting in
+milliseconds is in effect. DYNAMIC says whether `ringmain config set` can change the setting.")]
 pub(super) struct GetArgs {
     /// Settings to show [default: those that are not at their default]
     #[arg(value_name = "NAME")]
@@ -72,13 +72,13 @@ pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
     let rows: Vec<Row<'_>> = settings
         .iter()
         .filter(|(config, _)| match args.names.is_empty() {
-            true => args.all || config.source != ConfigSource::Default,
+            true => args.all || (config.source != ConfigSource::Default && !is_overridden(config)),
             false => args.names.contains(&config.name),
         })
         .map(|(config, brokers)| Row {
             name: &config.name,
             value: config.value.as_deref(),
-            source: source_name(config.source),
+            source: source_name(config),
             is_dynamic: !config.is_read_only,
             is_sensitive: config.is_sensitive,
             brokers,
@@ -146,8 +146,21 @@ fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {
     }
 }
 
-fn source_name(source: ConfigSource) -> &'static str {
-    match source {
+/// With a dynamic `log.retention.ms`, brokers report its source for `log.retention.hours` too, beside
+/// the value that is no longer in effect.
+fn is_overridden(config: &DescribedConfig) -> bool {
+    matches!(
+        config.source,
+        ConfigSource::Broker | ConfigSource::ClusterDefault
+    ) && config.is_read_only
+        && [".hours", ".minutes"]
+            .iter()
+            .any(|unit| config.name.ends_with(unit))
+}
+
+fn source_name(config: &DescribedConfig) -> &'static str {
+    match config.source {
+        _ if is_overridden(config) => "overridden",
         ConfigSource::Topic => "topic",
         ConfigSource::Broker => "broker",
         ConfigSource::ClusterDefault => "cluster-default",

@@ -177,6 +177,10 @@ fn json_reason(line: &[u8], error: &serde_json::Error) -> String {
     };
     if line.trim_ascii_start().starts_with(b"[") {
         "it is an array; write one object per line, as `jq -c '.[]'` does".to_owned()
+    } else if !line.trim_ascii_start().starts_with(b"{") {
+        "it is not a JSON object; to send each line as a value, give --format text".to_owned()
+    } else if reason.contains("expected i32") || reason.contains("expected i64") {
+        format!("{reason}; `partition` and `timestamp` (milliseconds) must be integers")
     } else if error.is_eof() {
         format!("{reason}; write each object on one line, as `jq -c .` does")
     } else if reason.starts_with("unknown field") {

@@ -59,6 +59,12 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
     let topic = cluster.led_topic(&args.topic, wanted)?;
+    if topic.is_internal {
+        return Err(Failure::run(format!(
+            "`{}` is an internal topic, whose records the brokers need; `ringmain group delete-offsets` deletes a group's offsets",
+            topic.name
+        )));
+    }
     let mut rows = plan(args, &mut cluster, &topic)?;
     let before: BTreeMap<i32, i64> = rows
         .iter()
