@@ -24,6 +24,13 @@ fn ids_are_escaped_in_tables_headlines_errors_and_json() {
     transactions::find_coordinator(&mut wire, &id);
     transactions::producer(&mut wire, &id);
 
+    run(
+        &broker.bootstrap(),
+        &["produce", &topic],
+        "é\u{9b}\u{202e}".as_bytes(),
+    )
+    .ok();
+
     let setting = format!("retention.ms=x{CONTROLS}");
     let table: &[(&[&str], i32, &str)] = &[
         (&["group", "list"], 0, ESCAPED),
@@ -32,6 +39,7 @@ fn ids_are_escaped_in_tables_headlines_errors_and_json() {
         (&["group", "describe", &id, "--json"], 0, JSON_ESCAPED),
         (&["group", "describe", &missing], 1, ESCAPED),
         (&["group", "delete", &id], 1, ESCAPED),
+        (&["consume", &topic, "--json"], 0, r"é\u009b\u202e"),
         (&["txn", "list"], 0, ESCAPED),
         (&["txn", "describe", &id], 0, ESCAPED),
         (&["txn", "abort", &id], 0, ESCAPED),
