@@ -68,8 +68,12 @@ pub(super) fn listener(
 
 /// Whether the list has one entry, and that is not this node's.
 pub(super) fn names_one_other_node(settings: &BrokerSettings) -> bool {
-    list(settings, SERVERS).len() == 1
-        && !servers(settings).is_ok_and(|all| all.iter().all(|it| is_own(settings, it)))
+    list(settings, SERVERS).len() == 1 && !lists_only_itself(settings)
+}
+
+/// Also true if the list is empty or unused.
+pub(super) fn lists_only_itself(settings: &BrokerSettings) -> bool {
+    servers(settings).is_ok_and(|all| all.iter().all(|it| is_own(settings, it)))
 }
 
 pub(super) fn unused_warning(settings: &BrokerSettings) -> Option<String> {

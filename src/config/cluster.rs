@@ -115,7 +115,7 @@ impl ClusterConfig {
                 "is kept in the cluster's metadata; remove the key and use `ringmain cluster decommission`",
             ));
         }
-        let mut config = Self {
+        let config = Self {
             voters: voters(settings)?,
             bootstrap_servers: bootstrap::servers(settings)?,
             controller_listener: None,
@@ -141,21 +141,34 @@ impl ClusterConfig {
                 transactions_min_in_sync: reader.unsigned("transaction.state.log.min.isr"),
             },
         };
-        let listener = if !config.voters.is_empty() {
-            let own = config.voters.iter().find(|(id, _)| *id == node);
+        match config.clone().with_listeners(settings, node) {
+            // Such a file has always run as a single node, whatever else it says of clusters.
+            Err(_) if bootstrap::lists_only_itself(settings) && config.voters.is_empty() => {
+                Ok(Self {
+                    bootstrap_servers: Vec::new(),
+                    ..config
+                })
+            }
+            result => result,
+        }
+    }
+
+    fn with_listeners(mut self, settings: &BrokerSettings, node: NodeId) -> Result<Self, Problem> {
+        let listener = if !self.voters.is_empty() {
+            let own = self.voters.iter().find(|(id, _)| *id == node);
             check_role(settings, VOTERS, node, own.is_some())?;
             controller_listener(settings, own.map(|(_, address)| address))
-        } else if !config.bootstrap_servers.is_empty() {
-            let own = bootstrap::own_entry(settings, &config.bootstrap_servers);
+        } else if !self.bootstrap_servers.is_empty() {
+            let own = bootstrap::own_entry(settings, &self.bootstrap_servers);
             check_role(settings, bootstrap::SERVERS, node, own.is_some())?;
             bootstrap::listener(settings, own)
         } else {
-            return Ok(config);
+            return Ok(self);
         };
         check_timers(settings)?;
-        config.controller_listener = Some(listener?);
-        config.inter_broker_listener = inter_broker_listener(settings)?;
-        Ok(config)
+        self.controller_listener = Some(listener?);
+        self.inter_broker_listener = inter_broker_listener(settings)?;
+        Ok(self)
     }
 }
 

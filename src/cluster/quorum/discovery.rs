@@ -120,7 +120,7 @@ impl<F: MetadataFiles> Quorum<F> {
         let silent: Vec<String> = silent.map(ToString::to_string).collect();
         let silence = (!silent.is_empty()).then(|| {
             format!(
-                "no answer from {} in controller.quorum.bootstrap.servers; each must be running, list other nodes than itself, and reach this node at {}",
+                "no answer from {} in controller.quorum.bootstrap.servers; each must be running, have a list of bootstrap servers or of several voters, and reach this node at {}",
                 silent.join(", "),
                 own.advertised
             )
