@@ -146,7 +146,7 @@ fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {
     }
 }
 
-/// With a dynamic `log.retention.ms`, brokers report its source for `log.retention.hours` too, beside
+/// With a dynamic `log.retention.ms`, Ringmain reports its source for `log.retention.hours` too, beside
 /// the value that is no longer in effect.
 fn is_overridden(config: &DescribedConfig) -> bool {
     matches!(
