@@ -46,6 +46,7 @@ fn empty_nodes_form_one_cluster_which_wiped_and_new_nodes_join() {
     assert_eq!(cluster[5].wait_exit(), Some(1));
     cluster[5].wait_log(&["duplicate node id"]);
     cluster.nodes.pop();
+    cluster[3].start();
 
     cluster.end_all(libc::SIGKILL);
     cluster.revive();

@@ -87,7 +87,8 @@ fn bench_follows_a_new_leader() {
     cluster[1].kill();
     let report: Value = serde_json::from_str(&bench.finish()).unwrap();
     assert_eq!(report["records"], 400, "{report}");
-    assert!(report["retries"].as_u64() > Some(0), "{report}");
+    // There may be no retry: the failover can be over before the next batch is sent.
+    assert!(report["lost_connections"].as_u64() > Some(0), "{report}");
     assert!(cluster.json("bench consume --topic t")["records"].as_u64() >= Some(400));
 }
 

@@ -35,8 +35,10 @@ struct Overview {
 struct Logs {
     generation: u64,
     carried: ByShard<Entry>,
-    each: Vec<(FormerLog, OnceCell<Result<ByShard<Entry>, Unreadable>>)>,
+    each: Vec<(FormerLog, OnceCell<Replayed>)>,
 }
+
+type Replayed = Result<ByShard<Entry>, Unreadable>;
 
 /// A [`ReplayError`] for several shards.
 struct Unreadable {
