@@ -13,8 +13,7 @@ pub mod group;
 pub mod log;
 pub mod produce;
 pub mod serve;
-pub mod sizing;
-mod topic;
+pub mod topic;
 pub mod tune;
 pub mod txn;
 
@@ -25,6 +24,7 @@ mod options;
 mod output;
 mod reassign;
 mod record_json;
+mod sizing;
 mod units;
 mod when;
 
