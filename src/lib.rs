@@ -8,6 +8,8 @@ pub mod base;
 
 pub mod config;
 pub mod observability;
+mod security;
+
 pub mod protocol;
 
 pub mod io;

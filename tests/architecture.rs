@@ -51,7 +51,7 @@ const NARROWER: [(&str, &[&str]); 4] = [
             "shard",
         ],
     ),
-    ("client", &["base", "config", "protocol"]),
+    ("client", &["base", "config", "security", "protocol"]),
 ];
 
 const UNSAFE_IN: [&str; 1] = ["io"];

@@ -11,6 +11,7 @@
 pub mod committed;
 pub mod configs;
 pub mod consumers;
+mod context;
 pub mod dispatch;
 mod early_batches;
 pub mod errors;
@@ -46,6 +47,7 @@ use crate::cluster::{ControlHandle, MetadataImage, TopicImage};
 use crate::config::BrokerConfig;
 use crate::io::local::Semaphore;
 use crate::protocol::fetch::TopicRef;
+use crate::security::acl::Authorizer;
 use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
 use fetch_session::FetchSessionCache;
@@ -59,6 +61,7 @@ pub struct Broker {
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
     has_rack_selector: bool,
+    authorizer: Option<Rc<Authorizer>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: early_batches::EarlyBatches,
@@ -76,6 +79,7 @@ impl Broker {
             shard,
             control,
             listener: None,
+            authorizer: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             producer_ids: Rc::default(),
             early_batches: Default::default(),
@@ -90,6 +94,7 @@ impl Broker {
             control: self.control.clone(),
             listener: Some(name.into()),
             has_rack_selector: self.has_rack_selector,
+            authorizer: self.authorizer.clone(),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),

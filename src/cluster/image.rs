@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::versions::FIRST_METADATA_LEVEL;
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
+use crate::security::image::SecurityImage;
 use crate::storage::log_manager::PartitionKey;
 
 use super::entries::MetadataEntry;
@@ -47,6 +48,7 @@ pub struct MetadataImage {
     registrations: Arc<BTreeMap<NodeId, Registration>>,
     replica_states: Arc<BTreeMap<PartitionKey, Arc<ReplicaStates>>>,
     election_defaults: Option<Arc<Overrides>>,
+    security: SecurityImage,
 }
 
 /// A broker as clients reach it.
@@ -188,7 +190,13 @@ impl MetadataImage {
             registrations: Arc::default(),
             replica_states: Arc::default(),
             election_defaults: None,
+            security: SecurityImage::default(),
         }
+    }
+
+    /// ACLs, SCRAM credentials and quotas.
+    pub(crate) fn security(&self) -> &SecurityImage {
+        &self.security
     }
 
     /// The number of records applied since the cluster began: the offset of the next one.

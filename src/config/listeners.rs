@@ -4,6 +4,7 @@ use super::cluster::ControllerListener;
 use super::endpoint::{Endpoint, Listener, parse_listeners};
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
+use super::security::SecurityProtocol;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -245,4 +246,11 @@ fn protocol_of(listener: &str, map: &str) -> Option<String> {
         .filter_map(|entry| entry.split_once(':'))
         .find(|(name, _)| name.trim().eq_ignore_ascii_case(listener))
         .map(|(_, protocol)| protocol.trim().to_ascii_uppercase())
+}
+
+/// The protocol of a listener that [`client_listeners`] or [`controller_listener`] has accepted.
+pub(crate) fn security_protocol(settings: &BrokerSettings, listener: &str) -> SecurityProtocol {
+    protocol_of(listener, &text(settings, "listener.security.protocol.map"))
+        .and_then(|name| SecurityProtocol::from_name(&name))
+        .unwrap_or_default()
 }

@@ -30,6 +30,7 @@ pub(crate) mod network;
 mod pinned;
 mod properties;
 pub(crate) mod replicas;
+pub(crate) mod security;
 pub mod table;
 pub mod topic;
 mod transactions;

@@ -1,0 +1,124 @@
+//! The security settings of one listener or one client, with Kafka's prefixes resolved.
+
+use std::fmt;
+
+use super::layers::{BrokerSettings, Entries};
+use super::table;
+
+pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum SecurityProtocol {
+    #[default]
+    Plaintext,
+    Ssl,
+    SaslPlaintext,
+    SaslSsl,
+}
+
+impl SecurityProtocol {
+    const ALL: [Self; 4] = [
+        Self::Plaintext,
+        Self::Ssl,
+        Self::SaslPlaintext,
+        Self::SaslSsl,
+    ];
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        let mut all = Self::ALL.into_iter();
+        all.find(|it| it.name().eq_ignore_ascii_case(name.trim()))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    pub fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+impl fmt::Display for SecurityProtocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// Looks a key up under each prefix, then without one, then in the table's defaults. It holds
+/// secrets, so it has no `Debug`.
+#[derive(Clone)]
+pub(crate) struct SecuritySettings {
+    entries: Entries,
+    /// The most specific first; the last is empty.
+    prefixes: Vec<String>,
+}
+
+impl SecuritySettings {
+    /// The properties of a client, as in Kafka's `--command-config` file.
+    pub fn of_client(entries: Entries) -> Self {
+        Self {
+            entries,
+            prefixes: vec![String::new()],
+        }
+    }
+
+    pub fn of_listener(settings: &BrokerSettings, listener: &str) -> Self {
+        let layers = settings.layers().into_iter().rev();
+        Self {
+            entries: layers.flat_map(|(_, entries)| entries.clone()).collect(),
+            prefixes: vec![
+                format!("{LISTENER_PREFIX}{}.", listener.to_ascii_lowercase()),
+                String::new(),
+            ],
+        }
+    }
+
+    /// Also looks under `listener.name.LISTENER.MECHANISM.`. A client's settings stay as they are.
+    pub fn for_mechanism(&self, mechanism: &str) -> Self {
+        let mut narrowed = self.clone();
+        if let [listener, _] = &self.prefixes[..] {
+            let prefix = format!("{listener}{}.", mechanism.to_ascii_lowercase());
+            narrowed.prefixes.insert(0, prefix);
+        }
+        narrowed
+    }
+
+    /// The value that somebody set, trimmed. It may be empty.
+    pub fn explicit(&self, key: &str) -> Option<&str> {
+        self.find(key).map(|(_, value)| value.trim())
+    }
+
+    /// The value in force, trimmed; `None` if it is null or empty.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let value = self.explicit(key);
+        let value = value.or_else(|| table::broker_setting(key)?.default);
+        value.filter(|it| !it.is_empty())
+    }
+
+    pub fn list(&self, key: &str) -> Vec<&str> {
+        let items = self.get(key).unwrap_or_default().split(',');
+        items.map(str::trim).filter(|it| !it.is_empty()).collect()
+    }
+
+    /// For messages: the key as it was written, or with its most specific prefix if it is not set.
+    pub fn name_of(&self, key: &str) -> String {
+        match self.find(key) {
+            Some((name, _)) => name.clone(),
+            None => format!("{}{key}", self.prefixes[0]),
+        }
+    }
+
+    fn find(&self, key: &str) -> Option<(&String, &String)> {
+        let mut prefixes = self.prefixes.iter();
+        prefixes.find_map(|prefix| self.entries.get_key_value(&format!("{prefix}{key}")))
+    }
+}
