@@ -8,6 +8,7 @@
 
 pub mod batch;
 pub mod calls;
+pub mod certificates;
 pub mod floods;
 pub mod groups;
 pub mod skip;

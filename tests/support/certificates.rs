@@ -1,0 +1,65 @@
+//! A certificate authority for one test, with its files in a temporary directory.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
+};
+
+pub struct Authority {
+    directory: tempfile::TempDir,
+    issuer: CertifiedIssuer<'static, KeyPair>,
+}
+
+impl Authority {
+    pub fn create() -> Self {
+        let mut params = named("Test CA", Vec::new());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let this = Self {
+            directory: tempfile::tempdir().unwrap(),
+            issuer: CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap(),
+        };
+        fs::write(this.truststore(), this.issuer.pem()).unwrap();
+        this
+    }
+
+    /// For other files of the test, such as client properties.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// A PEM file with the authority's certificate.
+    pub fn truststore(&self) -> PathBuf {
+        self.directory().join("ca.pem")
+    }
+
+    /// Writes `NAME.pem`: a key and a certificate for `CN=NAME`, valid for loopback and for `hosts`.
+    pub fn keystore(&self, name: &str, hosts: &[&str]) -> PathBuf {
+        let hosts = ["localhost", "127.0.0.1"].iter().chain(hosts);
+        let params = named(name, hosts.map(|it| it.to_string()).collect());
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.signed_by(&key, &self.issuer).unwrap();
+        let path = self.directory().join(format!("{name}.pem"));
+        fs::write(&path, key.serialize_pem() + &certificate.pem()).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        path
+    }
+
+    /// The `ssl.*` lines of a properties file, for a broker or a client named `CN=NAME`.
+    pub fn properties(&self, name: &str, hosts: &[&str]) -> String {
+        format!(
+            "ssl.keystore.type=PEM\nssl.keystore.location={}\nssl.truststore.type=PEM\nssl.truststore.location={}\n",
+            self.keystore(name, hosts).display(),
+            self.truststore().display()
+        )
+    }
+}
+
+fn named(name: &str, hosts: Vec<String>) -> CertificateParams {
+    let mut params = CertificateParams::new(hosts).unwrap();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params
+}
