@@ -14,6 +14,7 @@
 pub mod balancer;
 pub(crate) mod can_stop;
 pub(crate) mod cluster;
+mod secured;
 mod server;
 mod state;
 mod status;

@@ -1,18 +1,20 @@
 //! The routes, and the server under them.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Json, Router, middleware};
 use serde::Serialize;
 use tokio::sync::watch;
 
 use super::can_stop::{self, StopCheck};
 use super::cluster::ClusterStatus;
+use super::secured::{self, Guard, Peer, TlsListener};
 use super::state::AdminState;
 use super::status::Status;
 use crate::observability::registry;
@@ -53,7 +55,29 @@ pub async fn serve_until(
         shutdown.await;
         drop(stopping);
     };
-    let served = axum::serve(listener, router(state)).with_graceful_shutdown(shutdown);
+    let secured = state
+        .security()
+        .and_then(|node| Some((Arc::clone(node), Arc::clone(node.admin()?))));
+    let tls = secured
+        .as_ref()
+        .map(|it| Arc::clone(&it.1))
+        .filter(|it| it.protocol().has_tls());
+    let guard = secured.map(|(node, listener)| Guard::new(node, listener));
+    let routes = router(state, guard).into_make_service_with_connect_info::<Peer>();
+    let served = async {
+        match tls {
+            Some(tls) => {
+                axum::serve(TlsListener::new(listener, tls), routes)
+                    .with_graceful_shutdown(shutdown)
+                    .await
+            }
+            None => {
+                axum::serve(listener, routes)
+                    .with_graceful_shutdown(shutdown)
+                    .await
+            }
+        }
+    };
     let cut_off = async {
         // Nothing is ever sent: this resolves when `stopping` is dropped.
         let _ = stops.changed().await;
@@ -65,12 +89,17 @@ pub async fn serve_until(
     }
 }
 
-fn router(state: AdminState) -> Router {
-    Router::new()
+fn router(state: AdminState, guard: Option<Guard>) -> Router {
+    let mut routes = Router::new()
+        .route("/metrics", get(metrics))
+        .route("/v1/status", get(status));
+    if let Some(guard) = guard {
+        routes = routes.route_layer(middleware::from_fn_with_state(guard, secured::guard));
+    }
+    // Probes need no log-in.
+    routes
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readiness))
-        .route("/metrics", get(metrics))
-        .route("/v1/status", get(status))
         .with_state(state)
 }
 

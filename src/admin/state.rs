@@ -12,6 +12,7 @@ use crate::base::{NodeId, ShardId, TimestampMs};
 use crate::cluster::{ControlHandle, MetadataImage, shard_of};
 use crate::config::BrokerConfig;
 use crate::observability::{Health, MetricsRegistry};
+use crate::security::node::NodeSecurity;
 use crate::shard::ReplicaLag;
 use crate::shard::messages::PartitionKey;
 
@@ -38,6 +39,7 @@ struct Inner {
     quorum: Mutex<Option<QuorumSummary>>,
     quorum_reported: Notify,
     control: OnceLock<ControlHandle>,
+    security: OnceLock<Arc<NodeSecurity>>,
     replica_lag: Mutex<Vec<ReplicaLag>>,
 }
 
@@ -100,6 +102,7 @@ impl AdminState {
             quorum: Mutex::default(),
             quorum_reported: Notify::new(),
             control: OnceLock::new(),
+            security: OnceLock::new(),
             replica_lag: Mutex::default(),
         }))
     }
@@ -138,6 +141,15 @@ impl AdminState {
     pub(crate) fn set_quorum(&self, quorum: QuorumSummary) {
         *lock(&self.0.quorum) = Some(quorum);
         self.0.quorum_reported.notify_waiters();
+    }
+
+    /// Must come before the server starts.
+    pub(crate) fn set_security(&self, security: Arc<NodeSecurity>) {
+        self.0.security.get_or_init(|| security);
+    }
+
+    pub(super) fn security(&self) -> Option<&Arc<NodeSecurity>> {
+        self.0.security.get()
     }
 
     pub(crate) fn set_control(&self, control: ControlHandle) {

@@ -16,7 +16,7 @@ pub const BATCH_HEADER_BYTES: usize = 61;
 /// and consumers hold them in memory at once; librdkafka gives up at 100 MB. Beyond it: INVALID_RECORD.
 pub(crate) const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
 
-/// Threads of one core for each of the three lanes of compression work. Further jobs wait.
+/// Threads of one core for each lane of CPU-heavy work. Further jobs wait.
 pub(crate) const WORKER_THREADS_PER_LANE_MAX: usize = 2;
 
 /// Bytes of small batches that wait on one core for a worker thread or behind a batch that does; large ones

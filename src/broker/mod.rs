@@ -76,10 +76,10 @@ impl Broker {
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count());
         Self {
             has_rack_selector: shard.partitions().config().cluster().has_rack_selector,
+            authorizer: shard.security().authorizer().cloned().map(Rc::new),
             shard,
             control,
             listener: None,
-            authorizer: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             producer_ids: Rc::default(),
             early_batches: Default::default(),

@@ -117,6 +117,13 @@ impl SecuritySettings {
         }
     }
 
+    /// Whether both have the same values for all keys that contain `part`.
+    pub fn has_same(&self, part: &str, other: &Self) -> bool {
+        let is_wanted = |(key, _): &(&String, &String)| key.contains(part);
+        let theirs = other.entries.iter().filter(is_wanted);
+        self.entries.iter().filter(is_wanted).eq(theirs)
+    }
+
     fn find(&self, key: &str) -> Option<(&String, &String)> {
         let mut prefixes = self.prefixes.iter();
         prefixes.find_map(|prefix| self.entries.get_key_value(&format!("{prefix}{key}")))

@@ -156,6 +156,8 @@ pub struct Socket {
     peer: SocketAddr,
     moved_at: Cell<Instant>,
     low_water: Cell<usize>,
+    /// The reader is in the middle of something large.
+    expects_more: Cell<bool>,
     /// Bytes that had come and were not read when somebody last looked.
     unread: Cell<u64>,
 }
@@ -216,6 +218,7 @@ impl Socket {
             peer,
             moved_at: Cell::new(Instant::now()),
             low_water: Cell::new(1),
+            expects_more: Cell::new(false),
             unread: Cell::new(0),
         })
     }
@@ -240,28 +243,53 @@ impl Socket {
         buffer.reserve(limit);
         loop {
             poll_fn(|context| self.watch.poll_readable(context)).await?;
-            let spare = buffer.spare_capacity_mut();
-            let spare_len = spare.len().min(limit);
-            match net::recv(self, &mut spare[..spare_len], RecvFlags::DONTWAIT) {
-                Ok((_, count)) => {
-                    if count < spare_len {
-                        self.watch.note_drained();
-                    }
-                    self.moved_at.set(Instant::now());
-                    // SAFETY: recv(2) wrote `count` bytes, at most `spare_len`.
-                    unsafe { buffer.advance_mut(count) };
-                    return Ok(count);
-                }
-                Err(Errno::WOULDBLOCK) => self.watch.note_empty(),
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
+            if let Some(count) = self.try_read_into(buffer, limit)? {
+                return Ok(count);
             }
         }
+    }
+
+    /// Up to `limit` bytes, in a buffer that is not allocated while it waits. Empty at the peer's end.
+    pub(crate) async fn read_chunk(&self, limit: usize) -> io::Result<BytesMut> {
+        loop {
+            poll_fn(|context| self.watch.poll_readable(context)).await?;
+            let mut buffer = BytesMut::with_capacity(limit);
+            if self.try_read_into(&mut buffer, limit)?.is_some() {
+                return Ok(buffer);
+            }
+        }
+    }
+
+    fn try_read_into(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<Option<usize>> {
+        let spare = buffer.spare_capacity_mut();
+        let spare_len = spare.len().min(limit);
+        match net::recv(self, &mut spare[..spare_len], RecvFlags::DONTWAIT) {
+            Ok((_, count)) => {
+                if count < spare_len {
+                    self.watch.note_drained();
+                }
+                self.moved_at.set(Instant::now());
+                // SAFETY: recv(2) wrote `count` bytes, at most `spare_len`.
+                unsafe { buffer.advance_mut(count) };
+                return Ok(Some(count));
+            }
+            Err(Errno::WOULDBLOCK) => self.watch.note_empty(),
+            Err(Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(None)
     }
 
     /// How many bytes must be there before a waiting reader is woken; one at first. The peer's end always
     /// wakes it.
     pub fn set_low_water(&self, bytes: usize) {
+        self.set_low_water_beside(bytes, 0);
+    }
+
+    /// The same, where up to `buffered` of those bytes may have been read already.
+    pub(crate) fn set_low_water_beside(&self, bytes: usize, buffered: usize) {
+        self.expects_more.set(bytes > 1);
+        let bytes = bytes.saturating_sub(buffered).max(1);
         if self.low_water.replace(bytes) == bytes {
             return;
         }
@@ -280,8 +308,7 @@ impl Socket {
 
     /// Whether the reader is in the middle of something large, and what came is not enough to go on.
     pub fn is_short_of_bytes(&self) -> bool {
-        let low_water = self.low_water.get();
-        low_water > 1 && self.unread_bytes() < low_water as u64
+        self.expects_more.get() && self.unread_bytes() < self.low_water.get() as u64
     }
 
     fn unread_bytes(&self) -> u64 {
@@ -328,9 +355,14 @@ impl Socket {
             *slot = IoSlice::new(&piece[skip..]);
             count += 1;
         }
+        self.try_write(&slices[..count])
+    }
+
+    /// Fails with `WouldBlock` where the socket's queue is full.
+    pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         let mut control = SendAncillaryBuffer::default();
-        let sent = net::sendmsg(self.as_fd(), &slices[..count], &mut control, flags)?;
+        let sent = net::sendmsg(self.as_fd(), slices, &mut control, flags)?;
         self.moved_at.set(Instant::now());
         Ok(sent)
     }

@@ -26,6 +26,8 @@ pub(crate) enum Lane {
     Long,
     /// Stored batches: compaction, and searches by timestamp.
     Storage,
+    /// TLS handshakes.
+    Handshake,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -51,7 +53,7 @@ thread_local! {
         time: Duration::ZERO,
         updated_at: Instant::now(),
     });
-    static LANES: [Workers; 3] = std::array::from_fn(|_| Workers {
+    static LANES: [Workers; 4] = std::array::from_fn(|_| Workers {
         queue: flume::unbounded(),
         permits: Semaphore::new(WORKER_THREADS_PER_LANE_MAX),
         threads: Cell::new(0),

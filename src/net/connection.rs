@@ -18,18 +18,20 @@ use tracing::debug;
 
 use super::frame_reader::{Frame, FrameError, FrameReader, RequestBudget};
 use super::reply::{self, Reply, SentBytes};
+use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
 use crate::base::limits::{GATHERED_REPLY_BYTES_MAX, IN_FLIGHT_REQUESTS_MAX};
 use crate::io::disk::DiskFile;
 use crate::io::executor;
 use crate::io::local::Notify;
 use crate::io::socket::Socket;
+use crate::security::ANONYMOUS;
 
 /// Who is at the other end.
 #[derive(Debug, Clone)]
 pub struct ConnectionContext {
     pub peer: SocketAddr,
-    /// On whose behalf requests run. Only the anonymous principal exists without authentication.
+    /// On whose behalf requests run, such as `User:alice`; `User:ANONYMOUS` without authentication.
     pub principal: Rc<str>,
 }
 
@@ -84,16 +86,27 @@ pub async fn serve_connection<F: DiskFile, S: Service<F>>(
 ) -> FrameError {
     let context = ConnectionContext {
         peer: socket.peer(),
-        principal: "User:ANONYMOUS".into(),
+        principal: ANONYMOUS.into(),
     };
+    let reader = FrameReader::new(socket, frame_bytes_max, budget);
+    serve_frames(reader, context, service, unsent).await
+}
+
+/// As [`serve_connection`], for a caller that is known.
+pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
+    mut reader: FrameReader,
+    context: ConnectionContext,
+    service: Rc<S>,
+    unsent: Rc<ConnectionUnsent>,
+) -> FrameError {
+    let socket = Rc::clone(reader.transport().socket());
     let outbound = Rc::new(Outbound::<F>::default());
     let writer = executor::spawn_local(write_replies(
-        Rc::clone(&socket),
+        reader.transport().clone(),
         Rc::clone(&outbound),
         Rc::clone(&service),
         unsent.charge(),
     ));
-    let mut reader = FrameReader::new(Rc::clone(&socket), frame_bytes_max, budget);
     let mut turn_bytes = 0;
     let end = loop {
         if turn_bytes >= TURN_BYTES {
@@ -106,10 +119,13 @@ pub async fn serve_connection<F: DiskFile, S: Service<F>>(
             outbound.finish();
         };
         futures_lite::future::or(outbound.wait_for_room(&unsent), ended).await;
+        wait_until_unmuted(&socket, &unsent).await;
         let frame = match reader.next().await {
             Ok(frame) => frame,
             Err(end) => break end,
         };
+        // A response may have muted the connection during the read.
+        wait_until_unmuted(&socket, &unsent).await;
         turn_bytes += frame.bytes.len();
         service.count_received(frame.bytes.len() as u64 + 4);
         let charge = Rc::new(unsent.charge());
@@ -125,9 +141,18 @@ pub async fn serve_connection<F: DiskFile, S: Service<F>>(
     // What was started goes on (acks=0 counts), but nobody reads replies any more: a parked fetch
     // must not keep the connection for its whole wait.
     outbound.finish();
-    socket.shutdown();
+    reader.transport().shutdown();
     writer.cancel().await;
     end
+}
+
+/// Ends early with the connection: what the peer has sent by then is bounded by the socket's buffer.
+async fn wait_until_unmuted(socket: &Socket, unsent: &ConnectionUnsent) {
+    while let Some(left) = unsent.muted_for() {
+        if executor::timeout(left, socket.ended()).await.is_ok() {
+            return;
+        }
+    }
 }
 
 /// The outcome, or nothing where the peer goes before it is there. What the peer sent before its end
@@ -286,7 +311,7 @@ fn memory_bytes<S>(outcome: &Outcome<S>) -> usize {
 
 /// `reading` is charged with what is read from files on the way.
 async fn write_replies<F: DiskFile, S: Service<F>>(
-    socket: Rc<Socket>,
+    transport: Transport,
     outbound: Rc<Outbound<F>>,
     service: Rc<S>,
     reading: ReplyCharge,
@@ -294,7 +319,7 @@ async fn write_replies<F: DiskFile, S: Service<F>>(
     while let Some(outcome) = outbound.next().await {
         // A flush makes many replies ready at once: one system call sends them.
         let batch = outbound.gather(outcome).await;
-        let failure = match reply::send::<F>(&socket, batch.reply, &reading).await {
+        let failure = match reply::send_over::<F>(&transport, batch.reply, &reading).await {
             Ok(sent_bytes) => {
                 service.count_sent(sent_bytes);
                 batch.close
@@ -304,9 +329,9 @@ async fn write_replies<F: DiskFile, S: Service<F>>(
         drop(batch.charges);
         outbound.taken.notify_all();
         if let Some(reason) = failure {
-            debug!(peer = %socket.peer(), reason, "closing a connection");
+            debug!(peer = %transport.socket().peer(), reason, "closing a connection");
             outbound.finish();
-            socket.shutdown();
+            transport.shutdown();
             return;
         }
     }

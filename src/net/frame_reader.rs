@@ -9,6 +9,7 @@ use bytes::{Buf, BytesMut};
 use futures_lite::future::or;
 
 use super::request_quotas::{ByteCharge, RequestQuotas};
+use super::transport::Transport;
 use crate::base::limits::{
     FRAME_BUDGET_WAIT_MS_MAX, FRAME_CHARGE_BYTES, SMALL_FRAME_BYTES_MAX, SOCKET_READ_BYTES_MAX,
     SOCKET_READ_BYTES_MIN,
@@ -81,7 +82,7 @@ impl RequestBudget {
 
 /// The reading half of a connection.
 pub struct FrameReader {
-    socket: Rc<Socket>,
+    transport: Transport,
     buffer: BytesMut,
     read_bytes: usize,
     /// The last read brought little. After a full one that is the rest of the same requests.
@@ -92,14 +93,30 @@ pub struct FrameReader {
 
 impl FrameReader {
     pub fn new(socket: Rc<Socket>, frame_bytes_max: usize, budget: RequestBudget) -> Self {
+        Self::over(Transport::plain(socket), frame_bytes_max, budget)
+    }
+
+    pub(crate) fn over(
+        transport: Transport,
+        frame_bytes_max: usize,
+        budget: RequestBudget,
+    ) -> Self {
         Self {
-            socket,
+            transport,
             buffer: BytesMut::new(),
             read_bytes: SOCKET_READ_BYTES_MIN,
             was_small: false,
             frame_bytes_max,
             budget,
         }
+    }
+
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    pub(crate) fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
+        (self.frame_bytes_max, self.budget) = (frame_bytes_max, budget);
     }
 
     /// The next frame, whole.
@@ -115,6 +132,10 @@ impl FrameReader {
     }
 
     async fn read_length(&mut self) -> Result<usize, FrameError> {
+        if self.buffer.is_empty() && self.transport.is_encrypted() {
+            // TLS has buffers of its own, and needs this one only when there is plaintext.
+            self.buffer = BytesMut::new();
+        }
         while self.buffer.len() < 4 {
             let started = !self.buffer.is_empty();
             match self.fill().await? {
@@ -148,7 +169,7 @@ impl FrameReader {
     /// One read into the shared buffer; its size follows what the connection sends.
     async fn fill(&mut self) -> io::Result<usize> {
         let count = self
-            .socket
+            .transport
             .read_into(&mut self.buffer, self.read_bytes)
             .await?;
         let is_small = count < self.read_bytes / 4;
@@ -165,7 +186,7 @@ impl FrameReader {
     async fn read_large(&mut self, len: usize) -> Result<(Frame, ByteCharge), FrameError> {
         let mut charge = FrameCharge {
             budget: &self.budget,
-            socket: &self.socket,
+            transport: &self.transport,
             permits: Vec::new(),
             node: ByteCharge::default(),
             covered: 0,
@@ -180,12 +201,12 @@ impl FrameReader {
         self.buffer.advance(buffered);
         while bytes.len() < len {
             let left = charge.cover(bytes.len() + 1).await? - bytes.len();
-            self.socket.set_low_water(left.min(FRAME_CHARGE_BYTES));
-            if self.socket.read_into(&mut bytes, left).await? == 0 {
+            self.transport.set_low_water(left.min(FRAME_CHARGE_BYTES));
+            if self.transport.read_into(&mut bytes, left).await? == 0 {
                 return Err(FrameError::ClosedInFrame);
             }
         }
-        self.socket.set_low_water(1);
+        self.transport.set_low_water(1);
         // After a large frame comes another, mostly: its start is copied, so little of it should be
         // read along with its length.
         self.read_bytes = SOCKET_READ_BYTES_MIN;
@@ -197,7 +218,7 @@ impl FrameReader {
 /// A large frame's growing share of the budget.
 struct FrameCharge<'a> {
     budget: &'a RequestBudget,
-    socket: &'a Socket,
+    transport: &'a Transport,
     permits: Vec<Permit>,
     node: ByteCharge,
     covered: usize,
@@ -225,7 +246,7 @@ impl FrameCharge<'_> {
             self.permits.push(permit);
             if self.budget.node.limits_bytes() {
                 // As in `wait_for`: the peer is not to blame for this wait.
-                self.socket.set_low_water(1);
+                self.transport.set_low_water(1);
                 let charged = self
                     .budget
                     .node
@@ -242,7 +263,7 @@ impl FrameCharge<'_> {
     /// Waits for the next `step` bytes, or for all that is left.
     async fn wait_for(&self, step: usize) -> Result<(Permit, usize), FrameError> {
         // What the socket has waits for us now, not for the peer.
-        self.socket.set_low_water(1);
+        self.transport.set_low_water(1);
         let some = async { (self.budget.bytes.acquire(step).await, self.covered + step) };
         let all = async { (self.budget.beyond.acquire(1).await, self.len) };
         let wait = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX);

@@ -1,9 +1,9 @@
 //! Connections: frames in, replies out in the order of their requests.
 //!
-//! Reading order: [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
+//! Reading order: `transport` and `tls` (the bytes), [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
 //! [`frame_reader`] (what comes in), [`connection`]
 //! (the two tasks of one connection, and the [`Service`](connection::Service) they serve),
-//! `connection_quotas` and `request_quotas` (the node's limits), `peer` (connections between brokers).
+//! `connection_quotas` and `request_quotas` (the node's limits), `peer` and `peer_login` (connections between nodes).
 //!
 //! Deliberately absent: anything of Kafka beyond the four bytes of a frame's length. The broker
 //! fills [`Service`](connection::Service).
@@ -12,8 +12,11 @@ pub mod connection;
 pub(crate) mod connection_quotas;
 pub mod frame_reader;
 pub(crate) mod peer;
+pub(crate) mod peer_login;
 pub mod reply;
 pub(crate) mod request_quotas;
+pub(crate) mod tls;
+pub(crate) mod transport;
 pub mod unsent;
 
 pub use connection::{ConnectionContext, Outcome, Service, Started, serve_connection};

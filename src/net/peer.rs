@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! preamble   F2 'R' 'M' 'P' | lowest and highest version, u16 each     from the side that connects, then from the other
+//! log-in     see `peer_login`
 //! frame      length u32 | message length u32 | CRC-32C of the message u32 | message (postcard) | record batches
 //! ```
 //! Big-endian. Batches have checksums of their own, and are sent as they are to consumers: by reference or spliced.
@@ -16,13 +17,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::frame_reader::{FrameError, FrameReader, RequestBudget};
+use super::peer_login::{self, LoginStream, PeerLoginError};
 use super::reply::{self, Reply, SentBytes};
+use super::tls::TlsSession;
+use super::transport::Transport;
 use super::unsent::ConnectionUnsent;
 use crate::base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
 use crate::config::Endpoint;
 use crate::io::disk::{DiskFile, Extent};
+use crate::io::executor;
 use crate::io::ring::across_threads;
 use crate::io::socket::Socket;
+use crate::security::listener::ListenerSecurity;
 
 pub(crate) const MAGIC: [u8; 4] = *b"\xF2RMP";
 /// Without it, TCP's backoff would keep a connection silent long after a network partition has healed.
@@ -38,6 +44,8 @@ pub(crate) enum PeerError {
     Malformed(&'static str),
     #[error(transparent)]
     Version(#[from] NoCommonVersion),
+    #[error(transparent)]
+    Login(#[from] PeerLoginError),
     #[error("refused: {0:?}")]
     Refused(String),
     #[error("no response in time")]
@@ -55,64 +63,102 @@ impl From<FrameError> for PeerError {
     }
 }
 
-/// Connects and negotiates the protocol version. The caller bounds the time.
-pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Rc<Socket>, PeerError> {
+/// Connects, negotiates the protocol version and logs in. The caller bounds the time.
+pub(crate) async fn connect(
+    endpoint: &Endpoint,
+    security: &ListenerSecurity,
+) -> Result<Transport, PeerError> {
     let address = match endpoint.host.parse() {
         Ok(ip) => std::net::SocketAddr::new(ip, endpoint.port),
         Err(_) => {
-            // A thread of its own: a slow name server must not hold up the executor's file operations.
-            let (sender, resolved) = flume::bounded(1);
             let endpoint = endpoint.clone();
-            std::thread::Builder::new()
-                .name("resolver".to_owned())
-                .spawn(move || drop(sender.send(endpoint.resolve())))?;
-            across_threads(resolved.recv_async())
-                .await
-                .map_err(io::Error::other)??
+            on_own_thread("resolver", move || endpoint.resolve()).await??
         }
     };
-    let socket = Socket::connect(address).await?;
+    let socket = Rc::new(Socket::connect(address).await?);
     socket.detect_dead_peer(UNACKNOWLEDGED_MAX)?;
-    write_preamble(&socket).await?;
-    PEER_PROTOCOL.negotiate(read_preamble(&socket).await?)?;
-    Ok(Rc::new(socket))
+    let loaded = security.current();
+    let tls = match &loaded.peer_tls {
+        Some(tls) => {
+            let connection = tls.connect(&endpoint.host).map_err(PeerLoginError::from)?;
+            Some(TlsSession::handshake(&socket, connection.into()).await?)
+        }
+        None => None,
+    };
+    let mut transport = Transport::new(socket, tls);
+    write_preamble(&transport).await?;
+    PEER_PROTOCOL.negotiate(read_preamble(&transport).await?)?;
+    let sasl = match loaded.peer_sasl.clone() {
+        Some(client) => Some(on_own_thread("login", move || peer_login::start(&client)).await??),
+        None => None,
+    };
+    peer_login::log_in(&mut transport, security.protocol(), sasl).await?;
+    Ok(transport)
 }
 
-/// The other side of [`connect`]; returns the protocol version. Without a common one, both sides learn why.
-pub(crate) async fn accept(socket: &Socket) -> Result<u16, PeerError> {
-    let theirs = read_preamble(socket).await?;
-    write_preamble(socket).await?;
+/// A slow name server or token issuer must not hold up the executor's file operations.
+async fn on_own_thread<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = flume::bounded(1);
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(move || drop(sender.send(work())))?;
+    across_threads(result.recv_async())
+        .await
+        .map_err(io::Error::other)
+}
+
+/// The other side of [`connect`], up to the log-in; returns the protocol version. Without a common one, both sides learn
+/// why.
+pub(crate) async fn accept(transport: &Transport) -> Result<u16, PeerError> {
+    let theirs = read_preamble(transport).await?;
+    write_preamble(transport).await?;
     Ok(PEER_PROTOCOL.negotiate(theirs)?)
 }
 
-async fn write_preamble(socket: &Socket) -> io::Result<()> {
-    socket
+async fn write_preamble(transport: &Transport) -> io::Result<()> {
+    transport
         .write_all_gathered(&[&MAGIC, &PEER_PROTOCOL.to_bytes()])
         .await
 }
 
-async fn read_preamble(socket: &Socket) -> Result<VersionRange, PeerError> {
+async fn read_preamble(transport: &Transport) -> Result<VersionRange, PeerError> {
     const PREAMBLE_BYTES: usize = 8;
-    let mut bytes = BytesMut::new();
-    while bytes.len() < PREAMBLE_BYTES {
-        let missing = PREAMBLE_BYTES - bytes.len();
-        if socket.read_into(&mut bytes, missing).await? == 0 {
+    let mut bytes = match transport.read_exact(PREAMBLE_BYTES).await {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             return Err(PeerError::Closed);
         }
-    }
+        read => read?,
+    };
     if bytes.get_u32().to_be_bytes() != MAGIC {
         return Err(PeerError::Malformed("wrong preamble"));
     }
     Ok(VersionRange::from_bytes(bytes.get_u32().to_be_bytes()))
 }
 
+impl LoginStream for Transport {
+    async fn receive(&mut self, len: usize) -> io::Result<BytesMut> {
+        self.read_exact(len).await
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_all_gathered(&[bytes]).await
+    }
+
+    async fn sleep(duration: Duration) {
+        executor::sleep(duration).await;
+    }
+}
+
 /// Reads one frame at a time, outside the clients' memory budget.
 pub(crate) struct PeerReader(FrameReader);
 
 impl PeerReader {
-    pub fn new(socket: &Rc<Socket>, frame_bytes_max: usize) -> Self {
-        Self(FrameReader::new(
-            Rc::clone(socket),
+    pub fn new(transport: &Transport, frame_bytes_max: usize) -> Self {
+        Self(FrameReader::over(
+            transport.clone(),
             frame_bytes_max,
             RequestBudget::new(frame_bytes_max),
         ))
@@ -124,12 +170,14 @@ impl PeerReader {
     }
 }
 
-pub(crate) async fn send(socket: &Socket, message: &impl Serialize) -> Result<(), PeerError> {
-    Ok(socket.write_all_gathered(&[&encode(message, 0)?]).await?)
+pub(crate) async fn send(transport: &Transport, message: &impl Serialize) -> Result<(), PeerError> {
+    Ok(transport
+        .write_all_gathered(&[&encode(message, 0)?])
+        .await?)
 }
 
 pub(crate) async fn send_with_batches<F: DiskFile>(
-    socket: &Rc<Socket>,
+    transport: &Transport,
     message: &impl Serialize,
     mut pieces: Vec<Extent<F::Shared>>,
 ) -> Result<SentBytes, PeerError> {
@@ -137,7 +185,7 @@ pub(crate) async fn send_with_batches<F: DiskFile>(
     pieces.insert(0, Extent::Memory(head));
     // Not charged to the core: slow consumers must not slow replication.
     let charge = ConnectionUnsent::new(Rc::default()).charge();
-    Ok(reply::send::<F>(socket, Reply { pieces }, &charge).await?)
+    Ok(reply::send_over::<F>(transport, Reply { pieces }, &charge).await?)
 }
 
 fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {

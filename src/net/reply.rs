@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::transport::Transport;
 use super::unsent::ReplyCharge;
 use crate::base::limits::{
     COPIED_PIECE_BYTES_MAX, FILE_READ_BYTES, FILE_READ_BYTES_SPARING, SPLICED_BYTES_MIN,
@@ -65,11 +66,22 @@ pub async fn send<F: DiskFile>(
     reply: Reply<F::Shared>,
     charge: &ReplyCharge,
 ) -> io::Result<SentBytes> {
+    send_over::<F>(&Transport::plain(Rc::clone(socket)), reply, charge).await
+}
+
+/// As [`send`]. What has to be encrypted cannot be spliced, and is read from its file.
+pub(crate) async fn send_over<F: DiskFile>(
+    transport: &Transport,
+    reply: Reply<F::Shared>,
+    charge: &ReplyCharge,
+) -> io::Result<SentBytes> {
+    let splice_target = transport.splice_target();
     let mut gathered = Gathered::default();
     let mut sent_bytes = SentBytes::default();
     let mut splicer = Splicer::default();
     for piece in &reply.pieces {
         if let Extent::File { position, len, .. } = piece
+            && splice_target.is_some()
             && let Some(source) = spliced_from::<F>(piece)
         {
             splicer.plan(&source, *position, *len);
@@ -79,29 +91,28 @@ pub async fn send<F: DiskFile>(
         sent_bytes.all += piece.len();
         let is_spliced = spliced_from::<F>(&piece).is_some();
         match piece {
-            Extent::Memory(bytes) => gathered.push(socket, bytes).await?,
+            Extent::Memory(bytes) => gathered.push(transport, bytes).await?,
             Extent::File {
                 file,
                 position,
                 len,
             } => {
-                gathered.flush(socket).await?;
-                let sent = if is_spliced {
-                    splicer.send(socket, len).await?
-                } else {
-                    0
+                gathered.flush(transport).await?;
+                let sent = match splice_target {
+                    Some(socket) if is_spliced => splicer.send(socket, len).await?,
+                    _ => 0,
                 };
                 sent_bytes.spliced += sent;
                 sent_bytes.read += len - sent;
                 if sent < len {
                     let file = F::from_shared(&file)?;
                     let rest = position + sent..position + len;
-                    send_file::<F>(socket, &file, rest, charge).await?;
+                    send_file::<F>(transport, &file, rest, charge).await?;
                 }
             }
         }
     }
-    gathered.flush(socket).await?;
+    gathered.flush(transport).await?;
     Ok(sent_bytes)
 }
 
@@ -116,7 +127,7 @@ fn spliced_from<F: DiskFile>(piece: &Extent<F::Shared>) -> Option<SpliceSource> 
 /// Streams a part of a file with direct reads, one buffer ahead of the socket. Where replies have too much memory
 /// already, it takes little: thousands of slow readers may do this at a time.
 async fn send_file<F: DiskFile>(
-    socket: &Socket,
+    transport: &Transport,
     file: &F,
     part: Range<u64>,
     charge: &ReplyCharge,
@@ -132,13 +143,13 @@ async fn send_file<F: DiskFile>(
         position += chunk.len() as u64;
         if position < part.end {
             let pieces = [&chunk[..]];
-            let write = socket.write_all_gathered(&pieces);
+            let write = transport.write_all_gathered(&pieces);
             let read_ahead = read_chunk(file, position..part.end, chunk_bytes);
             let (read, sent) = futures_lite::future::zip(read_ahead, write).await;
             sent?;
             next = Some(read?);
         } else {
-            socket.write_all_gathered(&[&chunk]).await?;
+            transport.write_all_gathered(&[&chunk]).await?;
         }
     }
     charge.settle(0);
@@ -175,7 +186,7 @@ impl Gathered {
     const BYTES_MAX: usize = 1 << 20;
     const PIECES_MAX: usize = 32;
 
-    async fn push(&mut self, socket: &Socket, bytes: Bytes) -> io::Result<()> {
+    async fn push(&mut self, transport: &Transport, bytes: Bytes) -> io::Result<()> {
         self.bytes += bytes.len();
         if bytes.len() <= COPIED_PIECE_BYTES_MAX {
             self.small.extend_from_slice(&bytes);
@@ -184,7 +195,7 @@ impl Gathered {
             self.pieces.push(bytes);
         }
         if self.bytes >= Self::BYTES_MAX || self.pieces.len() >= Self::PIECES_MAX {
-            self.flush(socket).await?;
+            self.flush(transport).await?;
         }
         Ok(())
     }
@@ -195,11 +206,11 @@ impl Gathered {
         }
     }
 
-    async fn flush(&mut self, socket: &Socket) -> io::Result<()> {
+    async fn flush(&mut self, transport: &Transport) -> io::Result<()> {
         self.seal_small();
         if !self.pieces.is_empty() {
             let slices: Vec<&[u8]> = self.pieces.iter().map(|piece| &piece[..]).collect();
-            socket.write_all_gathered(&slices).await?;
+            transport.write_all_gathered(&slices).await?;
             self.pieces.clear();
             self.bytes = 0;
         }

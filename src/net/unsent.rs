@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use crate::base::limits::{
     UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
@@ -72,6 +73,8 @@ pub struct ConnectionUnsent {
     /// Of replies that are not there yet, at most.
     expected_bytes: Cell<usize>,
     changed: Notify,
+    /// A quota keeps further requests from starting until then.
+    muted_until: Cell<Option<Instant>>,
 }
 
 impl ConnectionUnsent {
@@ -81,6 +84,7 @@ impl ConnectionUnsent {
             held_bytes: Cell::new(0),
             expected_bytes: Cell::new(0),
             changed: Notify::new(),
+            muted_until: Cell::new(None),
         })
     }
 
@@ -111,6 +115,17 @@ impl ConnectionUnsent {
             && !self.core.is_full()
     }
 
+    pub(crate) fn muted_for(&self) -> Option<Duration> {
+        let left = self
+            .muted_until
+            .get()?
+            .checked_duration_since(Instant::now());
+        if left.is_none() {
+            self.muted_until.set(None);
+        }
+        left
+    }
+
     /// Resolves when there may be room again.
     pub async fn changed(&self) {
         let changed = self.changed.notified();
@@ -137,6 +152,12 @@ impl ReplyCharge {
     /// The reply is there, with so many bytes in memory.
     pub fn settle(&self, bytes: usize) {
         self.set(bytes, 0);
+    }
+
+    /// Starts no further request of the connection for so long. Responses are still sent (KIP-219).
+    pub(crate) fn mute(&self, duration: Duration) {
+        let until = &self.connection.muted_until;
+        until.set(until.get().max(Instant::now().checked_add(duration)));
     }
 
     /// The core holds too much already.

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::listeners::Listeners;
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
-use super::{NodeError, clean_stop};
+use super::{NodeError, clean_stop, security};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
 use crate::broker::Broker;
@@ -27,6 +27,7 @@ use crate::config::{BrokerConfig, format_cores};
 use crate::io::open_files::OpenFiles;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::ShardMetrics;
+use crate::security::node::NodeSecurity;
 use crate::shard::sweep::{mark_unassigned, sweep_data_dir};
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
 
@@ -46,12 +47,19 @@ pub(super) struct Lifecycle {
     pub state: AdminState,
     pub defaults: InForce,
     pub quorum: QuorumLink,
+    pub security: Arc<NodeSecurity>,
 }
 
 impl Lifecycle {
     pub async fn run(mut self, open_files: OpenFiles) -> Result<(), NodeError> {
         let mut signals = Signals::new()
             .map_err(|error| NodeError::run(format!("cannot handle signals: {error}")))?;
+        if self.security.has_secured_listener() {
+            tokio::spawn(security::keep_reloading(
+                Arc::clone(&self.security),
+                self.defaults.watch(),
+            ));
+        }
         let (image, directory_id) = tokio::select! {
             joined = self.quorum.wait_for(|it| it.joined.clone()) => joined,
             () = signals.next() => return Ok(()),
@@ -111,8 +119,12 @@ impl Lifecycle {
 
     /// Returns after a signal and the controlled shutdown, with this process's broker epoch if it has registered.
     async fn serve(&self, signals: &mut Signals) -> Option<BrokerEpoch> {
+        let ready = async {
+            self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
+            security::store_initial_users(&self.security, &self.quorum.control).await;
+        };
         tokio::select! {
-            () = self.quorum.wait_for(|it| it.is_ready.then_some(())) => {
+            () = ready => {
                 self.state.set_ready();
                 self.announce();
                 signals.next().await;
@@ -155,6 +167,7 @@ impl Lifecycle {
                 .cluster
                 .is_clustered()
                 .then_some(self.cluster.inter_broker_listener),
+            security: Arc::clone(&self.security),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {

@@ -15,6 +15,7 @@ mod clean_stop;
 mod lifecycle;
 mod listeners;
 mod quorum_thread;
+mod security;
 mod settings;
 mod transport;
 
@@ -34,6 +35,7 @@ use crate::cluster::store::{RealFiles, SnapshotPolicy, read_image};
 use crate::config::BrokerConfig;
 use crate::io::open_files::OpenFiles;
 use crate::observability::MetricsRegistry;
+use crate::security::node::NodeSecurity;
 use crate::shard::broker_config;
 use lifecycle::Lifecycle;
 use listeners::{Listeners, cannot_listen, resolve};
@@ -62,6 +64,7 @@ pub(crate) struct Node {
     listeners: Listeners,
     controller: Option<TcpListener>,
     admin: TcpListener,
+    security: Arc<NodeSecurity>,
     directory_lock: std::fs::File,
 }
 
@@ -75,6 +78,10 @@ impl Node {
             .transpose()?;
         let directory_lock =
             lock_for_node(&config.data_dir, config.node_id).map_err(NodeError::run)?;
+        // Before the quorum is opened, so that a refused start migrates nothing.
+        let security = NodeSecurity::load(&stored_config(&config)?)
+            .map_err(|error| NodeError::Config(error.0))?;
+        security.warn_of_open_listeners(&config, admin.ip().is_loopback());
         let bind = |address, option| {
             TcpListener::bind(address).map_err(|error| cannot_listen(address, option, error))
         };
@@ -88,6 +95,7 @@ impl Node {
             quorum: open_quorum(&config)?,
             config: Arc::new(config),
             cores,
+            security: Arc::new(security),
             directory_lock,
         })
     }
@@ -111,6 +119,8 @@ impl Node {
             &config,
             self.quorum.image().cluster_id(),
         );
+        state.set_security(Arc::clone(&self.security));
+        self.security.set_image(self.quorum.image().security());
         let defaults = InForce::new(Arc::clone(&config), self.quorum.image());
         let incarnation = Incarnation(rand::random());
         let settings = PlaneSettings {
@@ -125,6 +135,7 @@ impl Node {
             origin: Instant::now(),
             state: state.clone(),
             is_clustered: cluster.is_clustered(),
+            security: Arc::clone(&self.security),
         };
         let runtime = runtime().map_err(NodeError::run)?;
         let (quorum, quorum_thread) = quorum_thread
@@ -142,6 +153,7 @@ impl Node {
             state,
             defaults,
             quorum,
+            security: self.security,
         };
         let result = runtime.block_on(lifecycle.run(open_files));
         // Drops the tasks, and with them the last links to the quorum thread.
@@ -164,19 +176,24 @@ fn open_quorum(config: &BrokerConfig) -> Result<Quorum<RealFiles>, NodeError> {
         policy,
         seed: rand::random(),
     };
-    // Read first, so that a refused start migrates nothing. Opening reports whatever cannot be read.
-    if let Ok(Some(identity)) = read_identity(&config.data_dir)
-        && let Ok(image) = read_image(&config.data_dir, &identity.cluster_id)
-        && let Err(problems) = broker_config(&image, config)
-    {
+    Quorum::open(RealFiles, settings, Duration::ZERO).map_err(NodeError::run)
+}
+
+/// The configuration under what was set while the broker ran. Opening the quorum reports whatever cannot be read.
+fn stored_config(config: &BrokerConfig) -> Result<BrokerConfig, NodeError> {
+    let identity = read_identity(&config.data_dir).ok().flatten();
+    let Some(image) = identity.and_then(|it| read_image(&config.data_dir, &it.cluster_id).ok())
+    else {
+        return Ok(config.clone());
+    };
+    broker_config(&image, config).map_err(|problems| {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
-        return Err(NodeError::Config(format!(
+        NodeError::Config(format!(
             "the configuration does not fit what was set while the broker ran: {}; change the file, start, \
                  and then alter the other",
             problems.join("; ")
-        )));
-    }
-    Quorum::open(RealFiles, settings, Duration::ZERO).map_err(NodeError::run)
+        ))
+    })
 }
 
 fn runtime() -> io::Result<tokio::runtime::Runtime> {

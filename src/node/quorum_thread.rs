@@ -17,6 +17,7 @@ use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL}
 use crate::cluster::reports::{BrokerEpoch, IsrChange};
 use crate::cluster::store::RealFiles;
 use crate::cluster::{ControlHandle, MetadataImage, control_channel};
+use crate::security::node::NodeSecurity;
 
 /// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
 const QUEUED_EVENTS_MAX: usize = 64;
@@ -30,6 +31,7 @@ pub(super) struct QuorumThread {
     pub origin: Instant,
     pub state: AdminState,
     pub is_clustered: bool,
+    pub security: Arc<NodeSecurity>,
 }
 
 /// The thread ends when all clones are dropped.
@@ -126,9 +128,13 @@ impl QuorumThread {
     async fn run(mut self, mut inputs: Inputs, progress: watch::Sender<Progress>) {
         let (peer_sender, mut peers) = mpsc::channel(QUEUED_EVENTS_MAX);
         if let Some(listener) = inputs.listener {
-            tokio::spawn(transport::accept(listener, peer_sender.clone()));
+            tokio::spawn(transport::accept(
+                listener,
+                peer_sender.clone(),
+                Arc::clone(&self.security),
+            ));
         }
-        let mut outbound = Outbound::new(peer_sender);
+        let mut outbound = Outbound::new(peer_sender, Arc::clone(&self.security));
         let mut ticks = tokio::time::interval(if self.is_clustered {
             TICK_INTERVAL
         } else {
@@ -138,7 +144,9 @@ impl QuorumThread {
         let mut event = Event::Tick;
         loop {
             let is_tick = matches!(event, Event::Tick);
-            for action in self.plane.handle(self.origin.elapsed(), event) {
+            let actions = self.plane.handle(self.origin.elapsed(), event);
+            self.security.set_image(self.plane.image().security());
+            for action in actions {
                 self.perform(action, &mut outbound, &progress);
             }
             if is_tick {

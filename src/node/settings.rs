@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tracing::warn;
 
 use crate::base::TopicId;
@@ -31,12 +32,14 @@ pub(super) async fn update_connection_limits(
 pub(super) struct InForce {
     config: Arc<BrokerConfig>,
     topic_defaults: Arc<Mutex<TopicDefaults>>,
+    settings: watch::Sender<BrokerSettings>,
 }
 
 impl InForce {
     pub(super) fn new(config: Arc<BrokerConfig>, image: &MetadataImage) -> Self {
         let topic_defaults = Arc::new(Mutex::new(config.topic_defaults.clone()));
         let this = Self {
+            settings: watch::Sender::new(config.settings.clone()),
             config,
             topic_defaults,
         };
@@ -49,7 +52,15 @@ impl InForce {
         // Settings that no longer fit each other are reported by the shards.
         let config = broker_config(image, &self.config).ok()?;
         *self.lock() = config.topic_defaults;
+        if *self.settings.borrow() != config.settings {
+            self.settings.send_replace(config.settings.clone());
+        }
         Some(config.settings)
+    }
+
+    /// The broker settings in force.
+    pub(super) fn watch(&self) -> watch::Receiver<BrokerSettings> {
+        self.settings.subscribe()
     }
 
     fn lock(&self) -> MutexGuard<'_, TopicDefaults> {

@@ -72,7 +72,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 32] = [
+const COUNTERS: [(&str, &str, Read); 35] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -87,8 +87,23 @@ const COUNTERS: [(&str, &str, Read); 32] = [
     }),
     (
         "connections_rejected",
-        "Connections rejected by max.connections.per.ip or its overrides",
+        "Connections rejected by max.connections.per.ip, its overrides or an address's connection rate",
         |m| m.connections_rejected.get(),
+    ),
+    (
+        "successful_authentications",
+        "Connections that have logged in with SASL",
+        |m| m.successful_authentications.get(),
+    ),
+    (
+        "failed_authentications",
+        "Failed TLS handshakes and SASL log-ins, and expired sessions",
+        |m| m.failed_authentications.get(),
+    ),
+    (
+        "throttled_requests",
+        "Requests after which a quota paused their connection",
+        |m| m.throttled_requests.get(),
     ),
     (
         "appended_batches",

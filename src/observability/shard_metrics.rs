@@ -33,6 +33,9 @@ pub struct ShardMetrics {
     pub(super) connections_opened: Count,
     pub(super) connections_closed: Count,
     pub(super) connections_rejected: Count,
+    pub(super) successful_authentications: Count,
+    pub(super) failed_authentications: Count,
+    pub(super) throttled_requests: Count,
     pub(super) appended_batches: Count,
     pub(super) appended_records: Count,
     pub(super) appended_bytes: Count,
@@ -80,6 +83,9 @@ impl ShardMetrics {
             connections_opened: Count::default(),
             connections_closed: Count::default(),
             connections_rejected: Count::default(),
+            successful_authentications: Count::default(),
+            failed_authentications: Count::default(),
+            throttled_requests: Count::default(),
             appended_batches: Count::default(),
             appended_records: Count::default(),
             appended_bytes: Count::default(),
@@ -149,6 +155,18 @@ impl ShardMetrics {
 
     pub(crate) fn connection_rejected(&self) {
         self.connections_rejected.add(1);
+    }
+
+    pub(crate) fn count_successful_authentication(&self) {
+        self.successful_authentications.add(1);
+    }
+
+    pub(crate) fn count_failed_authentication(&self) {
+        self.failed_authentications.add(1);
+    }
+
+    pub(crate) fn count_throttled_request(&self) {
+        self.throttled_requests.add(1);
     }
 
     pub fn connection_closed(&self) {

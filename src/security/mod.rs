@@ -1,13 +1,15 @@
 //! Who a caller is, and what it may do.
 //!
 //! Reading order: [`tls`] and [`sasl`] (authentication), [`acl`] (authorization), [`quota`], [`image`] (what the
-//! metadata quorum stores of these).
+//! metadata quorum stores of these), [`listener`] and [`node`] (all of it put together), [`audit`].
 //!
 //! Deliberately absent: client sockets and Kafka's messages. `net` and `broker` drive what is here.
 
 pub(crate) mod acl;
 pub(crate) mod audit;
 pub(crate) mod image;
+pub(crate) mod listener;
+pub(crate) mod node;
 pub(crate) mod quota;
 pub(crate) mod sasl;
 pub(crate) mod tls;

@@ -1,8 +1,12 @@
 //! The connections of this shard: accepted, served, closed.
 
+mod accepting;
+mod pending;
+mod sasl;
+mod session;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,27 +16,22 @@ use tracing::{debug, info, warn};
 
 use super::core::Shard;
 use super::messages::ShardDisk;
-use super::replication::accept_peer;
 use crate::base::limits::FRAME_BUDGET_WAIT_MS_MAX;
 use crate::config::network::{ConnectionLimits, NetworkLimits};
 use crate::config::{BrokerConfig, BrokerSettings};
 use crate::io::disk::Disk;
 use crate::io::executor;
-use crate::io::local::{Permit, Semaphore};
-use crate::io::socket::{Listener, Socket, is_out_of_files};
+use crate::io::socket::{Listener, Socket};
 use crate::net::connection_quotas::{ConnectionPermit, ConnectionQuotas};
-use crate::net::peer;
 use crate::net::request_quotas::RequestQuotas;
-use crate::net::{ConnectionUnsent, FrameError, RequestBudget, Service, serve_connection};
+use crate::net::{ConnectionUnsent, RequestBudget, Service};
+use crate::security::listener::ListenerSecurity;
+pub(super) use accepting::Acceptor;
+pub(super) use session::Established;
 
 /// Where nobody can be connected for want of files, or somebody has to go for it, the log says so, but
 /// not more often than this.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-
-/// New connections on the inter-broker listener, of one core, that are not yet admitted as broker or client. Further ones wait in the backlog.
-const UNDECIDED_CONNECTIONS_MAX: usize = 256;
-/// One that sends nothing for so long is a client's.
-const UNDECIDED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The connections that the process may have, on all shards together. Clones are the same.
 #[derive(Clone)]
@@ -122,45 +121,6 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         })
     }
 
-    /// Waits while the connection quotas ask for it.
-    async fn accept_client(self: Rc<Self>, service: Rc<S>, socket: Socket) {
-        let Some(permit) = self
-            .places
-            .connection_quotas
-            .admit(socket.peer().ip())
-            .await
-        else {
-            self.shard.metrics().connection_rejected();
-            return socket.shutdown();
-        };
-        let socket = Rc::new(socket);
-        let (id, unsent) = self.admit(&socket, permit);
-        executor::spawn_local(self.serve(service, id, socket, unsent)).detach();
-    }
-
-    /// Tells a broker from a client by the first byte. The clients' limits must not keep a broker out, so a client that
-    /// they would keep waiting is closed.
-    async fn accept_peer_or_client(
-        self: Rc<Self>,
-        service: Rc<S>,
-        socket: Socket,
-        _permit: Permit,
-    ) {
-        let first = executor::timeout(UNDECIDED_TIME_MAX, socket.peek()).await;
-        if matches!(first, Ok(Ok(Some(byte))) if byte == peer::MAGIC[0]) {
-            return accept_peer(&self.shard, socket).await;
-        }
-        if executor::timeout(
-            UNDECIDED_TIME_MAX,
-            Rc::clone(&self).accept_client(service, socket),
-        )
-        .await
-        .is_err()
-        {
-            self.shard.metrics().connection_rejected();
-        }
-    }
-
     /// Makes room for a new connection where there is none, and notes it.
     fn admit(&self, socket: &Rc<Socket>, permit: ConnectionPermit) -> (u64, Rc<ConnectionUnsent>) {
         if self.places.are_taken() {
@@ -177,29 +137,6 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         };
         self.open.borrow_mut().insert(id, connection);
         (id, unsent)
-    }
-
-    async fn serve(
-        self: Rc<Self>,
-        service: Rc<S>,
-        id: u64,
-        socket: Rc<Socket>,
-        unsent: Rc<ConnectionUnsent>,
-    ) {
-        self.shard.metrics().connection_opened();
-        let peer = socket.peer();
-        let budget = self.budget.clone();
-        let end = serve_connection(socket, service, self.frame_bytes_max, budget, unsent).await;
-        match end {
-            FrameError::Closed => debug!(%peer, "connection closed"),
-            // Clients end so, too: thousands of them would fill the log.
-            FrameError::Io(error) if error.kind() == io::ErrorKind::ConnectionReset => {
-                debug!(%peer, "connection reset");
-            }
-            end => info!(%peer, reason = %end, "closed a connection"),
-        }
-        self.open.borrow_mut().remove(&id);
-        self.shard.metrics().connection_closed();
     }
 
     pub fn close_all(&self) {
@@ -322,13 +259,13 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
     listener: Listener,
     connections: Rc<Connections<S>>,
 ) {
-    accept_for(
-        listener,
-        Rc::clone(&connections.service),
+    let service = Rc::clone(&connections.service);
+    let acceptor = Acceptor::new(
         connections,
-        false,
-    )
-    .await;
+        service,
+        Arc::new(ListenerSecurity::plaintext()),
+    );
+    acceptor.run(listener, false).await;
 }
 
 /// Resolves when this process has registered. If that takes long, connections are closed meanwhile, so that clients
@@ -345,44 +282,4 @@ pub(super) async fn refuse_until_registered(listener: &Listener, shard: &Shard) 
         }
     };
     futures_lite::future::or(shard.peers().registered.pass(), refuse).await;
-}
-
-/// Accepts the connections of one listener, which `service` serves. All listeners share the limits.
-pub(super) async fn accept_for<S: Service<<ShardDisk as Disk>::File>>(
-    listener: Listener,
-    service: Rc<S>,
-    connections: Rc<Connections<S>>,
-    takes_peers: bool,
-) {
-    /// After a failure such as EMFILE: time for connections to close.
-    const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-    let undecided = Semaphore::new(UNDECIDED_CONNECTIONS_MAX);
-    loop {
-        match listener.accept().await {
-            Ok(socket) => {
-                let (connections, service) = (Rc::clone(&connections), Rc::clone(&service));
-                if takes_peers {
-                    let permit = undecided.acquire(1).await;
-                    executor::spawn_local(
-                        connections.accept_peer_or_client(service, socket, permit),
-                    )
-                    .detach();
-                } else {
-                    connections.accept_client(service, socket).await;
-                }
-                // Others have their turn while a thousand connect.
-                executor::yield_if_needed().await;
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotConnected => {}
-            Err(error) => {
-                if is_out_of_files(&error) {
-                    connections.warn_of_open_files(&error.to_string());
-                    connections.close_most_silent();
-                } else {
-                    warn!(%error, "cannot accept a connection");
-                }
-                executor::sleep(PAUSE_AFTER_FAILURE).await;
-            }
-        }
-    }
 }

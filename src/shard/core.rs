@@ -1,6 +1,6 @@
 //! The shard itself: what it owns, and how calls are carried out on it.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -32,6 +32,7 @@ use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::partition::{Partition, PartitionError, Produced};
 use crate::protocol::marker::EndMarker;
+use crate::security::node::NodeSecurity;
 
 /// A batch in its log, which is to be waited for.
 pub type Appended = Result<(Rc<Partition<ShardDisk>>, Produced), PartitionError>;
@@ -73,6 +74,7 @@ pub struct Shard {
     append_queues: AppendQueues,
     calls: Calls,
     peers: Peers,
+    security: OnceCell<Arc<NodeSecurity>>,
     metrics: Arc<ShardMetrics>,
     request_budget: RequestBudget,
     unsent: Rc<CoreUnsent>,
@@ -113,6 +115,7 @@ impl Shard {
             append_queues: AppendQueues::new(budgets.queued_batches),
             calls: Calls::new(router.shard_count()),
             peers: Peers::new(),
+            security: OnceCell::new(),
             router,
             image: RefCell::new(image),
             partitions,
@@ -140,6 +143,15 @@ impl Shard {
 
     pub(super) fn peers(&self) -> &Peers {
         &self.peers
+    }
+
+    /// Must come before any use of [`Self::security`].
+    pub(super) fn set_security(&self, security: Arc<NodeSecurity>) {
+        assert!(self.security.set(security).is_ok());
+    }
+
+    pub(crate) fn security(&self) -> &Arc<NodeSecurity> {
+        self.security.get_or_init(Arc::default)
     }
 
     pub(super) fn openings(&self) -> &Openings {

@@ -10,7 +10,7 @@ use futures_lite::future::or;
 use tracing::{info, warn};
 
 use super::compaction::{DiskShare, keep_compact};
-use super::connections::{Connections, Places, accept_for, refuse_until_registered};
+use super::connections::{Acceptor, Connections, Places, refuse_until_registered};
 use super::core::Shard;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
@@ -35,6 +35,7 @@ use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::ShardMetrics;
 use crate::partition::repair::folders_of;
+use crate::security::node::NodeSecurity;
 use crate::storage::CoreStorage;
 use crate::storage::log_manager::StartupReader;
 
@@ -333,6 +334,11 @@ impl ShardSeed {
         make_services: impl Fn(Rc<Shard>) -> Vec<S>,
     ) -> Result<bool, String> {
         let config = Arc::clone(&self.config);
+        if self.link.is_none() && NodeSecurity::is_needed_by(&config) {
+            return Err(
+                "TLS, SASL and ACLs need a whole node, as `ringmain serve` runs it".to_owned(),
+            );
+        }
         let disk = RealDisk::probed_elsewhere();
         // Here, so that too little locked memory is not reported as the failure of some file.
         ring::current().map_err(|error| error.to_string())?;
@@ -373,6 +379,9 @@ impl ShardSeed {
             self.metrics,
             config.network_in_bytes,
         );
+        if let Some(link) = &self.link {
+            shard.set_security(Arc::clone(&link.security));
+        }
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
         let service = Rc::clone(&listeners.first().ok_or("a shard has no listener")?.1);
@@ -559,7 +568,9 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             let (shard, connections) = (Rc::clone(&self.shard), Rc::clone(&self.connections));
             let accept = async move {
                 refuse_until_registered(&listener, &shard).await;
-                accept_for(listener, service, connections, peer_listener == Some(index)).await;
+                let acceptor =
+                    Acceptor::new(connections, service, shard.security().listener(index));
+                acceptor.run(listener, peer_listener == Some(index)).await;
             };
             self.background.push(executor::spawn_local(accept));
         }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   preamble, once in each direction:   "RMQUORUM" | lowest and highest protocol version: u16 each
+//!   log-in, on a secured listener:      see `net::peer_login`
 //!   frames, from the side that dialed:  length: u32 | CRC-32C of the body: u32 | body (postcard)
 //! ```
 
@@ -12,13 +13,14 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
+use crate::net::peer_login::PeerLoginError;
 
 const MAGIC: [u8; 8] = *b"RMQUORUM";
 const HEADER_BYTES: usize = 8;
 /// The largest message is a metadata snapshot.
 pub(super) const BODY_BYTES_MAX: usize = 256 << 20;
 
-/// Why a connection is closed. Holds none of the peer's text.
+/// Why a connection is closed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
     #[error(
@@ -35,14 +37,30 @@ pub(super) enum FrameError {
     Checksum,
     #[error("a message is malformed ({0})")]
     Malformed(#[from] postcard::Error),
+    #[error(
+        "TLS has failed ({0}); check the certificates and trust stores of both nodes, and that both use TLS"
+    )]
+    Tls(io::Error),
+    #[error(transparent)]
+    Login(PeerLoginError),
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl From<PeerLoginError> for FrameError {
+    fn from(error: PeerLoginError) -> Self {
+        match error {
+            PeerLoginError::Io(error) => Self::Io(error),
+            other => Self::Login(other),
+        }
+    }
 }
 
 pub(super) async fn write_preamble(stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
     stream
         .write_all(&[&MAGIC[..], &PEER_PROTOCOL.to_bytes()].concat())
-        .await
+        .await?;
+    stream.flush().await
 }
 
 /// Returns the connection's protocol version.

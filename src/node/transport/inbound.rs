@@ -1,24 +1,26 @@
 //! The controller listener.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::io;
 use std::mem::discriminant;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
-use super::{IDLE_MAX, LogLimit, PEER_TIMEOUT, PeerEvent, configure};
+use super::secure::{self, Stream};
+use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PeerEvent, configure};
+use crate::security::node::NodeSecurity;
 
-/// Each peer needs one. Further ones are closed.
+/// Each peer needs one. Further ones are closed. As many again may be in their handshake.
 const CONNECTIONS_MAX: usize = 256;
 /// Larger frames share one memory budget. Heartbeats and votes never wait for it.
 const SMALL_FRAME_BYTES_MAX: u32 = 64 << 10;
@@ -28,58 +30,78 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     listener: TcpListener,
     events: mpsc::Sender<PeerEvent<M>>,
+    security: Arc<NodeSecurity>,
 ) {
     let budget = Arc::new(Semaphore::new(BODY_BYTES_MAX));
-    let mut connections = JoinSet::new();
+    let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
+    // Oldest first. Strangers can crowd out each other, but no peer that was admitted.
+    let mut pending: VecDeque<AbortHandle> = VecDeque::new();
     let mut accept_log = LogLimit::default();
     let mut close_logs: HashMap<_, LogLimit> = HashMap::new();
     loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) if connections.len() < CONNECTIONS_MAX => {
-                    let received = receive(stream, Arc::clone(&budget), events.clone());
-                    connections.spawn(async move { (peer, received.await) });
+        let (peer, error) = tokio::select! {
+            accepted = listener.accept() => {
+                match accepted {
+                    Ok((socket, peer)) => {
+                        pending.retain(|it| !it.is_finished());
+                        if pending.len() >= CONNECTIONS_MAX && let Some(oldest) = pending.pop_front() {
+                            oldest.abort();
+                        }
+                        let admitted = admit(socket, peer, Arc::clone(&security));
+                        pending.push_back(handshakes.spawn(async move { (peer, admitted.await) }));
+                    }
+                    Err(error) => {
+                        if accept_log.allows() {
+                            warn!(%error, "the controller listener cannot accept connections");
+                        }
+                        sleep(ACCEPT_BACKOFF).await;
+                    }
                 }
-                Ok((_, peer)) => {
-                    if accept_log.allows() {
+                continue;
+            }
+            Some(ended) = handshakes.join_next() => match ended {
+                Ok((peer, Ok(stream))) => {
+                    if connections.len() < CONNECTIONS_MAX {
+                        let received = receive(stream, Arc::clone(&budget), events.clone());
+                        connections.spawn(async move { (peer, received.await) });
+                    } else if accept_log.allows() {
                         warn!(%peer, "the controller listener is at its limit of {CONNECTIONS_MAX} connections");
                     }
+                    continue;
                 }
-                Err(error) => {
-                    if accept_log.allows() {
-                        warn!(%error, "the controller listener cannot accept connections");
-                    }
-                    sleep(ACCEPT_BACKOFF).await;
-                }
+                Ok((peer, Err(error))) => (peer, error),
+                Err(_aborted) => continue,
             },
-            Some(Ok((peer, Err(error)))) = connections.join_next() => {
-                let is_ordinary = matches!(error, FrameError::Io(_));
-                if !is_ordinary && close_logs.entry(discriminant(&error)).or_default().allows() {
-                    warn!(%peer, "closed a connection to the controller listener: {error}");
-                } else {
-                    debug!(%peer, %error, "a connection to the controller listener ended");
-                }
-            }
+            Some(Ok((peer, Err(error)))) = connections.join_next() => (peer, error),
+        };
+        let is_ordinary = matches!(error, FrameError::Io(_));
+        if !is_ordinary && close_logs.entry(discriminant(&error)).or_default().allows() {
+            warn!(%peer, "closed a connection to the controller listener: {error}");
+        } else {
+            debug!(%peer, %error, "a connection to the controller listener ended");
         }
     }
 }
 
+async fn admit(
+    socket: TcpStream,
+    peer: SocketAddr,
+    security: Arc<NodeSecurity>,
+) -> Result<Stream, FrameError> {
+    configure(&socket)?;
+    let admitted = secure::admit(socket, peer.ip().to_canonical(), &security);
+    let (stream, version) = timeout(HANDSHAKE_TIMEOUT, admitted)
+        .await
+        .map_err(io::Error::from)??;
+    debug!(version, "accepted a controller connection");
+    Ok(stream)
+}
+
 async fn receive<M: DeserializeOwned>(
-    stream: TcpStream,
+    mut stream: Stream,
     budget: Arc<Semaphore>,
     events: mpsc::Sender<PeerEvent<M>>,
 ) -> Result<Infallible, FrameError> {
-    configure(&stream)?;
-    let mut stream = BufReader::new(stream);
-    let preamble = timeout(PEER_TIMEOUT, frame::read_preamble(&mut stream))
-        .await
-        .map_err(io::Error::from)?;
-    // A Kafka client would take the preamble for the length of a huge response.
-    if matches!(preamble, Ok(_) | Err(FrameError::Version(_))) {
-        frame::write_preamble(&mut stream).await?;
-    }
-    let version = preamble?;
-    debug!(version, "accepted a controller connection");
     loop {
         let next = async {
             let length = frame::read_length(&mut stream).await?;

@@ -1,11 +1,12 @@
-//! Carries the control plane's messages between nodes: [`frame`], [`inbound`], [`outbound`].
+//! Carries the control plane's messages between nodes: [`frame`], [`secure`], [`inbound`], [`outbound`].
 //!
 //! A connection carries messages one way, from the node that dialed. Delivery is best effort: the control plane
-//! repeats what matters, so messages for a slow or unreachable peer are dropped. Peers are not authenticated.
+//! repeats what matters, so messages for a slow or unreachable peer are dropped.
 
 mod frame;
 mod inbound;
 mod outbound;
+mod secure;
 
 #[cfg(test)]
 mod tests;
@@ -20,9 +21,11 @@ use crate::config::Endpoint;
 pub(super) use inbound::accept;
 pub(super) use outbound::Outbound;
 
-/// For connecting, for the preamble, and for sent bytes to be acknowledged. Without the last, TCP's exponential
+/// For connecting, and for sent bytes to be acknowledged. Without the last, TCP's exponential
 /// backoff would keep a connection silent long after a network partition has healed.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// For TLS, the preamble and the log-in.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The sender closes a connection that it has not used for this long.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 

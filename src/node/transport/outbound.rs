@@ -13,8 +13,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
 
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
-use super::{IDLE_MAX, LogLimit, PEER_TIMEOUT, PeerEvent, configure};
+use super::secure::{self, Stream};
+use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PEER_TIMEOUT, PeerEvent, configure};
 use crate::config::Endpoint;
+use crate::security::node::NodeSecurity;
 
 /// Messages beyond any of these limits are dropped. The queue limits are per peer.
 const PEERS_MAX: usize = 256;
@@ -29,14 +31,16 @@ type Queued = (Vec<u8>, OwnedSemaphorePermit);
 pub(in crate::node) struct Outbound<M> {
     peers: HashMap<Endpoint, (mpsc::Sender<Queued>, Arc<Semaphore>)>,
     events: mpsc::Sender<PeerEvent<M>>,
+    security: Arc<NodeSecurity>,
     log: LogLimit,
 }
 
 impl<M: Serialize + Send + 'static> Outbound<M> {
-    pub fn new(events: mpsc::Sender<PeerEvent<M>>) -> Self {
+    pub fn new(events: mpsc::Sender<PeerEvent<M>>, security: Arc<NodeSecurity>) -> Self {
         Self {
             peers: HashMap::new(),
             events,
+            security,
             log: LogLimit::default(),
         }
     }
@@ -65,7 +69,12 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
                 return Err(format!("this node is at its limit of {PEERS_MAX} peers"));
             }
             let (queue, queued) = mpsc::channel(QUEUED_FRAMES_MAX);
-            tokio::spawn(deliver(address.clone(), queued, self.events.clone()));
+            tokio::spawn(deliver(
+                address.clone(),
+                queued,
+                self.events.clone(),
+                Arc::clone(&self.security),
+            ));
             self.peers.insert(
                 address.clone(),
                 (queue, Arc::new(Semaphore::new(QUEUED_BYTES_MAX))),
@@ -86,6 +95,7 @@ async fn deliver<M>(
     address: Endpoint,
     mut queue: mpsc::Receiver<Queued>,
     events: mpsc::Sender<PeerEvent<M>>,
+    security: Arc<NodeSecurity>,
 ) {
     let mut logs: HashMap<String, LogLimit> = HashMap::new();
     let mut has_warned = false;
@@ -93,7 +103,7 @@ async fn deliver<M>(
     let mut has_failed = false;
     loop {
         let next_attempt = Instant::now() + CONNECT_INTERVAL_MIN;
-        match connect(&address).await {
+        match connect(&address, &security).await {
             Ok(stream) => {
                 has_failed = false;
                 if std::mem::take(&mut has_warned) {
@@ -139,42 +149,43 @@ async fn deliver<M>(
     }
 }
 
-async fn connect(address: &Endpoint) -> Result<TcpStream, FrameError> {
+async fn connect(address: &Endpoint, security: &NodeSecurity) -> Result<Stream, FrameError> {
     // No timeout: lookups cannot be cancelled, and would pile up.
     let lookup = address.clone();
     let resolved = tokio::task::spawn_blocking(move || lookup.resolve())
         .await
         .map_err(io::Error::from)??;
-    let connected = async {
-        let mut stream = TcpStream::connect(resolved).await?;
-        if stream.local_addr()? == resolved {
-            // TCP connects a socket to itself if it is given the unused port that it dials. Free that port at once.
-            rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO))
-                .map_err(io::Error::from)?;
-            return Err(FrameError::Io(ErrorKind::ConnectionRefused.into()));
-        }
-        configure(&stream)?;
-        frame::write_preamble(&mut stream).await?;
-        frame::read_preamble(&mut stream).await?;
-        Ok(stream)
-    };
-    timeout(PEER_TIMEOUT, connected)
+    let socket = timeout(PEER_TIMEOUT, TcpStream::connect(resolved))
         .await
-        .map_err(io::Error::from)?
+        .map_err(io::Error::from)??;
+    if socket.local_addr()? == resolved {
+        // TCP connects a socket to itself if it is given the unused port that it dials. Free that port at once.
+        rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))
+            .map_err(io::Error::from)?;
+        return Err(FrameError::Io(ErrorKind::ConnectionRefused.into()));
+    }
+    configure(&socket)?;
+    timeout(
+        HANDSHAKE_TIMEOUT,
+        secure::open(socket, &address.host, security),
+    )
+    .await
+    .map_err(io::Error::from)?
 }
 
 async fn write_queue(
-    mut stream: TcpStream,
+    mut stream: Stream,
     mut next: Option<Queued>,
     queue: &mut mpsc::Receiver<Queued>,
 ) -> io::Result<()> {
     loop {
         if let Some((frame, _permit)) = next {
             stream.write_all(&frame).await?;
+            stream.flush().await?;
         }
         next = tokio::select! {
             queued = timeout(IDLE_MAX, queue.recv()) => queued.ok().flatten(),
-            // The peer sends nothing after its preamble.
+            // The peer sends nothing after the handshake.
             read = stream.read_u8() => return read.and(Err(ErrorKind::InvalidData.into())),
         };
         if next.is_none() {
@@ -189,7 +200,7 @@ fn explain(error: &FrameError) -> String {
             ErrorKind::ConnectionRefused => "connection refused; start that node, or",
             ErrorKind::TimedOut => "no response; check that node and the network, or",
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
-                "it closed the connection; if that is a client listener,"
+                "it closed the connection; see its log, and if that is a client listener,"
             }
             _ => &format!("{error}; check the network, or"),
         },

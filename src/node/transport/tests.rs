@@ -50,13 +50,13 @@ async fn messages_arrive_in_order_after_garbage_and_a_closed_port_is_reported() 
     let bound = listener.local_addr().unwrap();
     let address: Endpoint = bound.to_string().parse().unwrap();
     let (sender, mut events) = mpsc::channel(1);
-    let server = tokio::spawn(accept(listener, sender.clone()));
+    let server = tokio::spawn(accept(listener, sender.clone(), Default::default()));
 
     let mut stranger = TcpStream::connect(bound).await.unwrap();
     stranger.write_all(b"not a node").await.unwrap();
     assert!(stranger.read_u8().await.is_err());
 
-    let mut outbound = Outbound::new(sender);
+    let mut outbound = Outbound::new(sender, Default::default());
     let messages = ["a".to_owned(), "b".repeat(1 << 20), "c".to_owned()];
     for message in &messages {
         outbound.send(&address, message);

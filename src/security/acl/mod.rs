@@ -68,7 +68,7 @@ pub(crate) struct Caller<'a> {
 pub(crate) struct AclSet {}
 
 /// A node's rules beside the ACLs: `super.users` and `allow.everyone.if.no.acl.found`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Authorizer {}
 
 impl Authorizer {

@@ -1,5 +1,7 @@
 //! Client quotas: which one applies to whom.
 
+pub(crate) mod buckets;
+
 use std::net::IpAddr;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

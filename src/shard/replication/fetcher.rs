@@ -20,8 +20,8 @@ use crate::base::{LeaderEpoch, NodeId, TimestampMs};
 use crate::config::cluster::ClusterConfig;
 use crate::io::executor;
 use crate::io::local::{Gate, Semaphore};
-use crate::io::socket::Socket;
 use crate::net::peer::{self, PeerError, PeerReader};
+use crate::net::transport::Transport;
 use crate::partition::replica::follower::FetchError;
 use crate::partition::replication::{FetchOutcome, Position};
 use crate::shard::core::Shard;
@@ -135,16 +135,16 @@ impl Fetcher {
             partition_bytes_max: self.config.replica_fetch_bytes_max,
             response_bytes_max: self.config.replica_fetch_response_bytes_max,
         };
-        let socket = self
+        let transport = self
             .unless_stopped(handshake::connect(&self.shard, self.leader, purpose))
             .await?;
-        let (this, sending_socket) = (Rc::clone(self), Rc::clone(&socket));
+        let (this, sending) = (Rc::clone(self), transport.clone());
         let sending = executor::spawn_local(async move {
-            let Err(_) = or(this.send(&sending_socket), this.throttle.run()).await;
-            sending_socket.shutdown();
+            let Err(_) = or(this.send(&sending), this.throttle.run()).await;
+            sending.shutdown();
         });
-        let ended = self.receive(&socket).await;
-        socket.shutdown();
+        let ended = self.receive(&transport).await;
+        transport.shutdown();
         sending.cancel().await;
         ended
     }
@@ -163,7 +163,7 @@ impl Fetcher {
         .await
     }
 
-    async fn send(&self, socket: &Socket) -> Result<Infallible, PeerError> {
+    async fn send(&self, transport: &Transport) -> Result<Infallible, PeerError> {
         let mut ping_at = Instant::now() + PING_INTERVAL;
         loop {
             let wake_at = self
@@ -180,7 +180,7 @@ impl Fetcher {
                 .filter_map(|key| self.update_of(key))
                 .collect();
             if !updates.is_empty() {
-                peer::send(socket, &updates).await?;
+                peer::send(transport, &updates).await?;
             }
             let now = Instant::now();
             while let Some(key) = self.retries.borrow_mut().pop_due(now) {
@@ -190,7 +190,7 @@ impl Fetcher {
             }
             if now >= ping_at {
                 ping_at = now + PING_INTERVAL;
-                peer::send(socket, &Vec::<PositionUpdate>::new()).await?;
+                peer::send(transport, &Vec::<PositionUpdate>::new()).await?;
             }
             executor::yield_if_needed().await;
         }
@@ -226,9 +226,9 @@ impl Fetcher {
         })
     }
 
-    async fn receive(self: &Rc<Self>, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
+    async fn receive(self: &Rc<Self>, transport: &Transport) -> Result<Infallible, PeerError> {
         // A response has at least one batch, however large the topic allows that to be.
-        let mut reader = PeerReader::new(socket, i32::MAX as usize);
+        let mut reader = PeerReader::new(transport, i32::MAX as usize);
         let silence_max = self.config.replica_socket_timeout.max(2 * PING_INTERVAL);
         loop {
             let next = executor::timeout(

@@ -1,6 +1,5 @@
 //! How a connection between brokers begins: each side makes sure whom it has reached.
 
-use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,6 +12,10 @@ use crate::base::{NodeId, ShardId};
 use crate::io::executor;
 use crate::io::socket::Socket;
 use crate::net::peer::{self, PeerError, PeerReader};
+use crate::net::peer_login;
+use crate::net::transport::{Detached, Transport};
+use crate::security::acl::Caller;
+use crate::shard::connections::Established;
 use crate::shard::core::Shard;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,7 +25,7 @@ pub(super) async fn connect(
     shard: &Shard,
     to: NodeId,
     purpose: Purpose,
-) -> Result<Rc<Socket>, PeerError> {
+) -> Result<Transport, PeerError> {
     let image = shard.partitions().image();
     let (from, registration) = shard
         .partitions()
@@ -37,13 +40,14 @@ pub(super) async fn connect(
         purpose,
     };
     within_timeout(async {
-        let socket = peer::connect(&registration.inter_broker).await?;
-        peer::send(&socket, &hello).await?;
-        let (response, _) = PeerReader::new(&socket, HELLO_BYTES_MAX)
+        let transport =
+            peer::connect(&registration.inter_broker, shard.security().inter_broker()).await?;
+        peer::send(&transport, &hello).await?;
+        let (response, _) = PeerReader::new(&transport, HELLO_BYTES_MAX)
             .next::<Result<(), String>>()
             .await?;
         response.map_err(PeerError::Refused)?;
-        Ok(socket)
+        Ok(transport)
     })
     .await
 }
@@ -57,19 +61,29 @@ pub(super) fn address_of(shard: &Shard, node: NodeId) -> String {
         .unwrap_or_default()
 }
 
-/// Reads the hello of a connection that began like a peer's, and passes it to the shard that is to serve it.
-pub(crate) async fn accept_peer(shard: &Shard, socket: Socket) {
-    let socket = Rc::new(socket);
+/// Admits a connection that began like a peer's, reads its hello, and passes it to the shard that is to serve it.
+pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
+    let Established {
+        mut transport,
+        principal,
+    } = established;
+    let socket = Rc::clone(transport.socket());
     let passed = within_timeout(async {
-        let version = peer::accept(&socket).await?;
+        let version = peer::accept(&transport).await?;
+        let (security, address) = (shard.security(), socket.peer().ip());
+        let caller = Caller {
+            principal: &principal,
+            address,
+        };
+        peer_login::admit(&mut transport, security, security.inter_broker(), caller).await?;
         debug!(version, "accepted a broker's connection");
-        let (hello, _) = PeerReader::new(&socket, HELLO_BYTES_MAX)
+        let (hello, _) = PeerReader::new(&transport, HELLO_BYTES_MAX)
             .next::<Hello>()
             .await?;
-        let descriptor = socket.as_fd().try_clone_to_owned()?;
+        let detached = transport.detach()?;
         let owner = ShardId(hello.shard % shard.shard_count());
         let job = move |shard: &Rc<Shard>| {
-            executor::spawn_local(serve(Rc::clone(shard), descriptor, hello)).detach()
+            executor::spawn_local(serve(Rc::clone(shard), detached, hello)).detach()
         };
         shard.run_on(owner, job).map_err(|_| PeerError::Closed)
     });
@@ -78,15 +92,15 @@ pub(crate) async fn accept_peer(shard: &Shard, socket: Socket) {
     }
 }
 
-async fn serve(shard: Rc<Shard>, descriptor: OwnedFd, hello: Hello) {
-    // It fails only for a connection that has ended.
-    let Ok(socket) = Socket::new(descriptor).map(Rc::new) else {
+async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello) {
+    let Ok(transport) = detached.attach() else {
         return;
     };
+    let socket = transport.socket();
     let place = shard.peers().places.try_acquire(1);
     let serving = async {
         let response = check(&shard, &hello, place.is_some());
-        peer::send(&socket, &response).await?;
+        peer::send(&transport, &response).await?;
         response.map_err(PeerError::Refused)?;
         socket.detect_dead_peer(shard.partitions().config().cluster().replica_socket_timeout)?;
         match hello.purpose {
@@ -96,12 +110,12 @@ async fn serve(shard: Rc<Shard>, descriptor: OwnedFd, hello: Hello) {
             } => {
                 session::serve(
                     &shard,
-                    &socket,
+                    &transport,
                     session::Serve::new(hello.from, partition_bytes_max, response_bytes_max),
                 )
                 .await
             }
-            Purpose::Requests => requests::serve(&shard, &socket).await,
+            Purpose::Requests => requests::serve(&shard, &transport).await,
         }
     };
     let stopping = async {
@@ -109,7 +123,7 @@ async fn serve(shard: Rc<Shard>, descriptor: OwnedFd, hello: Hello) {
         Err(PeerError::Closed)
     };
     let Err(error) = or(serving, stopping).await;
-    close(&shard, &socket, &error);
+    close(&shard, socket, &error);
 }
 
 fn check(shard: &Shard, hello: &Hello, has_place: bool) -> Result<(), String> {

@@ -18,6 +18,7 @@ mod upkeep;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::core::Shard;
@@ -27,6 +28,7 @@ use crate::cluster::MetadataImage;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use crate::io::local::{Gate, Notify, Semaphore};
 use crate::partition::replication::MarkerSerial;
+use crate::security::node::NodeSecurity;
 
 pub(super) use handshake::accept_peer;
 pub(super) use upkeep::replicate;
@@ -44,6 +46,7 @@ pub(crate) struct ClusterLink {
     pub isr_changes: flume::Sender<Vec<IsrChange>>,
     /// The index of the inter-broker listener; `None` on a node that takes no peers.
     pub peer_listener: Option<usize>,
+    pub security: Arc<NodeSecurity>,
 }
 
 /// One shard's relations to other brokers.

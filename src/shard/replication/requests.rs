@@ -16,8 +16,8 @@ use crate::base::NodeId;
 use crate::cluster::reports::BrokerEpoch;
 use crate::io::executor;
 use crate::io::local::{Gate, OneshotSender, Semaphore, oneshot};
-use crate::io::socket::Socket;
 use crate::net::peer::{self, PeerError, PeerReader};
+use crate::net::transport::Transport;
 use crate::shard::core::Shard;
 use crate::shard::markers::WriteMarkers;
 
@@ -88,8 +88,8 @@ impl Client {
         queue: flume::Receiver<(u64, PeerRequest)>,
     ) {
         let exchange = async {
-            let socket = handshake::connect(&shard, node, Purpose::Requests).await?;
-            or(send_all(&socket, queue), self.receive(&socket)).await
+            let transport = handshake::connect(&shard, node, Purpose::Requests).await?;
+            or(send_all(&transport, queue), self.receive(&transport)).await
         };
         let Err(error) = or(exchange, async {
             self.closed.pass().await;
@@ -102,8 +102,8 @@ impl Client {
         self.close();
     }
 
-    async fn receive(&self, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
-        let mut reader = PeerReader::new(socket, MESSAGE_BYTES_MAX);
+    async fn receive(&self, transport: &Transport) -> Result<Infallible, PeerError> {
+        let mut reader = PeerReader::new(transport, MESSAGE_BYTES_MAX);
         loop {
             let ((id, response), _) = reader.next::<(u64, PeerResponse)>().await?;
             if let Some(waiting) = self.waiting.borrow_mut().remove(&id) {
@@ -116,30 +116,33 @@ impl Client {
 }
 
 async fn send_all(
-    socket: &Socket,
+    transport: &Transport,
     queue: flume::Receiver<impl serde::Serialize>,
 ) -> Result<Infallible, PeerError> {
     loop {
         let message = queue.recv_async().await.map_err(|_| PeerError::Closed)?;
-        peer::send(socket, &message).await?;
+        peer::send(transport, &message).await?;
     }
 }
 
-pub(super) async fn serve(shard: &Rc<Shard>, socket: &Rc<Socket>) -> Result<Infallible, PeerError> {
+pub(super) async fn serve(
+    shard: &Rc<Shard>,
+    transport: &Transport,
+) -> Result<Infallible, PeerError> {
     let (responses, queue) = flume::bounded(IN_PROGRESS_MAX);
     or(
-        receive_requests(shard, socket, responses),
-        send_all(socket, queue),
+        receive_requests(shard, transport, responses),
+        send_all(transport, queue),
     )
     .await
 }
 
 async fn receive_requests(
     shard: &Rc<Shard>,
-    socket: &Rc<Socket>,
+    transport: &Transport,
     responses: flume::Sender<(u64, PeerResponse)>,
 ) -> Result<Infallible, PeerError> {
-    let mut reader = PeerReader::new(socket, MESSAGE_BYTES_MAX);
+    let mut reader = PeerReader::new(transport, MESSAGE_BYTES_MAX);
     let (markers, verifications) = (
         Semaphore::new(IN_PROGRESS_MAX),
         Semaphore::new(IN_PROGRESS_MAX),

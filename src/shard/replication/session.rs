@@ -17,8 +17,8 @@ use crate::base::time::monotonic_now;
 use crate::io::disk::{Disk, Extent};
 use crate::io::executor;
 use crate::io::local::Gate;
-use crate::io::socket::Socket;
 use crate::net::peer::{self, PeerError, PeerReader};
+use crate::net::transport::Transport;
 use crate::partition::replica::serving::{FollowerMessage, Served};
 use crate::partition::replication::{FetchOutcome, Position, ReplicaId};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
@@ -39,7 +39,7 @@ pub(super) struct Parked {
 
 struct Session<'a> {
     shard: &'a Rc<Shard>,
-    socket: &'a Rc<Socket>,
+    transport: &'a Transport,
     call: Serve,
     parked: RefCell<HashMap<PartitionKey, Parked>>,
     due: KeyQueue,
@@ -49,12 +49,12 @@ struct Session<'a> {
 
 pub(super) async fn serve(
     shard: &Rc<Shard>,
-    socket: &Rc<Socket>,
+    transport: &Transport,
     call: Serve,
 ) -> Result<Infallible, PeerError> {
     let session = Session {
         shard,
-        socket,
+        transport,
         call,
         parked: RefCell::default(),
         due: KeyQueue::new(),
@@ -71,7 +71,7 @@ pub(super) async fn serve(
 impl Session<'_> {
     async fn receive(&self) -> Result<Infallible, PeerError> {
         let has_rack_selector = self.shard.partitions().config().cluster().has_rack_selector;
-        let mut reader = PeerReader::new(self.socket, MESSAGE_BYTES_MAX);
+        let mut reader = PeerReader::new(self.transport, MESSAGE_BYTES_MAX);
         loop {
             let (updates, _) = reader.next::<Vec<PositionUpdate>>().await?;
             if has_rack_selector {
@@ -168,7 +168,7 @@ impl Session<'_> {
             if !responses.is_empty() || self.pinged.is_open() {
                 self.pinged.close();
                 let sent = peer::send_with_batches::<<ShardDisk as Disk>::File>(
-                    self.socket,
+                    self.transport,
                     &responses,
                     batches,
                 )

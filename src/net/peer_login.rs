@@ -1,0 +1,174 @@
+//! How a node proves who it is to another, after TLS and the preamble. The inter-broker listener and the controller
+//! listener share it.
+//!
+//! ```text
+//!   message    kind u8 | length u16, big-endian | bytes
+//!   with SASL  -> M mechanism, -> T token, <- T token, and further tokens in turns
+//!   at the end <- A (accepted) or R reason (refused), except on a PLAINTEXT listener that accepts
+//! ```
+
+use std::io;
+use std::net::IpAddr;
+
+use bytes::BytesMut;
+
+use crate::config::security::SecurityProtocol;
+use crate::security::acl::Caller;
+use crate::security::listener::ListenerSecurity;
+use crate::security::node::NodeSecurity;
+use crate::security::sasl::{ClientExchange, LoginError, Mechanism, SaslClient, ServerStep};
+use crate::security::{SecurityError, audit};
+
+const MECHANISM: u8 = b'M';
+const TOKEN: u8 = b'T';
+const ACCEPTED: u8 = b'A';
+const REFUSED: u8 = b'R';
+
+/// A connection of a shard or of tokio.
+pub(crate) trait LoginStream {
+    async fn receive(&mut self, len: usize) -> io::Result<BytesMut>;
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()>;
+    async fn sleep(duration: std::time::Duration);
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerLoginError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(
+        "the nodes do not use the same security protocol; compare their `listener.security.protocol.map`"
+    )]
+    OtherProtocol,
+    /// By either side. The text may be the peer's.
+    #[error("authentication between nodes failed: {0:.300}")]
+    Refused(String),
+}
+
+impl From<SecurityError> for PeerLoginError {
+    fn from(error: SecurityError) -> Self {
+        Self::Refused(error.0)
+    }
+}
+
+/// A SASL log-in that has been started, with its first token.
+pub(crate) type StartedLogin = (Mechanism, ClientExchange, Vec<u8>);
+
+/// Blocks if an OAuth token has to be fetched.
+pub(crate) fn start(client: &SaslClient) -> Result<StartedLogin, PeerLoginError> {
+    let (exchange, token) = client.start()?;
+    Ok((client.mechanism(), exchange, token))
+}
+
+/// The side that has dialed. The caller bounds the time.
+pub(crate) async fn log_in(
+    stream: &mut impl LoginStream,
+    protocol: SecurityProtocol,
+    sasl: Option<StartedLogin>,
+) -> Result<(), PeerLoginError> {
+    if let Some((mechanism, mut exchange, first)) = sasl {
+        send(stream, MECHANISM, mechanism.name().as_bytes()).await?;
+        let mut next = Some(first);
+        while let Some(token) = next {
+            send(stream, TOKEN, &token).await?;
+            next = exchange.step(&receive(stream, TOKEN).await?)?;
+        }
+    }
+    if protocol != SecurityProtocol::Plaintext {
+        receive(stream, ACCEPTED).await?;
+    }
+    Ok(())
+}
+
+/// The side that was dialed. `caller` is who TLS says it is. The caller bounds the time.
+pub(crate) async fn admit<S: LoginStream>(
+    stream: &mut S,
+    node: &NodeSecurity,
+    listener: &ListenerSecurity,
+    caller: Caller<'_>,
+) -> Result<(), PeerLoginError> {
+    let address = caller.address;
+    let principal = match listener.protocol().has_sasl() {
+        true => authenticate(stream, listener, address).await?,
+        false => Ok(caller.principal.to_owned()),
+    };
+    let verdict = principal.and_then(|principal| {
+        let principal = &principal;
+        node.authorize_peer(Caller { principal, address }, listener.name())
+    });
+    match verdict {
+        Ok(()) if listener.protocol() == SecurityProtocol::Plaintext => Ok(()),
+        Ok(()) => Ok(send(stream, ACCEPTED, &[]).await?),
+        Err(reason) => {
+            S::sleep(listener.current().failure_delay).await;
+            let shown = &reason[..reason.floor_char_boundary(1024)];
+            send(stream, REFUSED, shown.as_bytes()).await?;
+            Err(PeerLoginError::Refused(reason))
+        }
+    }
+}
+
+/// The principal, or what to tell the peer.
+async fn authenticate(
+    stream: &mut impl LoginStream,
+    listener: &ListenerSecurity,
+    address: IpAddr,
+) -> Result<Result<String, String>, PeerLoginError> {
+    let name = receive(stream, MECHANISM).await?;
+    let mechanism = str::from_utf8(&name).ok().and_then(Mechanism::from_name);
+    let mut token = receive(stream, TOKEN).await?;
+    let sasl = listener.current().sasl.clone();
+    let Some((mechanism, mut exchange)) = mechanism.and_then(|it| Some((it, sasl?.start(it)?)))
+    else {
+        return Ok(Err(
+            "the mechanism is not in `sasl.enabled.mechanisms` of the listener".to_owned(),
+        ));
+    };
+    loop {
+        match exchange.step(&token) {
+            Ok(ServerStep::Challenge(challenge)) => send(stream, TOKEN, &challenge).await?,
+            Ok(ServerStep::Done(last, login)) => {
+                send(stream, TOKEN, &last).await?;
+                return Ok(Ok(login.principal));
+            }
+            Err(LoginError {
+                message,
+                reason,
+                user,
+            }) => {
+                audit::login_failed(
+                    address,
+                    listener.name(),
+                    mechanism.name(),
+                    user.as_deref(),
+                    &reason,
+                );
+                return Ok(Err(message));
+            }
+        }
+        token = receive(stream, TOKEN).await?;
+    }
+}
+
+async fn send(stream: &mut impl LoginStream, kind: u8, bytes: &[u8]) -> io::Result<()> {
+    let length =
+        u16::try_from(bytes.len()).map_err(|_| io::Error::other("a SASL token exceeds 64 KiB"))?;
+    stream
+        .send(&[&[kind][..], &length.to_be_bytes(), bytes].concat())
+        .await
+}
+
+async fn receive(stream: &mut impl LoginStream, expected: u8) -> Result<BytesMut, PeerLoginError> {
+    let head = stream.receive(3).await?;
+    if head[0] != expected && head[0] != REFUSED {
+        return Err(PeerLoginError::OtherProtocol);
+    }
+    let bytes = stream
+        .receive(u16::from_be_bytes([head[1], head[2]]).into())
+        .await?;
+    match head[0] {
+        REFUSED => Err(PeerLoginError::Refused(
+            String::from_utf8_lossy(&bytes).into_owned(),
+        )),
+        _ => Ok(bytes),
+    }
+}

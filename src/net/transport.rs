@@ -1,0 +1,120 @@
+//! The bytes of a connection: a plain socket, or TLS over one.
+
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+
+use bytes::BytesMut;
+
+use super::tls::{TlsSession, TlsStream};
+use crate::io::socket::Socket;
+
+/// Clones are the same connection. One task may read while another writes.
+#[derive(Clone)]
+pub(crate) struct Transport {
+    socket: Rc<Socket>,
+    tls: Option<Rc<TlsStream>>,
+}
+
+/// A connection on its way to another core.
+pub(crate) struct Detached {
+    descriptor: OwnedFd,
+    tls: Option<TlsSession>,
+}
+
+impl Transport {
+    pub fn plain(socket: Rc<Socket>) -> Self {
+        Self { socket, tls: None }
+    }
+
+    pub fn new(socket: Rc<Socket>, tls: Option<TlsSession>) -> Self {
+        let tls = tls.map(|session| Rc::new(TlsStream::new(session)));
+        Self { socket, tls }
+    }
+
+    /// For what concerns the connection as a whole. Bytes go through `self`.
+    pub fn socket(&self) -> &Rc<Socket> {
+        &self.socket
+    }
+
+    /// The socket, if bytes may be spliced into it.
+    pub fn splice_target(&self) -> Option<&Rc<Socket>> {
+        self.tls.is_none().then_some(&self.socket)
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// As [`Socket::read_into`].
+    pub async fn read_into(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
+        match &self.tls {
+            None => self.socket.read_into(buffer, limit).await,
+            Some(tls) => tls.read_into(&self.socket, buffer, limit).await,
+        }
+    }
+
+    /// Reads no byte beyond `len`.
+    pub async fn read_exact(&self, len: usize) -> io::Result<BytesMut> {
+        let mut bytes = BytesMut::new();
+        while bytes.len() < len {
+            let missing = len - bytes.len();
+            if self.read_into(&mut bytes, missing).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// As [`Socket::peek`].
+    pub async fn peek(&self) -> io::Result<Option<u8>> {
+        match &self.tls {
+            None => self.socket.peek().await,
+            Some(tls) => tls.peek(&self.socket).await,
+        }
+    }
+
+    /// As [`Socket::set_low_water`].
+    pub fn set_low_water(&self, bytes: usize) {
+        if let Some(tls) = &self.tls {
+            tls.low_water.set(bytes);
+        }
+        if self.tls.is_none() || bytes == 1 {
+            self.socket.set_low_water(bytes);
+        }
+    }
+
+    /// As [`Socket::write_all_gathered`].
+    pub async fn write_all_gathered(&self, pieces: &[&[u8]]) -> io::Result<()> {
+        match &self.tls {
+            None => self.socket.write_all_gathered(pieces).await,
+            Some(tls) => tls.write_all_gathered(&self.socket, pieces).await,
+        }
+    }
+
+    /// As [`Socket::shutdown`].
+    pub fn shutdown(&self) {
+        if let Some(tls) = &self.tls {
+            tls.close(&self.socket);
+        }
+        self.socket.shutdown();
+    }
+
+    /// Fails if it has a clone.
+    pub fn detach(self) -> io::Result<Detached> {
+        let tls = self.tls.map(Rc::try_unwrap).transpose();
+        let tls = tls.map_err(|_| io::Error::other("the connection is still in use"))?;
+        Ok(Detached {
+            descriptor: self.socket.as_fd().try_clone_to_owned()?,
+            tls: tls.map(TlsStream::into_session),
+        })
+    }
+}
+
+impl Detached {
+    /// Brings the connection to the executor that calls. Fails only for one that has ended.
+    pub fn attach(self) -> io::Result<Transport> {
+        let socket = Socket::new(self.descriptor)?;
+        Ok(Transport::new(Rc::new(socket), self.tls))
+    }
+}

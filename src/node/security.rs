@@ -1,0 +1,50 @@
+//! Keeps the node's security current: certificates and the first users.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::cluster::ControlHandle;
+use crate::config::BrokerSettings;
+use crate::security::node::NodeSecurity;
+
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Runs until it is dropped. `settings` gives those in force.
+pub(super) async fn keep_reloading(
+    security: Arc<NodeSecurity>,
+    mut settings: watch::Receiver<BrokerSettings>,
+) {
+    loop {
+        tokio::select! {
+            () = sleep(FILE_CHECK_INTERVAL) => {}
+            Ok(()) = settings.changed() => {}
+        }
+        let (security, settings) = (Arc::clone(&security), settings.borrow_and_update().clone());
+        let _ = spawn_blocking(move || security.reload(&settings)).await;
+    }
+}
+
+/// Resolves when the cluster has the users of `ringmain.scram.initial.users`, or has had them.
+pub(super) async fn store_initial_users(security: &NodeSecurity, control: &ControlHandle) {
+    const RETRY_PAUSE: Duration = Duration::from_secs(1);
+    loop {
+        let users = security.initial_users_to_store();
+        if users.is_empty() {
+            return;
+        }
+        match control.store_initial_users(users).await {
+            Ok(()) => {
+                return info!(target: "audit", "stored the users of ringmain.scram.initial.users");
+            }
+            Err(error) => {
+                warn!(%error, "cannot store the users of ringmain.scram.initial.users; trying again")
+            }
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

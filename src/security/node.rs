@@ -1,0 +1,254 @@
+//! The security of one node, shared by its shards, its quorum thread and admin HTTP.
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tracing::warn;
+
+use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType};
+use super::image::SecurityImage;
+use super::listener::ListenerSecurity;
+use super::quota::buckets::QuotaBuckets;
+use super::sasl::CredentialLookup;
+use super::sasl::credential::{UserCredential, parse_initial_users};
+use super::{SecurityError, audit};
+use crate::config::listeners::security_protocol;
+use crate::config::security::{SecurityProtocol, SecuritySettings};
+use crate::config::{BrokerConfig, BrokerSettings};
+
+const ADMIN_LISTENER: &str = "ringmain.admin.security.listener";
+
+pub(crate) struct NodeSecurity {
+    /// The client listeners, in the order of `listeners`.
+    listeners: Vec<Arc<ListenerSecurity>>,
+    inter_broker: Arc<ListenerSecurity>,
+    controller: Arc<ListenerSecurity>,
+    admin: Option<Arc<ListenerSecurity>>,
+    authorizer: Option<Authorizer>,
+    initial_users: Arc<[UserCredential]>,
+    /// The quorum thread's, which is never older than the shards'.
+    image: Arc<RwLock<SecurityImage>>,
+    quota_buckets: QuotaBuckets,
+}
+
+/// Nothing is secured.
+impl Default for NodeSecurity {
+    fn default() -> Self {
+        let plaintext = Arc::new(ListenerSecurity::plaintext());
+        Self {
+            listeners: Vec::new(),
+            inter_broker: Arc::clone(&plaintext),
+            controller: plaintext,
+            admin: None,
+            authorizer: None,
+            initial_users: Arc::default(),
+            image: Arc::default(),
+            quota_buckets: QuotaBuckets::new(&BrokerSettings::default()),
+        }
+    }
+}
+
+impl std::fmt::Debug for NodeSecurity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeSecurity").finish_non_exhaustive()
+    }
+}
+
+impl NodeSecurity {
+    /// Blocks to read files and to fetch OAuth keys.
+    pub fn load(config: &BrokerConfig) -> Result<Self, SecurityError> {
+        let (settings, cluster) = (&config.settings, config.cluster());
+        let unprefixed = SecuritySettings::of_client(settings.static_entries.clone());
+        let initial_users = unprefixed.get("ringmain.scram.initial.users");
+        let mut this = Self {
+            authorizer: Authorizer::from_settings(settings)?,
+            initial_users: initial_users
+                .map(parse_initial_users)
+                .transpose()?
+                .unwrap_or_default()
+                .into(),
+            quota_buckets: QuotaBuckets::new(settings),
+            ..Self::default()
+        };
+        let credentials = this.credential_lookup();
+        let load = |name: &str, key| {
+            ListenerSecurity::load(settings, name, key, Arc::clone(&credentials)).map(Arc::new)
+        };
+        for (index, listener) in config.client_listeners().iter().enumerate() {
+            let takes_peers = cluster.is_clustered() && index == cluster.inter_broker_listener;
+            let listener = load(
+                &listener.name,
+                takes_peers.then_some("sasl.mechanism.inter.broker.protocol"),
+            )?;
+            if takes_peers {
+                this.inter_broker = Arc::clone(&listener);
+            }
+            this.listeners.push(listener);
+        }
+        if let Some(name) = cluster
+            .controller_listener
+            .and(config.controller_listener_name())
+        {
+            this.controller = load(&name, Some("sasl.mechanism.controller.protocol"))?;
+        }
+        if let Some(name) = unprefixed.get(ADMIN_LISTENER) {
+            let found = this
+                .listeners
+                .iter()
+                .find(|it| it.name().eq_ignore_ascii_case(name));
+            let unknown = || {
+                SecurityError(format!(
+                    "set `{ADMIN_LISTENER}` to the name of a client listener"
+                ))
+            };
+            this.admin = Some(Arc::clone(found.ok_or_else(unknown)?));
+        }
+        Ok(this)
+    }
+
+    /// Whether the configuration asks for anything that [`Self::default`] lacks.
+    pub fn is_needed_by(config: &BrokerConfig) -> bool {
+        let is_secured =
+            |name: &str| security_protocol(&config.settings, name) != SecurityProtocol::Plaintext;
+        !matches!(Authorizer::from_settings(&config.settings), Ok(None))
+            || config
+                .client_listeners()
+                .iter()
+                .any(|it| is_secured(&it.name))
+    }
+
+    /// Until the cluster has stored its initial users, nodes and administrators log in with those of the configuration.
+    fn credential_lookup(&self) -> CredentialLookup {
+        let (image, initial) = (Arc::clone(&self.image), Arc::clone(&self.initial_users));
+        Arc::new(move |user, mechanism| {
+            let stored = Arc::clone(
+                &image
+                    .read()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .credentials,
+            );
+            let mut initial = initial.iter().filter(|_| !stored.has_initial_users());
+            let initial = initial
+                .find(|it| it.0 == user && it.1 == mechanism)
+                .map(|it| &it.2);
+            stored.find(user, mechanism).or(initial).cloned()
+        })
+    }
+
+    /// Names the ways around the authentication that the operator has set up.
+    pub fn warn_of_open_listeners(&self, config: &BrokerConfig, is_admin_local: bool) {
+        if !self.listeners.iter().any(|it| it.authenticates()) {
+            return;
+        }
+        let cluster = config.cluster();
+        let for_peers = [
+            (&self.inter_broker, cluster.is_clustered()),
+            (&self.controller, cluster.controller_listener.is_some()),
+        ];
+        for (listener, is_open) in for_peers {
+            if is_open && !listener.authenticates() {
+                warn!(
+                    listener = listener.name(),
+                    "nodes do not authenticate on this listener, so whoever reaches it can act as a node; \
+                     use SASL or `ssl.client.auth=required`, or keep it on a private network"
+                );
+            }
+        }
+        if !is_admin_local && !self.admin.as_ref().is_some_and(|it| it.authenticates()) {
+            warn!(
+                "admin HTTP shows metrics and topic names without a log-in; set `{ADMIN_LISTENER}` to a listener that authenticates"
+            );
+        }
+    }
+
+    pub fn listener(&self, index: usize) -> Arc<ListenerSecurity> {
+        let listener = self.listeners.get(index).cloned();
+        listener.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext()))
+    }
+
+    pub fn inter_broker(&self) -> &ListenerSecurity {
+        &self.inter_broker
+    }
+
+    pub fn controller(&self) -> &ListenerSecurity {
+        &self.controller
+    }
+
+    /// The listener whose certificates and users admin HTTP uses.
+    pub fn admin(&self) -> Option<&Arc<ListenerSecurity>> {
+        self.admin.as_ref()
+    }
+
+    pub fn authorizer(&self) -> Option<&Authorizer> {
+        self.authorizer.as_ref()
+    }
+
+    pub fn quota_buckets(&self) -> &QuotaBuckets {
+        &self.quota_buckets
+    }
+
+    /// Empty once the cluster has stored them.
+    pub fn initial_users_to_store(&self) -> Vec<UserCredential> {
+        match self.image().credentials.has_initial_users() {
+            true => Vec::new(),
+            false => self.initial_users.to_vec(),
+        }
+    }
+
+    pub fn set_image(&self, image: &SecurityImage) {
+        *self.image.write().unwrap_or_else(PoisonError::into_inner) = image.clone();
+    }
+
+    fn image(&self) -> SecurityImage {
+        self.image
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// For callers outside Kafka's protocol. A denial goes to the audit log.
+    pub fn authorize_on_cluster(
+        &self,
+        caller: Caller<'_>,
+        via: &str,
+        operation: Operation,
+    ) -> bool {
+        let resource = ResourceType::Cluster;
+        let allows =
+            |it: &Authorizer| it.allows(&self.image().acls, caller, operation, resource, CLUSTER);
+        let is_allowed = self.authorizer.as_ref().is_none_or(allows);
+        if !is_allowed {
+            audit::denied(caller, via, operation, resource, CLUSTER);
+        }
+        is_allowed
+    }
+
+    /// Whether the caller may act as a replica, a coordinator or a voter. The error is for both nodes' logs.
+    pub fn authorize_peer(&self, caller: Caller<'_>, listener: &str) -> Result<(), String> {
+        if self.authorize_on_cluster(caller, listener, Operation::ClusterAction) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`",
+            caller.principal
+        ))
+    }
+
+    /// Whether the listeners could change to these settings. Blocks.
+    pub fn check(&self, settings: &BrokerSettings) -> Result<(), SecurityError> {
+        self.all_listeners().try_for_each(|it| it.check(settings))
+    }
+
+    /// Takes over changed settings and files. Blocks.
+    pub fn reload(&self, settings: &BrokerSettings) {
+        self.all_listeners().for_each(|it| it.reload(settings));
+    }
+
+    pub fn has_secured_listener(&self) -> bool {
+        self.all_listeners()
+            .any(|it| it.protocol() != SecurityProtocol::Plaintext)
+    }
+
+    fn all_listeners(&self) -> impl Iterator<Item = &Arc<ListenerSecurity>> {
+        self.listeners.iter().chain([&self.controller])
+    }
+}

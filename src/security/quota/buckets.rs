@@ -1,0 +1,245 @@
+//! What each client has used of its quotas, on all cores together. Only a client that has a quota touches this.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::{Quota, QuotaKind};
+use crate::config::BrokerSettings;
+
+const STRIPES: usize = 64;
+/// Beyond so many clients with recent usage in one stripe, further ones share a bucket. Client ids are free to choose.
+const BUCKETS_PER_STRIPE_MAX: usize = 2048;
+const SHARED_KEY: u64 = 0;
+const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
+/// What a response can state.
+const THROTTLE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
+/// As in Kafka, a connection over its address's rate waits this long at most, and is closed if that is not enough.
+pub(crate) const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) struct QuotaBuckets {
+    /// A bucket is known by a keyed 64-bit hash of its owner, so that a lookup copies no name.
+    hasher: RandomState,
+    stripes: Box<[Mutex<Stripe>]>,
+    /// How many seconds' worth of its quota a client may use at once.
+    burst_seconds: f64,
+    mutation_burst_seconds: f64,
+}
+
+#[derive(Default)]
+#[repr(align(128))]
+struct Stripe {
+    buckets: HashMap<u64, Bucket>,
+    pruned_at: Option<Instant>,
+}
+
+/// A leaky bucket: usage fills it, and it drains at the quota's rate.
+struct Bucket {
+    level: f64,
+    rate: f64,
+    updated_at: Instant,
+}
+
+impl Bucket {
+    fn level_at(&self, now: Instant) -> f64 {
+        let elapsed = now.saturating_duration_since(self.updated_at);
+        (self.level - elapsed.as_secs_f64() * self.rate).max(0.0)
+    }
+
+    fn wait(&self, burst_seconds: f64) -> Duration {
+        let seconds = (self.level / self.rate - burst_seconds).max(0.0);
+        Duration::try_from_secs_f64(seconds).map_or(THROTTLE_MAX, |it| it.min(THROTTLE_MAX))
+    }
+}
+
+/// One client's share in one quota.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Account {
+    key: u64,
+    rate: f64,
+    burst_seconds: f64,
+}
+
+impl Account {
+    /// The most that can be used at once without a throttle.
+    pub fn burst(&self) -> f64 {
+        self.rate * self.burst_seconds
+    }
+}
+
+impl QuotaBuckets {
+    pub fn new(settings: &BrokerSettings) -> Self {
+        let number = |key| {
+            settings
+                .value(key)
+                .and_then(|it| it.as_integer())
+                .unwrap_or(1) as f64
+        };
+        Self {
+            hasher: RandomState::new(),
+            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            burst_seconds: number("quota.window.num") * number("quota.window.size.seconds"),
+            mutation_burst_seconds: number("controller.quota.window.num")
+                * number("controller.quota.window.size.seconds"),
+        }
+    }
+
+    pub fn account(&self, kind: QuotaKind, quota: Quota, user: &str, client_id: &str) -> Account {
+        let owner = (
+            kind,
+            quota.is_per_user.then_some(user),
+            quota.is_per_client_id.then_some(client_id),
+        );
+        match kind {
+            QuotaKind::Mutation => self.account_of(owner, quota.limit, self.mutation_burst_seconds),
+            _ => self.account_of(owner, quota.limit, self.burst_seconds),
+        }
+    }
+
+    fn account_of(&self, owner: impl Hash, rate: f64, burst_seconds: f64) -> Account {
+        Account {
+            key: self.hasher.hash_one(owner),
+            rate,
+            burst_seconds,
+        }
+    }
+
+    /// Adds usage, and returns how long the client has to pause to be within its quota again.
+    pub fn record(&self, account: &Account, amount: f64, now: Instant) -> Duration {
+        let mut stripe = self.stripe(account);
+        let bucket = stripe.bucket(account, now);
+        bucket.level += amount;
+        bucket.wait(account.burst_seconds)
+    }
+
+    /// How long a new connection has to wait. `None` if it must be closed; it then does not count.
+    pub fn admit_connection(
+        &self,
+        address: IpAddr,
+        per_second: f64,
+        now: Instant,
+    ) -> Option<Duration> {
+        let account = self.account_of(address, per_second, self.burst_seconds);
+        let mut stripe = self.stripe(&account);
+        let bucket = stripe.bucket(&account, now);
+        bucket.level += 1.0;
+        let wait =
+            Some(bucket.wait(account.burst_seconds)).filter(|it| *it <= CONNECTION_DELAY_MAX);
+        if wait.is_none() {
+            bucket.level -= 1.0;
+        }
+        wait
+    }
+
+    fn stripe(&self, account: &Account) -> MutexGuard<'_, Stripe> {
+        let stripe = &self.stripes[account.key as usize % STRIPES];
+        stripe.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Stripe {
+    fn bucket(&mut self, account: &Account, now: Instant) -> &mut Bucket {
+        let is_new = !self.buckets.contains_key(&account.key);
+        if is_new && self.pruned_at.is_none_or(|at| now >= at + PRUNE_INTERVAL) {
+            self.buckets.retain(|_, bucket| bucket.level_at(now) > 0.0);
+            self.pruned_at = Some(now);
+        }
+        let has_place = !is_new || self.buckets.len() < BUCKETS_PER_STRIPE_MAX;
+        let key = if has_place { account.key } else { SHARED_KEY };
+        let bucket = self.buckets.entry(key).or_insert(Bucket {
+            level: 0.0,
+            rate: account.rate,
+            updated_at: now,
+        });
+        bucket.level = bucket.level_at(now);
+        bucket.rate = account.rate;
+        // Another core may have read the clock later and come first.
+        bucket.updated_at = bucket.updated_at.max(now);
+        bucket
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn per_user(limit: f64) -> Quota {
+        Quota {
+            limit,
+            is_per_user: true,
+            is_per_client_id: false,
+        }
+    }
+
+    #[test]
+    fn usage_beyond_the_burst_is_paid_for_at_the_rate_in_force() {
+        let (buckets, now) = (
+            QuotaBuckets::new(&BrokerSettings::default()),
+            Instant::now(),
+        );
+        let account = |limit, user, client| {
+            buckets.account(QuotaKind::Produce, per_user(limit), user, client)
+        };
+        assert_eq!(
+            buckets.record(&account(100.0, "alice", "a"), 1100.0, now),
+            Duration::ZERO
+        );
+        assert_eq!(
+            buckets.record(&account(100.0, "alice", "b"), 300.0, now),
+            3 * SECOND
+        );
+        assert_eq!(
+            buckets.record(&account(100.0, "bob", "a"), 300.0, now),
+            Duration::ZERO
+        );
+        assert_eq!(
+            buckets.record(&account(100.0, "alice", "a"), 0.0, now + SECOND),
+            2 * SECOND
+        );
+        assert_eq!(
+            buckets.record(&account(1000.0, "alice", "a"), 0.0, now + SECOND),
+            Duration::ZERO
+        );
+        assert_eq!(
+            buckets.record(&account(1e-300, "carol", "a"), 1e9, now),
+            THROTTLE_MAX
+        );
+    }
+
+    #[test]
+    fn a_refused_connection_does_not_count() {
+        let (buckets, now) = (
+            QuotaBuckets::new(&BrokerSettings::default()),
+            Instant::now(),
+        );
+        let admit =
+            |last, rate, at| buckets.admit_connection(IpAddr::from([127, 0, 0, last]), rate, at);
+        for _ in 0..11 {
+            assert_eq!(admit(1, 1.0, now), Some(Duration::ZERO));
+        }
+        assert_eq!(admit(1, 1.0, now), Some(SECOND));
+        assert_eq!([admit(1, 1.0, now), admit(1, 1.0, now)], [None, None]);
+        assert_eq!(admit(1, 1.0, now + 2 * SECOND), Some(Duration::ZERO));
+        assert_eq!(admit(2, 0.0, now), None);
+    }
+
+    #[test]
+    fn the_number_of_buckets_is_bounded_and_drained_ones_are_dropped() {
+        let (mut stripe, now) = (Stripe::default(), Instant::now());
+        let account = |key| Account {
+            key,
+            rate: 1.0,
+            burst_seconds: 1.0,
+        };
+        for key in 1..=2 * BUCKETS_PER_STRIPE_MAX as u64 {
+            stripe.bucket(&account(key), now).level += 1.0;
+        }
+        assert_eq!(stripe.buckets.len(), BUCKETS_PER_STRIPE_MAX + 1);
+        stripe.bucket(&account(u64::MAX), now + 2 * SECOND);
+        assert_eq!(stripe.buckets.len(), 2);
+    }
+}

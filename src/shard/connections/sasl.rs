@@ -1,0 +1,278 @@
+//! SASL in Kafka's protocol: the first log-in of a connection, and re-authentication (KIP-368).
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{
+    ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+
+use crate::base::TimestampMs;
+use crate::protocol::frame::{RequestHeader, encode_response};
+use crate::protocol::{decode, versions};
+use crate::security::audit;
+use crate::security::listener::ListenerSecurity;
+use crate::security::sasl::{Login, LoginError, Mechanism, ServerExchange, ServerStep};
+
+/// What to do with a frame.
+pub(super) enum Verdict {
+    /// The broker answers it.
+    Serve,
+    Respond(Bytes),
+    /// The log-in has failed: send this after the delay, then close.
+    Fail(Option<Bytes>),
+    /// The client has broken the protocol, or its session has expired.
+    Close(String),
+}
+
+enum State {
+    AwaitingHandshake,
+    Exchanging {
+        mechanism: Mechanism,
+        exchange: Box<ServerExchange>,
+        /// After SaslHandshake version 0, frames are bare tokens.
+        is_bare: bool,
+    },
+    LoggedIn,
+    Failed,
+}
+
+struct Identity {
+    principal: Rc<str>,
+    mechanism: Mechanism,
+    expires_at: Option<Instant>,
+}
+
+pub(super) struct SaslSession {
+    listener: Arc<ListenerSecurity>,
+    address: IpAddr,
+    state: State,
+    /// From the first log-in on.
+    identity: Option<Identity>,
+}
+
+impl SaslSession {
+    pub fn new(listener: Arc<ListenerSecurity>, address: IpAddr) -> Self {
+        Self {
+            listener,
+            address,
+            state: State::AwaitingHandshake,
+            identity: None,
+        }
+    }
+
+    pub fn principal(&self) -> Option<&Rc<str>> {
+        self.identity.as_ref().map(|it| &it.principal)
+    }
+
+    pub fn has_failed(&self) -> bool {
+        matches!(self.state, State::Failed)
+    }
+
+    pub fn failure_delay(&self) -> Duration {
+        self.listener.current().failure_delay
+    }
+
+    pub fn handle(&mut self, frame: &[u8]) -> Verdict {
+        let key = frame.first_chunk().map(|it| i16::from_be_bytes(*it));
+        let is = |api: ApiKey| key == Some(api as i16);
+        // Only the steps that succeed leave this state.
+        let verdict = match std::mem::replace(&mut self.state, State::Failed) {
+            State::LoggedIn => match self.identity.as_ref().and_then(|it| it.expires_at) {
+                Some(_) if is(ApiKey::SaslHandshake) => self.handshake(frame),
+                Some(end) if Instant::now() > end => {
+                    Err("the SASL session has expired without re-authentication".to_owned())
+                }
+                _ => Ok(self.enter(State::LoggedIn, Verdict::Serve)),
+            },
+            State::AwaitingHandshake if is(ApiKey::ApiVersions) => {
+                Ok(self.enter(State::AwaitingHandshake, Verdict::Serve))
+            }
+            State::AwaitingHandshake if is(ApiKey::SaslHandshake) => self.handshake(frame),
+            State::Exchanging {
+                mechanism,
+                exchange,
+                is_bare: true,
+            } => Ok(self.bare_token(mechanism, exchange, frame)),
+            State::Exchanging {
+                mechanism,
+                exchange,
+                ..
+            } if is(ApiKey::SaslAuthenticate) => self.authenticate(mechanism, exchange, frame),
+            _ => Err(format!(
+                "a request came before the log-in; the listener {} needs security.protocol={}",
+                self.listener.name(),
+                self.listener.protocol()
+            )),
+        };
+        verdict.unwrap_or_else(Verdict::Close)
+    }
+
+    fn enter(&mut self, state: State, verdict: Verdict) -> Verdict {
+        self.state = state;
+        verdict
+    }
+
+    fn handshake(&mut self, frame: &[u8]) -> Result<Verdict, String> {
+        let (header, request) = parse::<SaslHandshakeRequest>(frame)?;
+        let server = self
+            .listener
+            .current()
+            .sasl
+            .clone()
+            .ok_or("the listener has no SASL")?;
+        let names = server
+            .mechanisms()
+            .into_iter()
+            .map(|it| StrBytes::from_static_str(it.name()));
+        let response = SaslHandshakeResponse::default().with_mechanisms(names.collect());
+        let mechanism = Mechanism::from_name(&request.mechanism);
+        let Some((mechanism, exchange)) = mechanism.and_then(|it| Some((it, server.start(it)?)))
+        else {
+            self.audit(&request.mechanism, None, "the mechanism is not enabled");
+            let response = response.with_error_code(ResponseError::UnsupportedSaslMechanism.code());
+            return Ok(Verdict::Fail(Some(encode(&header, &response)?)));
+        };
+        let state = State::Exchanging {
+            mechanism,
+            exchange: Box::new(exchange),
+            is_bare: header.api_version == 0,
+        };
+        Ok(self.enter(state, Verdict::Respond(encode(&header, &response)?)))
+    }
+
+    fn authenticate(
+        &mut self,
+        mechanism: Mechanism,
+        exchange: Box<ServerExchange>,
+        frame: &[u8],
+    ) -> Result<Verdict, String> {
+        let (header, request) = parse::<SaslAuthenticateRequest>(frame)?;
+        let response = SaslAuthenticateResponse::default();
+        Ok(
+            match self.step(mechanism, exchange, &request.auth_bytes, false) {
+                Ok((token, lifetime)) => {
+                    let lifetime_ms = lifetime
+                        .filter(|_| header.api_version >= 1)
+                        .map_or(0, |it| it.as_millis());
+                    let response = response
+                        .with_auth_bytes(token.into())
+                        .with_session_lifetime_ms(lifetime_ms.try_into().unwrap_or(i64::MAX));
+                    Verdict::Respond(encode(&header, &response)?)
+                }
+                Err(message) => {
+                    let response = response
+                        .with_error_code(ResponseError::SaslAuthenticationFailed.code())
+                        .with_error_message(Some(message.into()));
+                    Verdict::Fail(Some(encode(&header, &response)?))
+                }
+            },
+        )
+    }
+
+    fn bare_token(
+        &mut self,
+        mechanism: Mechanism,
+        exchange: Box<ServerExchange>,
+        token: &[u8],
+    ) -> Verdict {
+        match self.step(mechanism, exchange, token, true) {
+            Ok((token, _)) => Verdict::Respond(
+                [&(token.len() as u32).to_be_bytes()[..], &token]
+                    .concat()
+                    .into(),
+            ),
+            Err(_) => Verdict::Fail(None),
+        }
+    }
+
+    /// The server's token and the lifetime of a session that has begun, or the message for the client.
+    fn step(
+        &mut self,
+        mechanism: Mechanism,
+        mut exchange: Box<ServerExchange>,
+        token: &[u8],
+        is_bare: bool,
+    ) -> Result<(Vec<u8>, Option<Duration>), String> {
+        match exchange.step(token) {
+            Ok(ServerStep::Challenge(token)) => {
+                self.state = State::Exchanging {
+                    mechanism,
+                    exchange,
+                    is_bare,
+                };
+                Ok((token, None))
+            }
+            Ok(ServerStep::Done(token, login)) => {
+                Ok((token, self.begin_session(mechanism, login)?))
+            }
+            Err(LoginError {
+                message,
+                reason,
+                user,
+            }) => {
+                self.audit(mechanism.name(), user.as_deref(), &reason);
+                Err(message)
+            }
+        }
+    }
+
+    fn begin_session(
+        &mut self,
+        mechanism: Mechanism,
+        login: Login,
+    ) -> Result<Option<Duration>, String> {
+        if let Some(before) = &self.identity
+            && (before.mechanism != mechanism || *before.principal != login.principal)
+        {
+            let message = "Cannot change principals or mechanisms during re-authentication";
+            self.audit(mechanism.name(), Some(&login.principal), message);
+            return Err(message.to_owned());
+        }
+        // At least 1, because 0 tells the client that its session has no end.
+        let until = |end_ms: i64| {
+            Duration::from_millis(end_ms.saturating_sub(TimestampMs::now().0).max(1) as u64)
+        };
+        let limits = [
+            login.expires_at_ms.map(until),
+            self.listener.current().session_lifetime_max(mechanism),
+        ];
+        let lifetime = limits.into_iter().flatten().min();
+        self.identity = Some(Identity {
+            principal: login.principal.into(),
+            mechanism,
+            expires_at: lifetime.and_then(|it| Instant::now().checked_add(it)),
+        });
+        self.state = State::LoggedIn;
+        Ok(lifetime)
+    }
+
+    pub fn audit(&self, mechanism: &str, user: Option<&str>, reason: &str) {
+        audit::login_failed(self.address, self.listener.name(), mechanism, user, reason);
+    }
+}
+
+fn parse<T: Decodable>(frame: &[u8]) -> Result<(RequestHeader, T), String> {
+    let malformed = || "a malformed SASL request".to_owned();
+    let header = RequestHeader::parse(frame).map_err(|_| malformed())?;
+    if !versions::find(header.api_key).is_some_and(|it| it.serves(header.api_version)) {
+        return Err(format!(
+            "version {} of a SASL request is not served",
+            header.api_version
+        ));
+    }
+    let body = Bytes::copy_from_slice(frame.get(header.body_start..).unwrap_or_default());
+    let request = decode(header.api_key, header.api_version, body).map_err(|_| malformed())?;
+    Ok((header, request))
+}
+
+fn encode(header: &RequestHeader, response: &impl Encodable) -> Result<Bytes, String> {
+    encode_response(header, response)
+        .map_err(|reason| format!("a SASL response cannot be encoded: {reason}"))
+}

@@ -1,0 +1,201 @@
+//! A client's connection from TLS and log-in to its end.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::debug;
+
+use super::sasl::{SaslSession, Verdict};
+use crate::io::executor;
+use crate::io::socket::Socket;
+use crate::net::frame_reader::FrameReader;
+use crate::net::tls::TlsSession;
+use crate::net::transport::Transport;
+use crate::net::{
+    ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, RequestBudget,
+    SentBytes, Service, Started, reply,
+};
+use crate::observability::ShardMetrics;
+use crate::security::listener::ListenerSecurity;
+use crate::security::{ANONYMOUS, audit};
+use crate::shard::core::Shard;
+use crate::shard::messages::{ShardDisk, SharedFile};
+
+pub(super) type File = <ShardDisk as crate::io::disk::Disk>::File;
+
+/// For the TLS handshake, and again for the SASL log-in.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A connection after its TLS handshake, if its listener has TLS.
+pub(crate) struct Established {
+    pub transport: Transport,
+    /// According to the client's certificate.
+    pub principal: Rc<str>,
+}
+
+/// `None` if the connection has failed, which has been logged.
+pub(super) async fn establish(
+    listener: &ListenerSecurity,
+    socket: &Rc<Socket>,
+    metrics: &ShardMetrics,
+) -> Option<Established> {
+    let loaded = listener.current();
+    let Some(tls) = &loaded.tls else {
+        let (transport, principal) = (Transport::plain(Rc::clone(socket)), ANONYMOUS.into());
+        return Some(Established {
+            transport,
+            principal,
+        });
+    };
+    let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
+    // Boxed, so that the task of an established connection does not keep room for it.
+    let handshake = Box::pin(async {
+        let connection = rustls::ServerConnection::new(tls.config()).map_err(io::Error::other)?;
+        let session = TlsSession::handshake(socket, connection.into()).await?;
+        let principal = match listener.protocol().has_sasl() {
+            true => ANONYMOUS.into(),
+            false => tls.principal(session.connection()).map_err(invalid)?.into(),
+        };
+        let transport = Transport::new(Rc::clone(socket), Some(session));
+        io::Result::Ok(Established {
+            transport,
+            principal,
+        })
+    });
+    match executor::timeout(LOGIN_TIME_MAX, handshake).await {
+        Ok(Ok(established)) => return Some(established),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            metrics.count_failed_authentication();
+            audit::login_failed(
+                socket.peer().ip(),
+                listener.name(),
+                "TLS",
+                None,
+                &error.to_string(),
+            );
+            executor::sleep(loaded.failure_delay).await;
+        }
+        Ok(Err(error)) => {
+            debug!(peer = %socket.peer(), %error, "a connection ended in its TLS handshake")
+        }
+        Err(_) => debug!(peer = %socket.peer(), "a TLS handshake took too long"),
+    }
+    None
+}
+
+/// The broker's service behind one connection's SASL state.
+pub(super) struct Session<S> {
+    service: Rc<S>,
+    shard: Rc<Shard>,
+    sasl: Option<RefCell<SaslSession>>,
+}
+
+impl<S: Service<File>> Session<S> {
+    pub fn new(
+        service: Rc<S>,
+        shard: Rc<Shard>,
+        listener: &Arc<ListenerSecurity>,
+        socket: &Socket,
+    ) -> Self {
+        let sasl = || RefCell::new(SaslSession::new(Arc::clone(listener), socket.peer().ip()));
+        let sasl = listener.protocol().has_sasl().then(sasl);
+        Self {
+            service,
+            shard,
+            sasl,
+        }
+    }
+
+    /// Serves one small request at a time until the client has logged in, and sets the principal. `reader` must have
+    /// the limits for that. The error is why the connection has to be closed.
+    pub async fn log_in(
+        &self,
+        reader: &mut FrameReader,
+        context: &mut ConnectionContext,
+        unsent: &Rc<ConnectionUnsent>,
+    ) -> Result<(), String> {
+        let Some(sasl) = &self.sasl else {
+            return Ok(());
+        };
+        let (transport, charge) = (reader.transport().clone(), Rc::new(unsent.charge()));
+        let exchange = Box::pin(async {
+            loop {
+                let frame = reader.next().await.map_err(|error| error.to_string())?;
+                self.count_received(frame.bytes.len() as u64 + 4);
+                let outcome = match self.start(context, frame, &charge).await {
+                    Started::Done(outcome) => outcome,
+                    Started::Pending(outcome) | Started::Alone(outcome) => outcome.await,
+                };
+                match outcome {
+                    Outcome::Reply(response) => {
+                        let sent = reply::send_over::<File>(&transport, response, &charge).await;
+                        self.count_sent(sent.map_err(|error| error.to_string())?);
+                    }
+                    Outcome::Nothing => {}
+                    Outcome::Close(reason) => return Err(reason),
+                }
+                if let Some(principal) = sasl.borrow().principal() {
+                    return Ok(Rc::clone(principal));
+                }
+                if sasl.borrow().has_failed() {
+                    return Err("the log-in has failed".to_owned());
+                }
+                executor::yield_if_needed().await;
+            }
+        });
+        let principal = executor::timeout(LOGIN_TIME_MAX, exchange).await;
+        context.principal =
+            principal.map_err(|_| format!("no log-in within {LOGIN_TIME_MAX:?}"))??;
+        self.shard.metrics().count_successful_authentication();
+        Ok(())
+    }
+}
+
+/// The memory for requests of more than 32 KiB that clients of one listener send to one core before they log in.
+pub(super) fn login_budget() -> RequestBudget {
+    RequestBudget::new(1 << 20)
+}
+
+impl<S: Service<File>> Service<File> for Session<S> {
+    async fn start(
+        &self,
+        context: &ConnectionContext,
+        frame: Frame,
+        charge: &Rc<ReplyCharge>,
+    ) -> Started<SharedFile> {
+        let Some(sasl) = &self.sasl else {
+            return self.service.start(context, frame, charge).await;
+        };
+        let verdict = sasl.borrow_mut().handle(&frame.bytes);
+        let respond = |bytes| Outcome::Reply(Reply::from_bytes(bytes));
+        Started::Done(match verdict {
+            Verdict::Serve => return self.service.start(context, frame, charge).await,
+            Verdict::Respond(bytes) => respond(bytes),
+            Verdict::Fail(response) => {
+                self.shard.metrics().count_failed_authentication();
+                let delay = sasl.borrow().failure_delay();
+                executor::sleep(delay).await;
+                response.map_or_else(
+                    || Outcome::Close("the log-in has failed".to_owned()),
+                    respond,
+                )
+            }
+            Verdict::Close(reason) => {
+                self.shard.metrics().count_failed_authentication();
+                sasl.borrow().audit("SASL", None, &reason);
+                Outcome::Close(reason)
+            }
+        })
+    }
+
+    fn count_received(&self, bytes: u64) {
+        self.service.count_received(bytes);
+    }
+
+    fn count_sent(&self, bytes: SentBytes) {
+        self.service.count_sent(bytes);
+    }
+}
