@@ -1,0 +1,154 @@
+//! Enforces client quotas as KIP-219 does: a response says at once how long its client has to pause, and its connection
+//! starts no request for that long.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::ApiKey;
+
+use super::Broker;
+use super::dispatch::{BrokerOutcome, BrokerStarted};
+use crate::io::disk::Extent;
+use crate::net::{ConnectionContext, Outcome, ReplyCharge, Started};
+use crate::protocol::frame::RequestHeader;
+use crate::protocol::throttle::with_throttle_time;
+use crate::security::quota::QuotaKind;
+use crate::security::quota::buckets::Account;
+use crate::shard::Shard;
+
+/// The usage of one request whose client has a quota.
+pub(super) struct Meter {
+    shard: Rc<Shard>,
+    charge: Rc<ReplyCharge>,
+    api: ApiKey,
+    version: i16,
+    /// For the bytes of Produce and Fetch, and for the partitions that a request creates or deletes.
+    volume: Option<Account>,
+    time: Option<Account>,
+    spent: Cell<Duration>,
+    throttle: Cell<Duration>,
+}
+
+impl Meter {
+    /// `None` if no quota applies.
+    pub fn new(
+        broker: &Broker,
+        connection: &ConnectionContext,
+        api: ApiKey,
+        header: &RequestHeader,
+        charge: &Rc<ReplyCharge>,
+    ) -> Option<Rc<Self>> {
+        let image = broker.shard.security_image();
+        if image.quotas.is_empty() {
+            return None;
+        }
+        let user = connection.principal.split_once(':').map_or("", |(_, name)| name);
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        let account = |kind| {
+            let quota = image.quotas.find(kind, user, client_id)?;
+            Some(broker.shard.security().quota_buckets().account(kind, quota, user, client_id))
+        };
+        let volume = match api {
+            ApiKey::Produce => account(QuotaKind::Produce),
+            ApiKey::Fetch => account(QuotaKind::Fetch),
+            ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics => account(QuotaKind::Mutation),
+            _ => None,
+        };
+        let time = account(QuotaKind::RequestTime);
+        (volume.is_some() || time.is_some()).then(|| {
+            Rc::new(Self {
+                shard: Rc::clone(&broker.shard),
+                charge: Rc::clone(charge),
+                api,
+                version: header.api_version,
+                volume,
+                time,
+                spent: Cell::default(),
+                throttle: Cell::default(),
+            })
+        })
+    }
+
+    /// Starts the request. `request_bytes` count first, so that requests in flight behind this one wait too.
+    pub async fn run(self: Rc<Self>, request_bytes: usize, start: impl Future<Output = BrokerStarted>) -> BrokerStarted {
+        if self.api == ApiKey::Produce {
+            self.record_volume(request_bytes as f64);
+            self.record_time();
+        }
+        let later = |outcome| {
+            let this = Rc::clone(&self);
+            Box::pin(async move { this.finish(this.timed(outcome).await) })
+        };
+        match self.timed(start).await {
+            Started::Done(outcome) => Started::Done(self.finish(outcome)),
+            Started::Pending(outcome) => Started::Pending(later(outcome)),
+            Started::Alone(outcome) => Started::Alone(later(outcome)),
+        }
+    }
+
+    /// Counts the time for which `future` occupies this core, not the time that it waits.
+    pub async fn timed<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = pin!(future);
+        if self.time.is_none() {
+            return future.await;
+        }
+        poll_fn(|context| {
+            let began = Instant::now();
+            let poll = future.as_mut().poll(context);
+            self.spent.update(|spent| spent + began.elapsed());
+            poll
+        })
+        .await
+    }
+
+    /// The most bytes that a fetch may return. `None` while the client is over its quota: ignoring the throttle or
+    /// connecting again then gains it nothing.
+    pub fn fetch_allowance(&self) -> Option<usize> {
+        self.record_volume(0.0);
+        let allowance = self.volume.map_or(usize::MAX, |it| it.burst() as usize);
+        self.throttle.get().is_zero().then_some(allowance)
+    }
+
+    pub fn record_volume(&self, amount: f64) {
+        self.record(self.volume, amount);
+    }
+
+    pub fn throttle_ms(&self) -> i32 {
+        self.throttle.get().as_millis().try_into().unwrap_or(i32::MAX)
+    }
+
+    fn record_time(&self) {
+        // The quota is a percentage of one core.
+        self.record(self.time, self.spent.take().as_secs_f64() * 100.0);
+    }
+
+    fn record(&self, account: Option<Account>, amount: f64) {
+        let Some(account) = account else {
+            return;
+        };
+        let throttle = self.shard.security().quota_buckets().record(&account, amount, Instant::now());
+        if throttle > self.throttle.get() {
+            self.throttle.set(throttle);
+            self.charge.mute(throttle);
+        }
+    }
+
+    fn finish(&self, mut outcome: BrokerOutcome) -> BrokerOutcome {
+        self.record_time();
+        if let Outcome::Reply(reply) = &mut outcome {
+            if self.api == ApiKey::Fetch {
+                self.record_volume(reply.len() as f64);
+            }
+            if let (Some(Extent::Memory(head)), milliseconds @ 1..) = (reply.pieces.first_mut(), self.throttle_ms()) {
+                *head = with_throttle_time(std::mem::take(head), self.api, self.version, milliseconds);
+            }
+        }
+        if !self.throttle.get().is_zero() {
+            self.shard.metrics().count_throttled_request();
+        }
+        outcome
+    }
+}
