@@ -1,8 +1,11 @@
 //! What the cluster stores of a SCRAM password (RFC 5802).
 
+use std::num::NonZeroU32;
+
+use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
 
-use crate::security::SecurityError;
+pub(crate) use super::initial_users::parse_initial_users;
 
 /// The number is Kafka's code for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,7 +40,41 @@ impl ScramMechanism {
 
     /// PBKDF2 of the password's UTF-8 bytes: Kafka does not apply SASLprep.
     pub fn salt_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
-        unimplemented!()
+        let algorithm = match self {
+            Self::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
+            Self::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
+        };
+        let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+        let mut salted = vec![0; self.key_bytes()];
+        pbkdf2::derive(
+            algorithm,
+            iterations,
+            salt,
+            password.as_bytes(),
+            &mut salted,
+        );
+        salted
+    }
+
+    pub(super) fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
+        let key = hmac::Key::new(self.hmac_algorithm(), key);
+        hmac::sign(&key, message).as_ref().to_vec()
+    }
+
+    pub(super) fn hash(self, message: &[u8]) -> Vec<u8> {
+        let algorithm = self.hmac_algorithm().digest_algorithm();
+        digest::digest(algorithm, message).as_ref().to_vec()
+    }
+
+    pub(super) fn client_key(self, salted_password: &[u8]) -> Vec<u8> {
+        self.hmac(salted_password, b"Client Key")
+    }
+
+    fn hmac_algorithm(self) -> hmac::Algorithm {
+        match self {
+            Self::Sha256 => hmac::HMAC_SHA256,
+            Self::Sha512 => hmac::HMAC_SHA512,
+        }
     }
 }
 
@@ -60,7 +97,12 @@ impl ScramCredential {
         salt: Vec<u8>,
         iterations: u32,
     ) -> Self {
-        unimplemented!()
+        Self {
+            salt,
+            stored_key: mechanism.hash(&mechanism.client_key(salted_password)),
+            server_key: mechanism.hmac(salted_password, b"Server Key"),
+            iterations,
+        }
     }
 }
 
@@ -72,8 +114,3 @@ impl std::fmt::Debug for ScramCredential {
 
 /// One user's credential for one mechanism.
 pub(crate) type UserCredential = (String, ScramMechanism, ScramCredential);
-
-/// Reads `ringmain.scram.initial.users`, whose entries are written as for `kafka-storage format --add-scram`.
-pub(crate) fn parse_initial_users(text: &str) -> Result<Vec<UserCredential>, SecurityError> {
-    unimplemented!()
-}

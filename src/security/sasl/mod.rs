@@ -1,12 +1,33 @@
 //! SASL mechanisms, as server and as client. They exchange tokens and know nothing of how those travel.
+//!
+//! Reading order: [`server`] and [`client`] choose among [`plain`], [`scram`] and [`oauth`]; [`jaas`] and
+//! [`initial_users`] parse settings; [`credential`] is what the cluster stores.
 
+mod client;
 pub(crate) mod credential;
+mod initial_users;
+mod jaas;
+mod oauth;
+mod plain;
+mod scram;
+mod server;
+
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
 use super::SecurityError;
-use crate::config::security::SecuritySettings;
+use crate::base::text::printable;
+pub(crate) use client::{ClientExchange, SaslClient};
 use credential::{ScramCredential, ScramMechanism};
+pub(crate) use server::{SaslServer, ServerExchange};
+
+/// The longest user name, or subject of a JWT, that can log in.
+pub(crate) const MAX_NAME_BYTES: usize = 1024;
+
+/// The longest SASL token or JWT. It leaves room for a JWT that lists hundreds of groups.
+pub(crate) const MAX_TOKEN_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mechanism {
@@ -16,12 +37,41 @@ pub(crate) enum Mechanism {
 }
 
 impl Mechanism {
+    const ALL: [Self; 4] = [
+        Self::Plain,
+        Self::Scram(ScramMechanism::Sha256),
+        Self::Scram(ScramMechanism::Sha512),
+        Self::OAuthBearer,
+    ];
+
+    /// Names are case-sensitive, as in Kafka.
     pub fn from_name(name: &str) -> Option<Self> {
-        unimplemented!()
+        Self::ALL.into_iter().find(|it| it.name() == name)
     }
 
     pub fn name(self) -> &'static str {
-        unimplemented!()
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(mechanism) => mechanism.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// Reads one mechanism of the setting `key`. `None` stands for Kafka's default.
+    fn from_setting(key: &str, name: Option<&str>) -> Result<Self, SecurityError> {
+        let name = name.unwrap_or("GSSAPI");
+        Self::from_name(name).ok_or_else(|| {
+            let problem = match name {
+                "GSSAPI" => "GSSAPI, the default, is Kerberos, which is not supported".to_owned(),
+                _ => format!(
+                    "the mechanism `{}` is unknown, and Kerberos is not supported",
+                    printable(name)
+                ),
+            };
+            SecurityError(format!(
+                "{key}: {problem}; set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+            ))
+        })
     }
 }
 
@@ -38,6 +88,15 @@ pub(crate) struct Login {
     pub expires_at_ms: Option<i64>,
 }
 
+impl Login {
+    fn of_user(name: &str) -> Self {
+        Self {
+            principal: format!("User:{name}"),
+            expires_at_ms: None,
+        }
+    }
+}
+
 /// A refused log-in. Neither text holds a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LoginError {
@@ -49,6 +108,41 @@ pub(crate) struct LoginError {
     pub user: Option<String>,
 }
 
+impl LoginError {
+    /// A refusal whose reason the client may know.
+    fn public(message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self {
+            reason: message.clone(),
+            message,
+            user: None,
+        }
+    }
+
+    /// A refusal whose reason only the log gets.
+    fn invalid_credentials(mechanism: Mechanism, reason: impl Into<String>) -> Self {
+        Self {
+            message: format!(
+                "Authentication failed during authentication due to invalid credentials with SASL mechanism {}",
+                mechanism.name()
+            ),
+            reason: reason.into(),
+            user: None,
+        }
+    }
+
+    fn other_authorization_id() -> Self {
+        Self::public(
+            "Authentication failed: Client requested an authorization id that is different from username",
+        )
+    }
+
+    fn with_user(mut self, user: &str) -> Self {
+        self.user = (user.len() <= MAX_NAME_BYTES).then(|| printable(user));
+        self
+    }
+}
+
 pub(crate) enum ServerStep {
     /// Send this, and wait for the client's next token.
     Challenge(Vec<u8>),
@@ -56,78 +150,8 @@ pub(crate) enum ServerStep {
     Done(Vec<u8>, Login),
 }
 
-/// The mechanisms of one listener. Is `Send` and `Sync`.
-pub(crate) struct SaslServer {}
-
-impl SaslServer {
-    /// Blocks to read or fetch the keys of OAUTHBEARER, which a thread keeps current until this is dropped.
-    pub fn load(
-        settings: &SecuritySettings,
-        credentials: CredentialLookup,
-    ) -> Result<Self, SecurityError> {
-        unimplemented!()
-    }
-
-    pub fn mechanisms(&self) -> Vec<Mechanism> {
-        unimplemented!()
-    }
-
-    /// `None` if the mechanism is not enabled.
-    pub fn start(&self, mechanism: Mechanism) -> Option<ServerExchange> {
-        unimplemented!()
-    }
-
-    /// For HTTP Basic: tries PLAIN's users, then SCRAM's, which takes milliseconds.
-    pub fn check_password(&self, user: &str, password: &str) -> Result<Login, LoginError> {
-        unimplemented!()
-    }
-
-    /// For HTTP Bearer.
-    pub fn check_token(&self, token: &str) -> Result<Login, LoginError> {
-        unimplemented!()
-    }
-}
-
-/// One log-in in progress. Is `Send`.
-pub(crate) struct ServerExchange {}
-
-impl ServerExchange {
-    /// Never blocks. After `Done` or an error, every further token is an error.
-    pub fn step(&mut self, token: &[u8]) -> Result<ServerStep, LoginError> {
-        unimplemented!()
-    }
-}
-
-/// The credentials with which a client or a node logs in. Is `Send` and `Sync`.
-pub(crate) struct SaslClient {}
-
-impl SaslClient {
-    /// `mechanism_key` is the setting that names the mechanism, such as `sasl.mechanism`. Does not use the network.
-    pub fn load(settings: &SecuritySettings, mechanism_key: &str) -> Result<Self, SecurityError> {
-        unimplemented!()
-    }
-
-    pub fn mechanism(&self) -> Mechanism {
-        unimplemented!()
-    }
-
-    /// The exchange and its first token. Blocks if an OAuth token has to be fetched.
-    pub fn start(&self) -> Result<(ClientExchange, Vec<u8>), SecurityError> {
-        unimplemented!()
-    }
-
-    /// The value of an HTTP `Authorization` header. Blocks as [`Self::start`] does.
-    pub fn http_authorization(&self) -> Result<String, SecurityError> {
-        unimplemented!()
-    }
-}
-
-/// Is `Send`.
-pub(crate) struct ClientExchange {}
-
-impl ClientExchange {
-    /// Takes the server's response to the last token. Returns the next token, or `None` when the log-in is complete.
-    pub fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, SecurityError> {
-        unimplemented!()
-    }
-}
+// Shards share servers and clients, and exchanges move between threads.
+const _: () = {
+    const fn is_shareable<T: Send + Sync>() {}
+    is_shareable::<(SaslServer, ServerExchange, SaslClient, ClientExchange)>();
+};

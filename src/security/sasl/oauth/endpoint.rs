@@ -1,0 +1,222 @@
+//! A file or an HTTP URL of an OAuth issuer. Errors name the setting and not the URL, which may hold a secret.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ureq::http::{Response, Uri};
+use ureq::{Agent, Body};
+
+use super::millis;
+use crate::base::text::printable;
+use crate::config::security::SecuritySettings;
+use crate::security::sasl::jaas;
+use crate::security::{SecurityError, tls};
+
+const MAX_DOCUMENT_BYTES: u64 = 1024 * 1024;
+
+/// For connecting, and again for the response, unless settings say otherwise.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) enum Endpoint {
+    File(PathBuf),
+    Http(HttpEndpoint),
+}
+
+pub(super) struct HttpEndpoint {
+    agent: Agent,
+    uri: Uri,
+}
+
+pub(super) struct FetchError {
+    pub problem: String,
+    is_transient: bool,
+}
+
+impl FetchError {
+    pub fn permanent(problem: impl Into<String>) -> Self {
+        Self {
+            problem: problem.into(),
+            is_transient: false,
+        }
+    }
+
+    fn transient(error: impl std::fmt::Display) -> Self {
+        Self {
+            problem: printable(&format!("the request failed: {error}")),
+            is_transient: true,
+        }
+    }
+}
+
+impl Endpoint {
+    /// `None` if `key` is not set. As in Kafka, HTTPS uses the `ssl.*` options of the JAAS entry and not the
+    /// listener's: an issuer's certificate rarely comes from the cluster's own authority.
+    pub fn load(
+        settings: &SecuritySettings,
+        key: &str,
+        entry: &jaas::Entry,
+    ) -> Result<Option<Self>, SecurityError> {
+        let Some(url) = settings.get(key) else {
+            return Ok(None);
+        };
+        let invalid = || {
+            SecurityError(format!(
+                "{} must be an https:// or http:// URL, or file: and an absolute path",
+                settings.name_of(key)
+            ))
+        };
+        let (scheme, rest) = url.split_once(':').ok_or_else(invalid)?;
+        // Following a redirect could leave HTTPS. Java ignores the proxy variables too.
+        let config = Agent::config_builder().max_redirects(0).proxy(None);
+        let config = match scheme.to_ascii_lowercase().as_str() {
+            "file" => return Ok(Some(Self::File(file_path(rest).ok_or_else(invalid)?))),
+            "http" => config,
+            "https" => config.tls_config(tls_config(settings, entry)?),
+            _ => return Err(invalid()),
+        };
+        let uri = url.parse::<Uri>().ok().filter(|it| it.host().is_some());
+        let timeout =
+            |key| millis(settings, key).map(|it| it.filter(|it| !it.is_zero()).unwrap_or(TIMEOUT));
+        let connect = timeout("sasl.login.connect.timeout.ms")?;
+        let config = config
+            .http_status_as_error(false)
+            .max_idle_connections(0)
+            .timeout_connect(Some(connect))
+            .timeout_global(Some(connect + timeout("sasl.login.read.timeout.ms")?));
+        Ok(Some(Self::Http(HttpEndpoint {
+            agent: config.build().new_agent(),
+            uri: uri.ok_or_else(invalid)?,
+        })))
+    }
+
+    pub fn read(&self) -> Result<Vec<u8>, FetchError> {
+        match self {
+            Self::File(path) => read_file(path),
+            Self::Http(http) => read_response(http.agent.get(&http.uri).call()),
+        }
+    }
+}
+
+impl HttpEndpoint {
+    pub fn post_form(&self, authorization: &str, form: &str) -> Result<Vec<u8>, FetchError> {
+        let request = self.agent.post(&self.uri);
+        let request = request
+            .header("Authorization", authorization)
+            .header("Accept", "application/json")
+            .content_type("application/x-www-form-urlencoded");
+        read_response(request.send(form))
+    }
+}
+
+fn tls_config(
+    settings: &SecuritySettings,
+    entry: &jaas::Entry,
+) -> Result<ureq::tls::TlsConfig, SecurityError> {
+    let options = entry.options_under("ssl.");
+    let options = options.map(|(name, value)| (format!("ssl.{name}"), value.to_owned()));
+    tls::http_client_config(&SecuritySettings::of_client(options.collect()))
+        .map_err(|error| SecurityError(format!("{}: {error}", settings.name_of(jaas::KEY))))
+}
+
+/// Takes `/PATH`, `///PATH` and `//localhost/PATH`.
+fn file_path(text: &str) -> Option<PathBuf> {
+    let path = text
+        .strip_prefix("//")
+        .map_or(text, |it| it.strip_prefix("localhost").unwrap_or(it));
+    path.starts_with('/').then(|| path.into())
+}
+
+pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, FetchError> {
+    let read = || {
+        // Opening a pipe could block for ever.
+        if !fs::metadata(path)?.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        read_bounded(File::open(path)?)
+    };
+    read().map_err(|error| {
+        FetchError::permanent(printable(&format!(
+            "cannot read {}: {error}",
+            path.display()
+        )))
+    })
+}
+
+fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    source
+        .take(MAX_DOCUMENT_BYTES + 1)
+        .read_to_end(&mut content)?;
+    if content.len() as u64 > MAX_DOCUMENT_BYTES {
+        return Err(io::Error::other(format!(
+            "the content exceeds {MAX_DOCUMENT_BYTES} bytes"
+        )));
+    }
+    Ok(content)
+}
+
+fn read_response(response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, FetchError> {
+    let response = response.map_err(FetchError::transient)?;
+    let status = response.status();
+    let body = read_bounded(response.into_body().into_reader());
+    if status.is_success() {
+        return body.map_err(FetchError::transient);
+    }
+    let code = body.ok().and_then(|it| oauth_error_code(&it));
+    let code = code.map(|it| format!(" ({it})")).unwrap_or_default();
+    Err(FetchError {
+        problem: format!(
+            "the server responded with HTTP status {}{code}",
+            status.as_u16()
+        ),
+        is_transient: status.is_server_error() || matches!(status.as_u16(), 408 | 429),
+    })
+}
+
+/// Only the codes of RFC 6749, 5.2: other text could repeat a secret of the request.
+fn oauth_error_code(body: &[u8]) -> Option<&'static str> {
+    let body: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let codes = [
+        "invalid_request",
+        "invalid_client",
+        "invalid_grant",
+        "unauthorized_client",
+        "unsupported_grant_type",
+        "invalid_scope",
+    ];
+    codes.into_iter().find(|it| body["error"] == *it)
+}
+
+/// Kafka's retries: the wait doubles, and `backoff.max.ms` limits the total time.
+pub(super) struct Retries {
+    first_wait: Duration,
+    total: Duration,
+}
+
+impl Retries {
+    pub fn load(settings: &SecuritySettings, prefix: &str) -> Result<Self, SecurityError> {
+        let read = |suffix| {
+            millis(settings, &format!("{prefix}.retry.{suffix}")).map(Option::unwrap_or_default)
+        };
+        Ok(Self {
+            first_wait: read("backoff.ms")?.max(Duration::from_millis(1)),
+            total: read("backoff.max.ms")?,
+        })
+    }
+
+    pub fn run<T>(&self, attempt: impl Fn() -> Result<T, FetchError>) -> Result<T, FetchError> {
+        let start = Instant::now();
+        let mut wait = self.first_wait;
+        loop {
+            match attempt() {
+                Err(error) if error.is_transient && start.elapsed() < self.total => {}
+                result => return result,
+            }
+            thread::sleep(wait.min(self.total.saturating_sub(start.elapsed())));
+            wait = wait.saturating_mul(2);
+        }
+    }
+}

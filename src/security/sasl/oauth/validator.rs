@@ -1,0 +1,116 @@
+//! Decides whether a JWT is valid, and whose it is.
+
+use jsonwebtoken::errors::{Error, ErrorKind};
+use jsonwebtoken::{Algorithm, Validation};
+use serde_json::Value;
+
+use super::key_store::KeyStore;
+use super::{crypto, number};
+use crate::config::security::SecuritySettings;
+use crate::security::SecurityError;
+use crate::security::sasl::{Login, MAX_NAME_BYTES, MAX_TOKEN_BYTES};
+
+/// Bounds the work for a token that names no key.
+const MAX_KEYS_TRIED: usize = 4;
+
+pub(crate) struct Validator {
+    keys: KeyStore,
+    /// Its algorithm is replaced for each token.
+    rules: Validation,
+    subject_claim: String,
+}
+
+impl Validator {
+    pub fn load(settings: &SecuritySettings) -> Result<Self, SecurityError> {
+        crypto::install();
+        let mut rules = Validation::new(Algorithm::RS256);
+        rules.validate_nbf = true;
+        let skew = number(settings, "sasl.oauthbearer.clock.skew.seconds")?;
+        // The library subtracts it from the time without a check.
+        rules.leeway = skew
+            .unwrap_or_default()
+            .min(jsonwebtoken::get_current_timestamp() / 2);
+        if let Some(issuer) = settings.get("sasl.oauthbearer.expected.issuer") {
+            rules.set_issuer(&[issuer]);
+            rules.required_spec_claims.insert("iss".into());
+        }
+        // Without an expected audience, a token that has one is refused, as in Kafka.
+        let audiences = settings.list("sasl.oauthbearer.expected.audience");
+        if !audiences.is_empty() {
+            rules.set_audience(&audiences);
+            rules.required_spec_claims.insert("aud".into());
+        }
+        let subject_claim = settings.get("sasl.oauthbearer.sub.claim.name");
+        Ok(Self {
+            keys: KeyStore::load(settings)?,
+            rules,
+            subject_claim: subject_claim.unwrap_or("sub").to_owned(),
+        })
+    }
+
+    /// Never blocks. The error is for the log, and quotes nothing of the token.
+    pub fn validate(&self, token: &str) -> Result<Login, String> {
+        if token.len() > MAX_TOKEN_BYTES {
+            return Err(format!("the token exceeds {MAX_TOKEN_BYTES} bytes"));
+        }
+        let claims = self.verified_claims(token)?;
+        let subject = claims[&self.subject_claim]
+            .as_str()
+            .map(|it| it.trim_matches(|it| it <= ' '));
+        let subject = subject.filter(|it| (1..=MAX_NAME_BYTES).contains(&it.len()));
+        let subject = subject.ok_or_else(|| {
+            format!(
+                "the token's `{}` claim is not a string of 1 to {MAX_NAME_BYTES} bytes; see sasl.oauthbearer.sub.claim.name",
+                self.subject_claim
+            )
+        })?;
+        let expires_at = claims["exp"]
+            .as_f64()
+            .ok_or("the token has no valid `exp` claim")?;
+        Ok(Login {
+            expires_at_ms: Some((expires_at * 1000.0) as i64),
+            ..Login::of_user(subject)
+        })
+    }
+
+    fn verified_claims(&self, token: &str) -> Result<Value, String> {
+        let header = jsonwebtoken::decode_header(token).map_err(|it| describe(&it))?;
+        let mut rules = self.rules.clone();
+        rules.algorithms = vec![header.alg];
+        let keys = self.keys.keys();
+        let candidates = keys
+            .iter()
+            .filter(|key| header.kid.is_none() || key.id == header.kid)
+            .filter(|key| key.algorithms.contains(&header.alg));
+        let mut reason = "no key of the issuer has the token's key id and algorithm";
+        for key in candidates.take(MAX_KEYS_TRIED) {
+            match jsonwebtoken::decode(token, &key.public, &rules) {
+                Ok(decoded) => return Ok(decoded.claims),
+                Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {
+                    reason = "the token's signature is wrong";
+                }
+                Err(error) => return Err(describe(&error)),
+            }
+        }
+        // The issuer may have rotated its keys, with or without a new key id.
+        self.keys.request_refresh();
+        Err(reason.to_owned())
+    }
+}
+
+fn describe(error: &Error) -> String {
+    match error.kind() {
+        ErrorKind::ExpiredSignature => "the token has expired".into(),
+        ErrorKind::ImmatureSignature => "the token is not valid yet".into(),
+        ErrorKind::InvalidIssuer => {
+            "the token's issuer is not sasl.oauthbearer.expected.issuer".into()
+        }
+        ErrorKind::InvalidAudience => {
+            "the token's audience is not in sasl.oauthbearer.expected.audience".into()
+        }
+        ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
+            format!("the token has no valid `{name}` claim")
+        }
+        _ => "the token is not a JWT signed with a supported algorithm".into(),
+    }
+}

@@ -1,0 +1,172 @@
+//! The mechanisms of a listener, and the log-ins in progress on it.
+
+use std::sync::Arc;
+
+use super::credential::ScramMechanism;
+use super::oauth::{self, Validator};
+use super::plain::{self, Users};
+use super::scram::{self, Credentials};
+use super::{CredentialLookup, Login, LoginError, MAX_TOKEN_BYTES, Mechanism, ServerStep};
+use crate::config::security::SecuritySettings;
+use crate::security::SecurityError;
+
+const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
+
+/// The mechanisms of one listener. Is `Send` and `Sync`.
+pub(crate) struct SaslServer {
+    mechanisms: Vec<Mechanism>,
+    plain: Option<Arc<Users>>,
+    scram: Credentials,
+    oauth: Option<Arc<Validator>>,
+}
+
+impl SaslServer {
+    /// Blocks to read or fetch the keys of OAUTHBEARER, which a thread keeps current until this is dropped.
+    pub fn load(
+        settings: &SecuritySettings,
+        credentials: CredentialLookup,
+    ) -> Result<Self, SecurityError> {
+        let mechanisms = enabled_mechanisms(settings)?;
+        let settings_of = |mechanism: Mechanism| {
+            let is_enabled = mechanisms.contains(&mechanism);
+            is_enabled.then(|| settings.for_mechanism(mechanism.name()))
+        };
+        let plain = settings_of(Mechanism::Plain).map(|it| Users::load(&it));
+        let plain = plain.transpose()?.map(Arc::new);
+        let oauth = settings_of(Mechanism::OAuthBearer).map(|it| Validator::load(&it));
+        let oauth = oauth.transpose()?.map(Arc::new);
+        Ok(Self {
+            mechanisms,
+            plain,
+            scram: Credentials::new(credentials),
+            oauth,
+        })
+    }
+
+    pub fn mechanisms(&self) -> Vec<Mechanism> {
+        self.mechanisms.clone()
+    }
+
+    /// `None` if the mechanism is not enabled.
+    pub fn start(&self, mechanism: Mechanism) -> Option<ServerExchange> {
+        if !self.mechanisms.contains(&mechanism) {
+            return None;
+        }
+        let state = match mechanism {
+            Mechanism::Plain => State::Plain(self.plain.clone()?),
+            Mechanism::Scram(hash) => State::ScramFirst(hash, self.scram.clone()),
+            Mechanism::OAuthBearer => State::OAuth(self.oauth.clone()?),
+        };
+        Some(ServerExchange {
+            mechanism,
+            state: Some(state),
+        })
+    }
+
+    /// For HTTP Basic: tries PLAIN's users, then SCRAM's, which takes milliseconds.
+    pub fn check_password(&self, user: &str, password: &str) -> Result<Login, LoginError> {
+        let in_plain = |users: &Arc<Users>| users.verify(user, password);
+        let in_scram = |mechanism: &Mechanism| match *mechanism {
+            Mechanism::Scram(hash) => self.scram.verify_password(hash, user, password),
+            Mechanism::Plain | Mechanism::OAuthBearer => false,
+        };
+        let is_plausible = !password.is_empty() && user.len() + password.len() <= MAX_TOKEN_BYTES;
+        if is_plausible && (self.plain.iter().any(in_plain) || self.mechanisms.iter().any(in_scram))
+        {
+            return Ok(Login::of_user(user));
+        }
+        Err(LoginError::public(plain::INVALID_PASSWORD).with_user(user))
+    }
+
+    /// For HTTP Bearer.
+    pub fn check_token(&self, token: &str) -> Result<Login, LoginError> {
+        let validated = match &self.oauth {
+            Some(validator) => validator.validate(token),
+            None => Err("OAUTHBEARER is not enabled".to_owned()),
+        };
+        validated.map_err(oauth::invalid_token)
+    }
+}
+
+fn enabled_mechanisms(settings: &SecuritySettings) -> Result<Vec<Mechanism>, SecurityError> {
+    let key = settings.name_of(ENABLED_MECHANISMS);
+    let mut mechanisms = Vec::new();
+    for name in settings.list(ENABLED_MECHANISMS) {
+        let mechanism = Mechanism::from_setting(&key, Some(name))?;
+        if !mechanisms.contains(&mechanism) {
+            mechanisms.push(mechanism);
+        }
+    }
+    if mechanisms.is_empty() {
+        return Err(SecurityError(format!(
+            "{key} is empty; set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+        )));
+    }
+    Ok(mechanisms)
+}
+
+/// One log-in in progress. Is `Send`.
+pub(crate) struct ServerExchange {
+    mechanism: Mechanism,
+    /// Each step takes it, and only a challenge puts one back.
+    state: Option<State>,
+}
+
+/// What the next token must be.
+enum State {
+    Plain(Arc<Users>),
+    ScramFirst(ScramMechanism, Credentials),
+    ScramFinal(Box<scram::Challenged>),
+    OAuth(Arc<Validator>),
+    /// The client acknowledges the error challenge (RFC 7628, 3.2.3).
+    OAuthRefused(LoginError),
+}
+
+impl ServerExchange {
+    /// Never blocks. After `Done` or an error, every further token is an error.
+    pub fn step(&mut self, token: &[u8]) -> Result<ServerStep, LoginError> {
+        let mechanism = self.mechanism;
+        let refuse = |reason: &str| LoginError::invalid_credentials(mechanism, reason);
+        let state = self.state.take();
+        let state = state.ok_or_else(|| refuse("a token after the end of the log-in"))?;
+        if token.len() > MAX_TOKEN_BYTES {
+            return Err(refuse(&format!(
+                "the token exceeds {MAX_TOKEN_BYTES} bytes"
+            )));
+        }
+        let token = str::from_utf8(token).map_err(|_| refuse("the token is not UTF-8"))?;
+        match state {
+            State::Plain(users) => Ok(ServerStep::Done(Vec::new(), users.log_in(token)?)),
+            State::ScramFirst(hash, credentials) => {
+                let (next, challenge) = credentials.challenge(hash, token, &scram::new_nonce())?;
+                self.state = Some(State::ScramFinal(Box::new(next)));
+                Ok(ServerStep::Challenge(challenge.into_bytes()))
+            }
+            State::ScramFinal(challenged) => {
+                let (signature, login) = challenged.verify(token)?;
+                Ok(ServerStep::Done(signature.into_bytes(), login))
+            }
+            State::OAuth(validator) => {
+                let request = oauth::InitialResponse::parse(token).map_err(refuse)?;
+                match validator.validate(request.token) {
+                    Ok(login) => Ok(ServerStep::Done(Vec::new(), request.authorize(login)?)),
+                    Err(reason) => {
+                        let error = oauth::invalid_token(reason);
+                        let challenge = error.message.clone().into_bytes();
+                        self.state = Some(State::OAuthRefused(error));
+                        Ok(ServerStep::Challenge(challenge))
+                    }
+                }
+            }
+            State::OAuthRefused(error) => Err(error),
+        }
+    }
+
+    /// The refusal that the last challenge announced. Some clients disconnect instead of acknowledging it.
+    pub fn pending_refusal(&self) -> Option<&LoginError> {
+        match &self.state {
+            Some(State::OAuthRefused(error)) => Some(error),
+            _ => None,
+        }
+    }
+}
