@@ -3,10 +3,14 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
 };
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
 pub struct Authority {
     directory: tempfile::TempDir,
@@ -45,6 +49,29 @@ impl Authority {
         fs::write(&path, key.serialize_pem() + &certificate.pem()).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path
+    }
+
+    /// A client that trusts this authority, and shows the certificate in `keystore`.
+    pub fn client(
+        &self,
+        version: &'static SupportedProtocolVersion,
+        keystore: Option<&Path>,
+    ) -> Arc<ClientConfig> {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.issuer.der().clone()).unwrap();
+        let builder =
+            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_root_certificates(roots);
+        Arc::new(match keystore {
+            None => builder.with_no_client_auth(),
+            Some(path) => {
+                let chain = vec![CertificateDer::from_pem_file(path).unwrap()];
+                let key = PrivateKeyDer::from_pem_file(path).unwrap();
+                builder.with_client_auth_cert(chain, key).unwrap()
+            }
+        })
     }
 
     /// The `ssl.*` lines of a properties file, for a broker or a client named `CN=NAME`.

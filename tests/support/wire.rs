@@ -3,17 +3,20 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use rustls::{ClientConfig, ClientConnection};
 
 /// Every request in these tests is answered well within this.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub struct Wire {
     stream: TcpStream,
+    tls: Option<ClientConnection>,
     next_correlation_id: i32,
 }
 
@@ -34,8 +37,28 @@ impl Wire {
             .expect("a write timeout");
         Ok(Self {
             stream,
+            tls: None,
             next_correlation_id: 1,
         })
+    }
+
+    /// All further bytes go through TLS, whose handshake comes with the first of them.
+    pub fn with_tls(mut self, config: Arc<ClientConfig>) -> Self {
+        let host = "localhost".try_into().unwrap();
+        self.tls = Some(ClientConnection::new(config, host).unwrap());
+        self
+    }
+
+    /// The certificate that the broker has shown.
+    pub fn certificate(&self) -> Vec<u8> {
+        self.tls.as_ref().unwrap().peer_certificates().unwrap()[0].to_vec()
+    }
+
+    pub fn read_exact(&mut self, bytes: &mut [u8]) -> io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(tls, &mut self.stream).read_exact(bytes),
+            None => self.stream.read_exact(bytes),
+        }
     }
 
     /// Waits until a response begins to arrive, and leaves it in the socket.
@@ -51,22 +74,26 @@ impl Wire {
 
     /// Bytes as they are, without a length before them.
     pub fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes)
+        let Some(tls) = &mut self.tls else {
+            return self.stream.write_all(bytes);
+        };
+        let mut stream = rustls::Stream::new(tls, &mut self.stream);
+        stream.write_all(bytes).and_then(|()| stream.flush())
     }
 
     /// A length, then the payload.
     pub fn send_frame(&mut self, payload: &[u8]) -> io::Result<()> {
         let length = u32::try_from(payload.len()).expect("a frame under 4 GiB");
-        self.stream.write_all(&length.to_be_bytes())?;
-        self.stream.write_all(payload)
+        self.send_bytes(&length.to_be_bytes())?;
+        self.send_bytes(payload)
     }
 
     /// The payload of the next frame.
     pub fn read_frame(&mut self) -> io::Result<Bytes> {
         let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
+        self.read_exact(&mut length)?;
         let mut payload = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut payload)?;
+        self.read_exact(&mut payload)?;
         Ok(payload.into())
     }
 

@@ -75,6 +75,23 @@ impl SaslSession {
         matches!(self.state, State::Failed)
     }
 
+    /// For a connection that has ended. Some clients leave instead of acknowledging OAUTHBEARER's refusal: true if this
+    /// one did, which is then logged.
+    pub fn audit_pending_refusal(&self) -> bool {
+        let State::Exchanging {
+            mechanism,
+            exchange,
+            ..
+        } = &self.state
+        else {
+            return false;
+        };
+        let refusal = exchange.pending_refusal();
+        refusal
+            .inspect(|it| self.audit(mechanism.name(), it.user.as_deref(), &it.reason))
+            .is_some()
+    }
+
     pub fn failure_delay(&self) -> Duration {
         self.listener.current().failure_delay
     }

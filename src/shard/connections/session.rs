@@ -154,6 +154,18 @@ impl<S: Service<File>> Session<S> {
     }
 }
 
+impl<S> Drop for Session<S> {
+    fn drop(&mut self) {
+        if self
+            .sasl
+            .as_ref()
+            .is_some_and(|it| it.borrow().audit_pending_refusal())
+        {
+            self.shard.metrics().count_failed_authentication();
+        }
+    }
+}
+
 /// The memory for requests of more than 32 KiB that clients of one listener send to one core before they log in.
 pub(super) fn login_budget() -> RequestBudget {
     RequestBudget::new(1 << 20)

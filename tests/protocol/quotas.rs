@@ -1,0 +1,128 @@
+//! Client quotas hold for the node, and throttle as KIP-219 says.
+
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest, MetadataRequest};
+
+use crate::support::batch::Batch;
+use crate::support::calls::{
+    create_topic, create_topics, fetch_request, produce_ok, produce_request, text,
+};
+use crate::support::wire::{Outcome, Wire, encode_request};
+use crate::support::{Broker, Settings};
+
+/// With a burst of one second, and a topic `t`.
+fn start() -> Broker {
+    let config = "quota.window.num = 1\ncontroller.quota.window.num = 1";
+    let broker = Settings::default().config(config).start();
+    create_topic(&mut broker.wire(), "t", 1);
+    broker
+}
+
+/// Sets the default of an entity type.
+fn set(broker: &Broker, entity_type: &str, key: &str, value: f64) {
+    let entity = EntityData::default()
+        .with_entity_type(text(entity_type))
+        .with_entity_name(None);
+    let operation = OpData::default().with_key(text(key)).with_value(value);
+    let entry = EntryData::default()
+        .with_entity(vec![entity])
+        .with_ops(vec![operation]);
+    let response = broker.wire().call(
+        1,
+        &AlterClientQuotasRequest::default().with_entries(vec![entry]),
+    );
+    assert_eq!(response.entries[0].error_code, 0, "{response:?}");
+}
+
+fn produce(wire: &mut Wire, bytes: usize) -> i32 {
+    let response = wire.call(
+        9,
+        &produce_request("t", 0, -1, Batch::sized(1, bytes).build()),
+    );
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    response.throttle_time_ms
+}
+
+#[test]
+fn a_producer_is_told_to_pause_and_its_connection_is_muted() {
+    let broker = start();
+    set(&broker, "client-id", "producer_byte_rate", 100_000.0);
+    let (mut wire, began) = (broker.wire(), Instant::now());
+    let throttle_ms = produce(&mut wire, 150_000);
+    assert!((500..510).contains(&throttle_ms), "{throttle_ms}");
+    wire.call(0, &ApiVersionsRequest::default());
+    assert!(began.elapsed() >= Duration::from_millis(500));
+    assert_eq!(broker.metric("throttled_requests_total"), 1);
+}
+
+#[test]
+fn connections_on_all_cores_share_one_quota() {
+    let broker = start();
+    set(&broker, "user", "producer_byte_rate", 1000.0);
+    let throttles: Vec<_> = (0..16)
+        .map(|_| produce(&mut broker.wire(), 100_000))
+        .collect();
+    assert!(
+        throttles.is_sorted() && throttles[15] > 1_500_000,
+        "{throttles:?}"
+    );
+}
+
+#[test]
+fn a_consumer_over_its_quota_gets_no_records_on_a_new_connection() {
+    let broker = start();
+    for _ in 0..2 {
+        produce_ok(&mut broker.wire(), "t", 0, Batch::sized(1, 100_000).build());
+    }
+    set(&broker, "user", "consumer_byte_rate", 1000.0);
+    let [first, second] = [0, 1].map(|offset| {
+        let response = broker.wire().call(12, &fetch_request("t", 0, offset));
+        let partition = &response.responses[0].partitions[0];
+        assert_eq!((partition.error_code, partition.high_watermark), (0, 2));
+        assert!(
+            response.throttle_time_ms > 60_000,
+            "{}",
+            response.throttle_time_ms
+        );
+        partition.records.as_ref().map_or(0, |it| it.len())
+    });
+    assert_eq!((first / 100_000, second), (1, 0));
+}
+
+#[test]
+fn request_time_and_partition_changes_are_throttled() {
+    let broker = start();
+    set(&broker, "user", "controller_mutation_rate", 1.0);
+    let response = broker.wire().call(7, &create_topics("eleven", 11, &[]));
+    assert_eq!(
+        (response.topics[0].error_code, response.throttle_time_ms),
+        (0, 10_000)
+    );
+    set(&broker, "user", "request_percentage", 0.00001);
+    assert!(
+        broker
+            .wire()
+            .call(9, &MetadataRequest::default())
+            .throttle_time_ms
+            > 0
+    );
+}
+
+#[test]
+fn an_address_over_its_connection_rate_waits_or_is_closed() {
+    let broker = start();
+    set(&broker, "ip", "connection_creation_rate", 1.0);
+    let mut wires: Vec<_> = (0..30).map(|_| broker.wire()).collect();
+    let request = encode_request(0, 1, &ApiVersionsRequest::default());
+    let is_served = |wire: &mut Wire| {
+        wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Answered(_))
+    };
+    let served = wires.iter_mut().map(is_served).filter(|it| *it).count();
+    assert!((2..30).contains(&served), "{served}");
+    assert_eq!(
+        broker.metric("connections_rejected_total"),
+        30 - served as u64
+    );
+}
