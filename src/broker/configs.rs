@@ -2,6 +2,7 @@
 
 mod cordon;
 mod group;
+mod listeners;
 
 use std::sync::Arc;
 
@@ -60,6 +61,12 @@ pub async fn describe_configs(
     let mut results = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let described = describe_resource(broker, &resource);
+        let of_listeners = listeners::describe(
+            broker,
+            &resource,
+            request.include_synonyms,
+            request.include_documentation,
+        );
         let image = broker.image();
         let group = (resource.resource_type == GROUP)
             .then(|| image.group_overrides(&resource.resource_name));
@@ -81,7 +88,7 @@ pub async fn describe_configs(
                         config
                     }
                 });
-                result.with_configs(configs.collect())
+                result.with_configs(configs.chain(of_listeners).collect())
             }
             Err((code, message)) => result
                 .with_error_code(code.code())

@@ -4,13 +4,17 @@
 //! `ControllerConfigurationValidator`.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use super::broker::BrokerConfig;
 use super::layers::{BrokerSettings, Entries};
+use super::listener_keys::{self, setting_of};
 use super::network::ConnectionLimits;
-use super::table::{self, Setting, Support, UpdateMode};
+use super::secrets::{self, Redacted};
+use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{InvalidValue, Kind, Value};
+use super::{providers, security_rules};
 
 #[cfg(test)]
 mod tests;
@@ -36,7 +40,7 @@ impl From<InvalidValue> for AlterError {
 }
 
 /// What an accepted change leads to.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub struct Altered {
     /// The resource's whole new entries. A value equal to the default is kept as well: it stays
     /// when the default changes.
@@ -45,13 +49,36 @@ pub struct Altered {
     pub warnings: Vec<String>,
 }
 
+impl fmt::Debug for Altered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Altered")
+            .field("entries", &Redacted(&self.entries))
+            .field("warnings", &self.warnings)
+            .finish()
+    }
+}
+
 /// One entry of an IncrementalAlterConfigs resource.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Change {
     pub name: String,
     /// As on the wire: 0 set, 1 delete, 2 append, 3 subtract.
     pub operation: i8,
     pub value: Option<String>,
+}
+
+impl fmt::Debug for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.value.as_deref();
+        f.debug_struct("Change")
+            .field("name", &self.name)
+            .field("operation", &self.operation)
+            .field(
+                "value",
+                &value.map(|it| secrets::shown_value(&self.name, it)),
+            )
+            .finish()
+    }
 }
 
 /// Which brokers a change is for.
@@ -135,7 +162,7 @@ pub fn alter_topic(
                 "Can't {verb} to key {name} because its type is not LIST."
             )));
         };
-        let text = edited_list(setting, &entries, operation, operand);
+        let text = edited_list(setting, entries.get(name), operation, operand);
         entries.insert(name.to_owned(), text);
     }
     accepted_topic(defaults, entries)
@@ -172,7 +199,7 @@ pub fn alter_broker(
             Operation::Append(operand) => ("append", operand),
             Operation::Subtract(operand) => ("subtract", operand),
         };
-        let Some(setting) = table::broker_setting(name) else {
+        let Some(setting) = setting_of(name) else {
             return Err(AlterError::InvalidConfig(format!(
                 "Unknown config name: {name}"
             )));
@@ -182,7 +209,7 @@ pub fn alter_broker(
                 "Config value {verb} is not allowed for config key: {name}"
             )));
         }
-        let text = edited_list(setting, &entries, operation, operand);
+        let text = edited_list(setting, entries.get(name), operation, operand);
         entries.insert(name.to_owned(), text);
     }
     accepted_broker(broker, scope, entries)
@@ -273,12 +300,12 @@ fn list_setting(setting: Option<&'static Setting>) -> Option<&'static Setting> {
 /// first of each item.
 fn edited_list(
     setting: &Setting,
-    entries: &Entries,
+    current: Option<&String>,
     operation: Operation<'_>,
     operand: &str,
 ) -> String {
-    let current = entries.get(setting.name).map(String::as_str);
     let mut items: Vec<&str> = current
+        .map(String::as_str)
         .or(setting.default)
         .unwrap_or_default()
         .split(',')
@@ -366,7 +393,7 @@ fn accepted_broker(
     let with_mode = |mode: UpdateMode| -> Vec<&str> {
         let names = entries.keys().map(String::as_str);
         names
-            .filter(|name| table::broker_setting(name).is_some_and(|row| row.update == mode))
+            .filter(|name| setting_of(name).is_some_and(|row| row.update == mode))
             .collect()
     };
     let read_only = with_mode(UpdateMode::ReadOnly);
@@ -378,23 +405,41 @@ fn accepted_broker(
     }
     let mut warnings = Vec::new();
     for (name, text) in &entries {
-        let Some(setting) = table::broker_setting(name) else {
+        let Some(setting) = setting_of(name) else {
+            if let Some(advice) = listener_keys::advice(name) {
+                return invalid(format!("{name}: {advice}"));
+            }
             let hint = match table::nearest_broker_setting(name) {
                 Some(nearest) => format!("; did you mean {nearest}?"),
                 None => String::new(),
             };
             return invalid(format!("Unknown broker config name: {name}{hint}"));
         };
+        let canonical = listener_keys::canonical(name);
+        if canonical != *name {
+            return invalid(format!(
+                "Unknown broker config name: {name}; did you mean {canonical}?"
+            ));
+        }
+        if providers::must_resolve(setting) && providers::has_placeholder(text) {
+            return invalid(format!(
+                "{name} cannot be set: placeholders of config providers are resolved only at startup"
+            ));
+        }
+        if setting.kind != Kind::Password && secrets::assigns_secret(text) {
+            return invalid(format!(
+                "{name} cannot be set: its value holds another setting, which is a secret"
+            ));
+        }
         let value = match setting.parse(text) {
             Ok(value) => value,
             Err(error) => return invalid(error.to_string()),
         };
-        if let Support::Refused(reason) = setting.support
-            && setting.default_value() != Some(value)
-        {
+        if let Some(reason) = setting.refusal(&value) {
             return invalid(format!("{name} cannot be set: {reason}"));
         }
         warnings.extend(setting.warning());
+        warnings.extend(security_rules::warning(&broker.settings, name));
     }
     let per_broker = with_mode(UpdateMode::PerBroker);
     if scope == BrokerScope::ClusterDefault && !per_broker.is_empty() {

@@ -89,6 +89,7 @@ impl BrokerConfig {
         let topic_defaults = TopicDefaults::from_broker(&settings);
         if let (Some(node_id), Some(_)) = (node_id, &listeners) {
             problems.collect(ClusterConfig::from_settings(&settings, node_id));
+            problems.collect(super::security_rules::check(&settings));
         }
         check_roles_and_replicas(&settings, &mut problems);
         check_log(&settings, &topic_defaults, &mut problems);

@@ -10,7 +10,10 @@ use super::bootstrap;
 use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
-use super::listeners::{client_listeners, controller_listener};
+use super::listeners::{
+    PROTOCOL_MAP, client_listener_index, client_listeners, controller_listener, security_protocol,
+};
+use super::security::SecurityProtocol;
 use crate::base::NodeId;
 use crate::base::versions::{METADATA_LEVELS, VersionRange};
 
@@ -142,6 +145,11 @@ impl ClusterConfig {
             },
         };
         match config.clone().with_listeners(settings, node) {
+            Err(
+                problem @ Problem::Unusable {
+                    key: PROTOCOL_MAP, ..
+                },
+            ) => Err(problem),
             // Such a file has always run as a single node, whatever else it says of clusters.
             Err(_) if bootstrap::lists_only_itself(settings) && config.voters.is_empty() => {
                 Ok(Self {
@@ -285,19 +293,44 @@ fn check_timers(settings: &BrokerSettings) -> Result<(), Problem> {
 }
 
 pub(super) fn inter_broker_listener(settings: &BrokerSettings) -> Result<usize, Problem> {
-    let key = "inter.broker.listener.name";
-    let Some(name) = Reader(|name: &str| settings.value(name)).text(key) else {
-        return Ok(0);
-    };
+    const NAME: &str = "inter.broker.listener.name";
+    const PROTOCOL: &str = "security.inter.broker.protocol";
+    let reader = Reader(|name: &str| settings.value(name));
+    let wanted = reader
+        .text(PROTOCOL)
+        .and_then(|it| SecurityProtocol::from_name(&it));
+    let wanted = wanted.unwrap_or_default();
     let listeners = client_listeners(settings)?;
-    let names: Vec<&str> = listeners.iter().map(|listener| &*listener.name).collect();
-    let index = names.iter().position(|it| it.eq_ignore_ascii_case(&name));
-    index.ok_or_else(|| {
-        let sentence = format!(
-            "is `{}`; choose one of the client listeners: {}",
-            name.escape_debug(),
-            names.join(", ")
-        );
-        Problem::unusable(key, sentence)
-    })
+    let protocol = |index: usize| security_protocol(settings, &listeners[index].name);
+    if let Some(name) = reader.text(NAME) {
+        let index = client_listener_index(settings, NAME, &name)?;
+        if settings.is_explicit(PROTOCOL) && protocol(index) != wanted {
+            let sentence = format!(
+                "is {wanted}, but `{NAME}` names a listener of protocol {}; set only one of the two",
+                protocol(index)
+            );
+            return Err(Problem::unusable(PROTOCOL, sentence));
+        }
+        return Ok(index);
+    }
+    let matching: Vec<usize> = (0..listeners.len())
+        .filter(|it| protocol(*it) == wanted)
+        .collect();
+    // Kafka takes the listener that is named after the protocol. Clusters without security have always used the first.
+    if wanted == SecurityProtocol::Plaintext && matching.len() == listeners.len() {
+        return Ok(0);
+    }
+    match matching
+        .iter()
+        .find(|it| listeners[**it].name == wanted.name())
+    {
+        Some(index) => Ok(*index),
+        None if !settings.is_explicit(PROTOCOL) => Ok(0),
+        None => matching.first().copied().ok_or_else(|| {
+            let sentence = format!(
+                "is {wanted}, but no client listener has that protocol; add one to `listeners`"
+            );
+            Problem::unusable(PROTOCOL, sentence)
+        }),
+    }
 }

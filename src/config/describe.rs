@@ -1,7 +1,11 @@
 //! DescribeConfigs: every setting of a topic or broker with its value, where that comes from,
 //! and what stands behind it (KIP-133, 226, 569). Pure; the handler only copies it to the wire.
 
+use std::collections::BTreeSet;
+
+use super::alter::BrokerScope;
 use super::layers::{BrokerSettings, Entries, Source};
+use super::listener_keys::ListenerKey;
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{Kind, Value};
@@ -91,6 +95,51 @@ pub fn describe_cluster_default(
             Some(described(setting, value.as_ref(), synonyms, read_only))
         })
         .collect()
+}
+
+/// A setting with a listener's prefix.
+pub(crate) struct DescribedListenerSetting {
+    pub key: String,
+    /// Under the name without the prefix.
+    pub described: DescribedSetting,
+    /// How many of the synonyms, from the first, stand for `key`.
+    pub prefixed_synonyms: usize,
+}
+
+/// The settings of single listeners that somebody has set, by name.
+pub(crate) fn describe_listeners(
+    broker: &BrokerSettings,
+    scope: BrokerScope,
+) -> Vec<DescribedListenerSetting> {
+    let is_shown =
+        |source| scope == BrokerScope::ThisBroker || source == Source::DynamicDefaultBroker;
+    let mut layers = broker.layers().to_vec();
+    layers.retain(|(source, _)| is_shown(*source));
+    let keys: BTreeSet<&String> = layers.iter().flat_map(|(_, it)| it.keys()).collect();
+    let describe = |key: &String| {
+        let setting = ListenerKey::parse(key)?.setting;
+        let texts = layers
+            .iter()
+            .filter_map(|(source, it)| Some((*source, it.get(key)?)));
+        let value = texts.clone().find_map(|(_, it)| setting.parse(it).ok());
+        let mut synonyms: Vec<_> = texts
+            .map(|(source, text)| DescribedSynonym {
+                name: setting.name,
+                value: (!is_sensitive(setting)).then(|| text.clone()),
+                source,
+            })
+            .collect();
+        let prefixed_synonyms = synonyms.len();
+        let unprefixed = broker_chain(broker, setting.name).into_iter();
+        synonyms.extend(unprefixed.filter(|it| is_shown(it.source)));
+        let read_only = setting.update == UpdateMode::ReadOnly;
+        Some(DescribedListenerSetting {
+            key: key.clone(),
+            described: described(setting, value.as_ref(), synonyms, read_only),
+            prefixed_synonyms,
+        })
+    };
+    keys.into_iter().filter_map(describe).collect()
 }
 
 pub(super) fn is_wanted(name: &str, names: Option<&[String]>) -> bool {

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use super::endpoint::parse_listeners;
+use super::listener_keys::ListenerKey;
 
 const PREFIX: &str = "KAFKA_";
 
@@ -54,7 +55,9 @@ pub(super) fn variables(environment: &[(OsString, OsString)]) -> Vec<Variable> {
 /// One underscore stands for `.`, two for `_` and three for `-`.
 fn key_of(suffix: &str) -> String {
     let dotted = suffix.to_ascii_lowercase().replace('_', ".");
-    dotted.replace("...", "-").replace("..", "_")
+    let key = dotted.replace("...", "-").replace("..", "_");
+    let of_listener = ListenerKey::parse(&key).map(|it| it.canonical_of_variable());
+    of_listener.unwrap_or(key)
 }
 
 /// Kubernetes sets `KAFKA_PORT=tcp://10.0.0.1:9092` and the like for a service whose name starts with `kafka`.

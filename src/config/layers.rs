@@ -10,7 +10,9 @@
 //! The first layer from above that has a value gives it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use super::secrets::Redacted;
 use super::table::{self, Setting};
 use super::value::Value;
 
@@ -36,11 +38,27 @@ impl Source {
 
 /// The three layers of explicit broker settings. Values in them were checked when they came in;
 /// one that no longer parses, after an upgrade, is passed over.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub struct BrokerSettings {
     pub static_entries: Entries,
     pub dynamic_default_entries: Entries,
     pub dynamic_broker_entries: Entries,
+}
+
+impl fmt::Debug for BrokerSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BrokerSettings")
+            .field("static_entries", &Redacted(&self.static_entries))
+            .field(
+                "dynamic_default_entries",
+                &Redacted(&self.dynamic_default_entries),
+            )
+            .field(
+                "dynamic_broker_entries",
+                &Redacted(&self.dynamic_broker_entries),
+            )
+            .finish()
+    }
 }
 
 impl BrokerSettings {

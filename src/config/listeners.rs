@@ -4,10 +4,12 @@ use super::cluster::ControllerListener;
 use super::endpoint::{Endpoint, Listener, parse_listeners};
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
+use super::listener_keys::setting_of;
 use super::security::SecurityProtocol;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 /// A listener that serves Kafka's protocol: any that `controller.listener.names` does not name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,13 +127,7 @@ pub(super) fn controller_listener(
             "has no listener {name}, which every node of a cluster needs; add {name}://HOST:PORT"
         ));
     };
-    // As in Kafka, a controller listener that the map leaves out is PLAINTEXT.
-    let protocol = protocol_of(name, &text(settings, "listener.security.protocol.map"));
-    if let Some(protocol) = protocol.filter(|protocol| protocol != "PLAINTEXT") {
-        return unusable(format!(
-            "has a listener of protocol {protocol}; only PLAINTEXT is supported yet"
-        ));
-    }
+    check_controller_protocol(settings, name)?;
     let advertised = listed
         .cloned()
         .or(address_in(ADVERTISED)?)
@@ -156,7 +152,8 @@ pub(super) fn controller_listener(
 }
 
 /// The value of `listeners` under `--listen`, which moves the first client listener to `endpoint`. A list that
-/// is unusable even then is replaced by one PLAINTEXT listener if that helps; the problem is returned for a warning.
+/// is unusable even then is replaced by one PLAINTEXT listener if that helps, and if nothing asks for security;
+/// the problem is returned for a warning.
 pub(super) fn with_listen_option(
     settings: &BrokerSettings,
     endpoint: &Endpoint,
@@ -171,6 +168,7 @@ pub(super) fn with_listen_option(
     let plain = format!("PLAINTEXT://{endpoint}");
     let mut listeners = match entries(settings, LISTENERS) {
         Ok(listeners) => listeners,
+        Err(_) if asks_for_security(settings) => return (text(settings, LISTENERS), None),
         Err(problem) => return (plain, Some(problem)),
     };
     if let Some(first) = listeners.iter_mut().find(|it| !is_controller(settings, it)) {
@@ -181,9 +179,96 @@ pub(super) fn with_listen_option(
         .map(|it| format!("{}://{}", it.name, it.endpoint));
     let moved = moved.collect::<Vec<_>>().join(",");
     match problem_with(&moved) {
-        Some(problem) if problem_with(&plain).is_none() => (plain, Some(problem)),
+        Some(problem) if !asks_for_security(settings) && problem_with(&plain).is_none() => {
+            (plain, Some(problem))
+        }
         _ => (moved, None),
     }
+}
+
+/// Whether a listener, or a setting of TLS or SASL, shows that the operator does not want plain text. The lists may be
+/// malformed.
+pub(super) fn asks_for_security(settings: &BrokerSettings) -> bool {
+    let lists = [LISTENERS, ADVERTISED].map(|key| text(settings, key).to_ascii_uppercase());
+    let map = text(settings, PROTOCOL_MAP);
+    let is_secured = |entry: &str| {
+        let name = entry.split(':').next().unwrap_or_default().trim();
+        match protocol_of(name, &map) {
+            Some(protocol) => protocol != "PLAINTEXT",
+            None => ["SSL", "SASL", "TLS"].iter().any(|it| name.contains(it)),
+        }
+    };
+    let is_for_security = |(key, value): (&String, &String)| {
+        setting_of(key).is_some_and(|it| {
+            ["ssl.", "sasl.", "security."]
+                .iter()
+                .any(|prefix| it.name.starts_with(prefix))
+                && it.parse(value).ok() != it.default_value()
+        })
+    };
+    lists.iter().flat_map(|it| it.split(',')).any(is_secured)
+        || settings.static_entries.iter().any(is_for_security)
+}
+
+/// The listeners of clients and of the controller.
+pub(super) fn all_names(settings: &BrokerSettings) -> Vec<String> {
+    let listeners = entries(settings, LISTENERS).unwrap_or_default();
+    let mut names: Vec<String> = listeners.into_iter().map(|it| it.name).collect();
+    names.extend(controller_listener_name(settings).filter(|it| !names.contains(it)));
+    names
+}
+
+/// The position among [`client_listeners`] of the one that the setting `key` names.
+pub(super) fn client_listener_index(
+    settings: &BrokerSettings,
+    key: &'static str,
+    name: &str,
+) -> Result<usize, Problem> {
+    let listeners = client_listeners(settings)?;
+    let names: Vec<&str> = listeners.iter().map(|listener| &*listener.name).collect();
+    let index = names.iter().position(|it| it.eq_ignore_ascii_case(name));
+    index.ok_or_else(|| {
+        let sentence = format!(
+            "is `{}`; choose one of the client listeners: {}",
+            name.escape_debug(),
+            names.join(", ")
+        );
+        Problem::unusable(key, sentence)
+    })
+}
+
+/// A controller listener that the map leaves out is PLAINTEXT only beside listeners that all are.
+fn check_controller_protocol(settings: &BrokerSettings, name: &str) -> Result<(), Problem> {
+    let is_secured = |it: &String| security_protocol(settings, it) != SecurityProtocol::Plaintext;
+    match protocol_of(name, &text(settings, PROTOCOL_MAP)) {
+        Some(protocol) if SecurityProtocol::from_name(&protocol).is_none() => Err(
+            Problem::unusable(LISTENERS, unknown_protocol(name, &protocol)),
+        ),
+        None if all_names(settings).iter().any(is_secured) => Err(Problem::unusable(
+            PROTOCOL_MAP,
+            format!(
+                "does not name the controller listener; add {name}:SSL, {name}:SASL_SSL or, \
+                 to leave the quorum unprotected, {name}:PLAINTEXT"
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Kafka refuses an explicit map without the controller listener, but earlier releases of Ringmain accepted it.
+pub(super) fn unmapped_controller_warning(settings: &BrokerSettings) -> Option<String> {
+    let name = controller_listener_name(settings)?;
+    protocol_of(&name, &text(settings, PROTOCOL_MAP))
+        .is_none()
+        .then(|| format!("`{PROTOCOL_MAP}` does not name {name}, so that listener is PLAINTEXT"))
+}
+
+fn unknown_protocol(listener: &str, protocol: &str) -> String {
+    format!(
+        "has the listener {listener}, which `{PROTOCOL_MAP}` maps to `{}`; \
+         choose PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
+        protocol.escape_debug()
+    )
 }
 
 fn text(settings: &BrokerSettings, key: &str) -> String {
@@ -207,13 +292,11 @@ fn is_controller(settings: &BrokerSettings, listener: &Listener) -> bool {
 fn client_entries(settings: &BrokerSettings, key: &'static str) -> Result<Vec<Listener>, Problem> {
     let mut listeners = entries(settings, key)?;
     listeners.retain(|listener| !is_controller(settings, listener));
-    let protocols = text(settings, "listener.security.protocol.map");
+    let protocols = text(settings, PROTOCOL_MAP);
     for Listener { name, .. } in &listeners {
         let sentence = match protocol_of(name, &protocols) {
-            Some(protocol) if protocol == "PLAINTEXT" => continue,
-            Some(protocol) => {
-                format!("has a listener of protocol {protocol}; only PLAINTEXT is supported yet")
-            }
+            Some(protocol) if SecurityProtocol::from_name(&protocol).is_some() => continue,
+            Some(protocol) => unknown_protocol(name, &protocol),
             None => format!(
                 "has the listener {name}, which `listener.security.protocol.map` does not name"
             ),
@@ -250,7 +333,7 @@ fn protocol_of(listener: &str, map: &str) -> Option<String> {
 
 /// The protocol of a listener that [`client_listeners`] or [`controller_listener`] has accepted.
 pub(crate) fn security_protocol(settings: &BrokerSettings, listener: &str) -> SecurityProtocol {
-    protocol_of(listener, &text(settings, "listener.security.protocol.map"))
+    protocol_of(listener, &text(settings, PROTOCOL_MAP))
         .and_then(|name| SecurityProtocol::from_name(&name))
         .unwrap_or_default()
 }

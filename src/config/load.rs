@@ -3,6 +3,9 @@
 //! Each source overrides those before it: `--profile`, `--config`, `KAFKA_*` variables, `--override`, other options.
 
 mod files;
+mod security;
+#[cfg(test)]
+mod security_tests;
 #[cfg(test)]
 mod tests;
 mod variables;
@@ -14,8 +17,14 @@ use std::path::{Path, PathBuf};
 use super::broker::{BrokerConfig, data_dir};
 use super::error::{ConfigError, Located, Problem};
 use super::layers::{BrokerSettings, Entries};
-use super::table::{self, Setting, Support};
-use super::{bootstrap, cluster, replicas};
+use super::table::{self, Setting};
+use super::value::{InvalidValue, Kind};
+use super::{bootstrap, cluster, listener_keys, providers, replicas, secrets};
+
+pub(super) use files::read_bytes;
+
+/// Kafka ignores these settings of clients, so they are common in brokers' files.
+const CLIENT_KEYS: [&str; 2] = ["sasl.mechanism", "security.protocol"];
 
 /// What the command line says; each of its settings goes before the files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -78,6 +87,7 @@ impl BrokerConfig {
         for assignment in &extra.assignments {
             loading.read_assignment(assignment);
         }
+        loading.resolve_placeholders(&extra.environment);
         if extra.reads_environment && overrides.listen.is_none() {
             loading.apply_container_listeners();
         }
@@ -94,6 +104,7 @@ impl BrokerConfig {
         for (path, text) in files {
             loading.read_text(path, text, "--config");
         }
+        loading.resolve_placeholders(&[]);
         loading.finish(overrides, |_| false)
     }
 }
@@ -101,6 +112,8 @@ impl BrokerConfig {
 #[derive(Default)]
 struct Loading {
     entries: Entries,
+    /// The keys below `config.providers.`, which are no settings of the broker.
+    provider_parameters: Entries,
     /// Where each key is set.
     places: BTreeMap<String, Place>,
     problems: Vec<Located<Problem>>,
@@ -164,14 +177,36 @@ impl Loading {
         here: Place,
         text_of: impl FnOnce(&'static Setting) -> Result<String, Problem>,
     ) {
-        let Some(setting) = table::broker_setting(key) else {
+        if CLIENT_KEYS.contains(&key) {
+            let warning = format!("`{key}` has no effect: it is a setting of clients");
+            return self.warnings.push(here.locate(warning));
+        }
+        let is_parameter = providers::is_parameter(key);
+        let row = if is_parameter {
+            providers::PROVIDERS
+        } else {
+            key
+        };
+        let Some(setting) = listener_keys::setting_of(row) else {
             return self.problem(Some(here), unknown(key));
         };
-        match text_of(setting).and_then(|text| check(setting, &text).map(|()| text)) {
+        let key = listener_keys::canonical(key);
+        let checked = match text_of(setting) {
+            Ok(text) | Err(Problem::WrongType { found: text, .. })
+                if setting.kind != Kind::Password && secrets::assigns_secret(&text) =>
+            {
+                Err(swallowed_line(setting))
+            }
+            Ok(text) if providers::has_placeholder(&text) => Ok(text),
+            Ok(text) => check(&key, setting, &text).map(|()| text),
+            Err(problem) => Err(problem),
+        };
+        match checked {
+            Ok(text) if is_parameter => drop(self.provider_parameters.insert(key, text)),
             Ok(text) => {
-                self.entries.insert(key.to_owned(), text);
-                self.places.insert(key.to_owned(), here);
-                self.warn_of(key, setting.warning());
+                self.entries.insert(key.clone(), text);
+                self.places.insert(key.clone(), here);
+                self.warn_of(&key, setting.warning());
             }
             Err(problem) => self.problem(Some(here), problem),
         }
@@ -191,7 +226,10 @@ impl Loading {
             _ => {
                 let sentence = match key {
                     "" => "expects KEY=VALUE, but has no key".to_owned(),
-                    key => format!("expects KEY=VALUE, but has no `=` after `{key}`"),
+                    key => format!(
+                        "expects KEY=VALUE, but has no `=` after `{}`",
+                        secrets::shown_key(key)
+                    ),
                 };
                 self.problem(None, Problem::unusable(OPTION, sentence));
             }
@@ -314,6 +352,7 @@ impl Loading {
                     config.data_dir = data_dir;
                 }
                 self.warn_of_cluster_settings(&config);
+                self.warn_of_security_settings(&config);
                 Ok((config, self.warnings))
             }
             Ok(_) => Err(ConfigError {
@@ -333,35 +372,38 @@ impl Loading {
 }
 
 /// Checks type, limits and support.
-fn check(setting: &Setting, text: &str) -> Result<(), Problem> {
-    let value = setting.parse(text)?;
-    match setting.support {
-        Support::Refused(reason) if setting.default_value().as_ref() != Some(&value) => {
-            Err(Problem::Refused {
-                key: setting.name.to_owned(),
-                // A trailing backslash joins the next line, which may set a password.
-                value: match value.to_string() {
-                    joined if joined.contains("password") => "(hidden)".to_owned(),
-                    value => value,
-                },
-                reason,
-            })
-        }
-        _ => Ok(()),
+fn check(key: &str, setting: &Setting, text: &str) -> Result<(), Problem> {
+    let value = setting.parse(text).map_err(|invalid| InvalidValue {
+        name: key.to_owned(),
+        ..invalid
+    })?;
+    match setting.refusal(&value) {
+        Some(reason) => Err(Problem::Refused {
+            key: key.to_owned(),
+            value: value.to_string(),
+            reason,
+        }),
+        None => Ok(()),
     }
 }
 
+/// Does not show the value, which may hold a secret.
+fn swallowed_line(setting: &Setting) -> Problem {
+    let sentence = "has another setting in its value; look for a stray backslash at the end of the line, \
+                    or a missing quote";
+    Problem::unusable(setting.name, sentence)
+}
+
 fn unknown(key: &str) -> Problem {
-    let key = key.to_owned();
-    if let Some(advice) = table::removed(&key) {
-        return Problem::RemovedKey { key, advice };
+    let advice = table::removed(key).or_else(|| listener_keys::advice(key));
+    let key = secrets::shown_key(key);
+    match advice {
+        Some(advice) => Problem::RemovedKey { key, advice },
+        None => {
+            let nearest = table::nearest_broker_setting(&key);
+            Problem::UnknownKey { key, nearest }
+        }
     }
-    if key.starts_with("listener.name.") {
-        let advice = "settings of single listeners are not supported yet; remove the key";
-        return Problem::RemovedKey { key, advice };
-    }
-    let nearest = table::nearest_broker_setting(&key);
-    Problem::UnknownKey { key, nearest }
 }
 
 fn key_of(problem: &Problem) -> Option<&str> {

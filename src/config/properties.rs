@@ -4,7 +4,7 @@ use std::path::Path;
 
 use java_properties::{LineContent, PropertiesIter};
 
-use super::{file, table};
+use super::{file, listener_keys};
 
 pub(super) struct Property {
     pub key: String,
@@ -12,6 +12,8 @@ pub(super) struct Property {
     pub value: String,
     /// Where the key is, counted from 1.
     pub line: usize,
+    /// The keys of continuation lines that look like settings of their own.
+    pub joined_keys: Vec<String>,
 }
 
 /// The properties in the order of the file, or the line of a malformed `\u` escape.
@@ -26,7 +28,14 @@ pub(super) fn parse(text: &str) -> Result<Vec<Property>, usize> {
                 let line = parsed.line_number();
                 if let LineContent::KVPair(key, value) = parsed.consume_content() {
                     let value = value.trim_ascii().to_owned();
-                    properties.push(Property { key, value, line });
+                    let joined_keys =
+                        joined_keys(lines.get(line.saturating_sub(1)..).unwrap_or_default());
+                    properties.push(Property {
+                        key,
+                        value,
+                        line,
+                        joined_keys,
+                    });
                 }
             }
             Err(error) => {
@@ -40,6 +49,23 @@ pub(super) fn parse(text: &str) -> Result<Vec<Property>, usize> {
         }
     }
     Ok(properties)
+}
+
+/// `lines` begin with a property's first.
+fn joined_keys(lines: &[&str]) -> Vec<String> {
+    let is_continued = |line: &str| (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
+    let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    let is_key = |it: &&str| {
+        it.starts_with(|c: char| c.is_ascii_lowercase())
+            && it.contains('.')
+            && it.chars().all(is_in_key)
+    };
+    let pairs = lines.windows(2).take_while(|pair| is_continued(pair[0]));
+    pairs
+        .filter_map(|pair| Some(pair[1].split_once('=')?.0.trim_matches([' ', '\t', '#'])))
+        .filter(is_key)
+        .map(str::to_owned)
+        .collect()
 }
 
 impl Property {
@@ -66,7 +92,8 @@ pub(super) fn is_properties(path: &Path, text: &str) -> bool {
         return false;
     }
     let has_its_type = |entry: &file::FileEntry<'_>| {
-        table::broker_setting(&entry.key).is_none_or(|it| file::text_of(it, &entry.value).is_ok())
+        listener_keys::setting_of(&entry.key)
+            .is_none_or(|it| file::text_of(it, &entry.value).is_ok())
     };
     match file::parse(text) {
         Ok(entries) => !has_toml_syntax(text) && !entries.iter().all(has_its_type),

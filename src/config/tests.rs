@@ -158,12 +158,12 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
             "ringmain.toml:1: Invalid value 0 for configuration num.partitions: Value must be at least 1",
         ),
         (
-            "ssl.keystore.location = \"x.jks\"",
-            "ringmain.toml:1: `ssl.keystore.location` cannot be set to `x.jks`: TLS is not supported yet; remove the key",
+            "sasl.login.class = \"x.Login\"",
+            "ringmain.toml:1: `sasl.login.class` cannot be set to `x.Login`: Java classes cannot be loaded; remove the key",
         ),
         (
-            "ssl.key.password = \"geheim\"",
-            "ringmain.toml:1: `ssl.key.password` cannot be set to `[hidden]`: TLS is not supported yet; remove the key",
+            "delegation.token.secret.key = \"geheim\"",
+            "ringmain.toml:1: `delegation.token.secret.key` cannot be set to `[hidden]`: delegation tokens are not supported yet; remove the key",
         ),
         (
             "ssl.key.password = 4711",
@@ -176,10 +176,6 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
         (
             "listeners = \"PLAINTEXT://0.0.0.0:9092\"",
             "ringmain.toml:1: `listeners` has the wildcard address `0.0.0.0:9092`, which no client can connect to; set `advertised.listeners` to the address that clients use",
-        ),
-        (
-            "listeners = \"SASL_SSL://localhost:9093\"",
-            "ringmain.toml:1: `listeners` has a listener of protocol SASL_SSL; only PLAINTEXT is supported yet",
         ),
         (
             "listeners = \"INTERNAL://localhost:9093\"",
@@ -196,10 +192,6 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
         (
             "listeners = \"A://a:1,B://a:1\"\nlistener.security.protocol.map = \"A:PLAINTEXT,B:PLAINTEXT\"",
             "ringmain.toml:1: `listeners` has two listeners on a:1; give each its own port",
-        ),
-        (
-            "listeners = \"PLAINTEXT://a:1,SSL://a:2\"",
-            "ringmain.toml:1: `listeners` has a listener of protocol SSL; only PLAINTEXT is supported yet",
         ),
         (
             "advertised.listeners = \"PLAINTEXT://0.0.0.0:9092\"",
@@ -332,7 +324,7 @@ fn inert_settings_warn_with_place_and_reason() {
 
 #[test]
 fn a_refused_setting_may_be_set_to_its_default() {
-    let (_, warnings) = load("security.inter.broker.protocol = \"PLAINTEXT\"").unwrap();
+    let (_, warnings) = load("sasl.oauthbearer.assertion.algorithm = \"RS256\"").unwrap();
     assert!(warnings.is_empty());
 }
 
@@ -481,7 +473,7 @@ fn the_listen_option_moves_the_first_client_listener() {
         ("C://c:1,A://a:2,B://b:3", "C://c:1,A://h:9,B://b:3", false),
         ("A://:2", "A://h:9", false),
         ("A://a:2,B://:3", "PLAINTEXT://h:9", true),
-        ("SSL://a:2", "PLAINTEXT://h:9", true),
+        ("SSL://a:2", "SSL://h:9", false),
         ("no list", "PLAINTEXT://h:9", true),
     ] {
         let text = format!(

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::secrets::HIDDEN;
+
 /// A setting's type; the number is its code in a DescribeConfigs response (KIP-569).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
@@ -129,8 +131,6 @@ impl Value {
         }
     }
 }
-
-const HIDDEN: &str = "[hidden]";
 
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

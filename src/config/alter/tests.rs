@@ -408,8 +408,8 @@ fn what_cannot_be_set_on_running_brokers_is_refused() {
             "Invalid value -1 for configuration message.max.bytes: Value must be at least 0",
         ),
         (
-            &[("ssl.keystore.location", "x")],
-            "ssl.keystore.location cannot be set: TLS is not supported yet; remove the key",
+            &[("ssl.engine.factory.class", "x")],
+            "ssl.engine.factory.class cannot be set: Java classes cannot be loaded, and this one is not built in; remove the key",
         ),
         (
             &[("ssl.keystore.type", "JKS")],

@@ -5,7 +5,7 @@ use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};
 
 const NODE_1: &str = "
 listeners = 'PLAINTEXT://a:1,CONTROLLER://:2,INTERNAL://a:3'
-listener.security.protocol.map = 'PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT'
+listener.security.protocol.map = 'PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT'
 controller.listener.names = 'CONTROLLER'
 inter.broker.listener.name = 'internal'
 controller.quorum.voters = '2@b:2,1@a:2,3@c:2'";
@@ -69,8 +69,8 @@ fn each_mistake_is_named() {
             "two listeners on a:3",
         ),
         (
-            "listener.security.protocol.map = 'PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:SSL'",
-            "only PLAINTEXT",
+            "listener.security.protocol.map = 'PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:TLS'",
+            "maps to `TLS`",
         ),
         (
             "inter.broker.listener.name = 'CONTROLLER'",

@@ -229,7 +229,6 @@ fn a_broker_describes_every_setting_with_its_source() {
 
 #[test]
 fn passwords_are_never_shown() {
-    // Refused in a file; held here to see that even then nothing shows.
     let settings = BrokerSettings {
         static_entries: entries(&[("ssl.key.password", "geheim")]),
         ..BrokerSettings::default()
@@ -264,10 +263,10 @@ fn settings_without_effect_say_so() {
             .documentation
             .contains("Accepted without effect: one executor per core")
     );
-    let described = broker_setting(&BrokerSettings::default(), "ssl.protocol");
+    let described = broker_setting(&BrokerSettings::default(), "sasl.login.class");
     assert!(
         described
             .documentation
-            .contains("Only the default is accepted: TLS is not supported")
+            .contains("Only the default is accepted: Java classes")
     );
 }

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::{Loading, Place};
+use super::{CLIENT_KEYS, Loading, Place, swallowed_line};
 use crate::config::error::Problem;
+use crate::config::listener_keys::{canonical, setting_of};
 use crate::config::properties::{self, Property};
-use crate::config::value::Kind;
-use crate::config::{encoding, file, table};
+use crate::config::secrets::{is_secret, shown_key};
+use crate::config::security::LISTENER_PREFIX;
+use crate::config::{encoding, file, providers, table};
 
 /// Far above any configuration. It keeps a wrong path, such as a device or a segment, from filling the memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -31,6 +34,7 @@ impl Loading {
             Err(problem) => return self.problem(Some(Place::named(path)), problem),
         };
         self.read_text(path, &decoded.text, option);
+        self.warn_of_readable_secrets(path);
         if decoded.is_latin_1 {
             self.warn_of_latin_1(path);
         }
@@ -59,8 +63,8 @@ impl Loading {
         let mut lines = BTreeMap::new();
         for entry in entries {
             let here = Place::line(path, entry.line);
-            if let Some(first_line) = lines.insert(entry.key.clone(), entry.line) {
-                let key = entry.key;
+            if let Some(first_line) = lines.insert(canonical(&entry.key), entry.line) {
+                let key = shown_key(&entry.key);
                 self.problem(Some(here), Problem::GivenTwice { key, first_line });
                 continue;
             }
@@ -81,11 +85,16 @@ impl Loading {
             properties.iter().map(|it| (&*it.key, it.line)).collect();
         let mut follows_secret = false;
         for property in &properties {
-            let Property { key, value, line } = property;
+            let Property {
+                key,
+                value,
+                line,
+                joined_keys,
+            } = property;
             let here = Place::line(path, *line);
-            let setting = table::broker_setting(key);
-            if follows_secret && !key.contains('.') && setting.is_none() {
-                // What reads as a key may be the second line of a private key.
+            let setting = setting_of(key);
+            if follows_secret && !resembles_setting(key) {
+                // What reads as a key may be the second line of a private key or of a JAAS entry.
                 let sentence = "has a line that is no setting; to continue a value, end the line before it with a backslash";
                 self.problem(Some(here), Problem::unusable(option, sentence));
                 continue;
@@ -93,10 +102,27 @@ impl Loading {
             follows_secret = is_secret(key);
             let last_line = last_lines[&**key];
             if last_line != *line {
-                let warning =
-                    format!("`{key}` is set again on line {last_line}, which overrides this");
+                let warning = format!(
+                    "`{}` is set again on line {last_line}, which overrides this",
+                    shown_key(key)
+                );
                 self.warnings.push(here.locate(warning));
                 continue;
+            }
+            if let Some(setting) = setting.filter(|_| !follows_secret) {
+                if joined_keys
+                    .iter()
+                    .any(|it| setting_of(it).is_none_or(|_| is_secret(it)))
+                {
+                    self.problem(Some(here), swallowed_line(setting));
+                    continue;
+                }
+                if let Some(joined) = joined_keys.first() {
+                    let warning = format!(
+                        "`{key}` ends in a backslash, so the line of `{joined}` is part of its value"
+                    );
+                    self.warnings.push(here.clone().locate(warning));
+                }
             }
             let literal = property.literal_syntax().filter(|_| !follows_secret);
             match setting.zip(literal) {
@@ -112,6 +138,26 @@ impl Loading {
                 None => {}
             }
             self.accept(key, here, |_| Ok(value.clone()));
+        }
+    }
+
+    fn warn_of_readable_secrets(&mut self, path: &Path) {
+        let holds_secret = |(key, place): (&String, &Place)| {
+            let is_certificate =
+                key.ends_with(".certificates") || key.ends_with(".certificate.chain");
+            let is_literal = |it: &String| !it.is_empty() && !providers::has_placeholder(it);
+            place.source == path
+                && is_secret(key)
+                && !is_certificate
+                && self.entries.get(key).is_some_and(is_literal)
+        };
+        let is_public =
+            |it: std::fs::Metadata| it.is_file() && it.permissions().mode() & 0o004 != 0;
+        if self.places.iter().any(holds_secret) && path.metadata().is_ok_and(is_public) {
+            let warning =
+                "the file holds a secret, and all users can read it; restrict it with `chmod o-r`";
+            self.warnings
+                .push(Place::named(path).locate(warning.to_owned()));
         }
     }
 
@@ -143,7 +189,7 @@ fn syntax_hint(text: &str, line: usize) -> Option<String> {
     }
 }
 
-fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+pub(in crate::config) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?
         .take(FILE_BYTES_MAX + 1)
@@ -155,7 +201,12 @@ fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Also with a prefix, as in `listener.name.internal.ssl.keystore.key`.
-fn is_secret(key: &str) -> bool {
-    table::broker_settings().any(|it| it.kind == Kind::Password && key.ends_with(it.name))
+/// Whether a key is close enough to a setting that it cannot be part of a secret.
+fn resembles_setting(key: &str) -> bool {
+    setting_of(key).is_some()
+        || CLIENT_KEYS.contains(&key)
+        || key.starts_with(LISTENER_PREFIX)
+        || providers::is_parameter(key)
+        || table::removed(key).is_some()
+        || (key.contains('.') && table::nearest_broker_setting(key).is_some())
 }

@@ -5,9 +5,9 @@ use std::os::unix::ffi::OsStringExt;
 use super::*;
 
 /// The settings as they were given, and the warnings; or the error.
-type Loaded = Result<(BrokerConfig, Vec<String>), String>;
+pub(super) type Loaded = Result<(BrokerConfig, Vec<String>), String>;
 
-fn load(name: &str, bytes: &[u8], extra: &ExtraSources) -> Loaded {
+pub(super) fn load(name: &str, bytes: &[u8], extra: &ExtraSources) -> Loaded {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(name);
     std::fs::write(&path, bytes).unwrap();
@@ -23,15 +23,15 @@ fn load(name: &str, bytes: &[u8], extra: &ExtraSources) -> Loaded {
     }
 }
 
-fn file(name: &str, text: &str) -> Loaded {
+pub(super) fn file(name: &str, text: &str) -> Loaded {
     load(name, text.as_bytes(), &ExtraSources::default())
 }
 
-fn properties(text: &str) -> Loaded {
+pub(super) fn properties(text: &str) -> Loaded {
     file("s.properties", text)
 }
 
-fn sources(variables: &[(&str, &str)], assignments: &[&str]) -> ExtraSources {
+pub(super) fn sources(variables: &[(&str, &str)], assignments: &[&str]) -> ExtraSources {
     ExtraSources {
         assignments: assignments.iter().map(ToString::to_string).collect(),
         environment: variables
@@ -42,7 +42,7 @@ fn sources(variables: &[(&str, &str)], assignments: &[&str]) -> ExtraSources {
     }
 }
 
-fn environment(variables: &[(&str, &str)]) -> Loaded {
+pub(super) fn environment(variables: &[(&str, &str)]) -> Loaded {
     load("s.properties", b"", &sources(variables, &[]))
 }
 
@@ -190,18 +190,18 @@ fn errors_name_their_source_and_no_secret() {
             "s.properties:1: unknown setting `num.partition`; did",
         ),
         (
-            properties("ssl.key.password=secret"),
-            "s.properties:1: `ssl.key.password` cannot",
+            properties("delegation.token.secret.key=secret"),
+            "s.properties:1: `delegation.token.secret.key` cannot",
         ),
         (
             properties("ssl.keystore.key=-BEGIN\nsecret1\nsecret2=="),
-            "s.properties:1: `ssl.keystore.key` cannot",
+            "s.properties:2: `--config` has a line that is no setting",
         ),
         (assign("num.partitions=0"), "--override: Invalid value 0"),
         (assign("log.dirs=/a,/b"), "--override: `log.dirs` names 2"),
         (
-            assign("ssl.key.password=secret"),
-            "--override: `ssl.key.password` cannot",
+            assign("ssl.key.passwordsecret"),
+            "`--override` expects KEY=VALUE",
         ),
         (
             assign("ssl.key.password:secret="),
@@ -213,19 +213,12 @@ fn errors_name_their_source_and_no_secret() {
             "KAFKA_NODE_ID: Invalid value",
         ),
         (
-            environment(&[("KAFKA_LISTENERS", "SSL://a:1")]),
+            environment(&[("KAFKA_LISTENERS", "TLS://a:1")]),
             "KAFKA_LISTENERS: `listeners` has",
         ),
         (
-            environment(&[("KAFKA_SSL_KEY_PASSWORD", "secret")]),
+            environment(&[("KAFKA_SSL_KEY_PASSWORD", "${secret:x}")]),
             "KAFKA_SSL_KEY_PASSWORD: `ssl",
-        ),
-        (
-            environment(&[(
-                "KAFKA_LISTENER_NAME_A__B_SCRAM___SHA___256_SASL_JAAS_CONFIG",
-                "secret",
-            )]),
-            "KAFKA_LISTENER_NAME_A__B_SCRAM___SHA___256_SASL_JAAS_CONFIG: `listener.name.a_b.scram-sha-256.sasl.jaas.config`",
         ),
         (
             environment(&[("KAFKA_NODEID", "2")]),
@@ -242,7 +235,10 @@ fn errors_name_their_source_and_no_secret() {
     ] {
         let error = loaded.expect_err(expected);
         assert!(error.starts_with(expected), "{error}");
-        assert!(!error.contains("secret"), "{error}");
+        assert!(
+            !error.replace("token.secret", "").contains("secret"),
+            "{error}"
+        );
     }
 }
 

@@ -1,22 +1,39 @@
 //! Settings from the environment, under `--kafka-env`.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use super::{Loading, Place, Warning, unknown};
 use crate::config::environment::{self, Variable};
 use crate::config::error::Problem;
-use crate::config::table;
+use crate::config::layers::BrokerSettings;
+use crate::config::listener_keys::setting_of;
+use crate::config::{listeners, providers, table};
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 /// An unknown name this close to a setting's is taken for a typing error.
 const TYPO_DISTANCE_MAX: usize = 2;
+/// Where the images of Apache and Confluent look for the files that these variables name.
+const SECRETS_DIRECTORY: &str = "/etc/kafka/secrets";
+const SECRET_FILES: [(&str, &str); 5] = [
+    ("ssl.key.credentials", "ssl.key.password"),
+    ("ssl.keystore.credentials", "ssl.keystore.password"),
+    ("ssl.keystore.filename", "ssl.keystore.location"),
+    ("ssl.truststore.credentials", "ssl.truststore.password"),
+    ("ssl.truststore.filename", "ssl.truststore.location"),
+];
 
 impl Loading {
     pub(super) fn read_variables(&mut self, environment: &[(OsString, OsString)]) {
         for Variable { name, key, value } in environment::variables(environment) {
             let here = Place::named(&name);
-            if table::broker_setting(&key).is_none() {
+            let secret_file = SECRET_FILES.iter().find(|(alias, _)| *alias == key);
+            if let (Some((_, key)), Some(file)) = (secret_file, &value) {
+                self.read_secret_file(key, &Path::new(SECRETS_DIRECTORY).join(file), here);
+                continue;
+            }
+            if setting_of(&key).is_none() && !providers::is_parameter(&key) {
                 self.unknown_variable(&key, here);
                 continue;
             }
@@ -29,6 +46,22 @@ impl Loading {
             let warning = "has no effect: a cluster generates its id when it forms".to_owned();
             self.warnings
                 .push(Place::named("CLUSTER_ID").locate(warning));
+        }
+    }
+
+    fn read_secret_file(&mut self, key: &str, path: &Path, here: Place) {
+        if key.ends_with(".location") {
+            return self.accept(key, here, |_| Ok(path.to_string_lossy().into_owned()));
+        }
+        match providers::read_text(path) {
+            Ok(text) => self.accept(key, here, |_| Ok(text.trim_ascii().to_owned())),
+            // A listener that needs the password fails without it. The name is not shown: it may be the password.
+            Err(reason) => {
+                let warning = format!(
+                    "ignored, because it names no readable file in {SECRETS_DIRECTORY}: {reason}"
+                );
+                self.warnings.push(here.locate(warning));
+            }
         }
     }
 
@@ -60,6 +93,15 @@ impl Loading {
             return;
         }
         let Some(advertised) = self.entries.get(ADVERTISED) else {
+            let settings = BrokerSettings {
+                static_entries: self.entries.clone(),
+                ..BrokerSettings::default()
+            };
+            if listeners::asks_for_security(&settings) {
+                let sentence = "is required with settings of TLS or SASL, because the default is PLAINTEXT on all \
+                                interfaces; set KAFKA_LISTENERS or KAFKA_ADVERTISED_LISTENERS";
+                return self.problem(None, Problem::unusable(LISTENERS, sentence));
+            }
             self.set(LISTENERS, environment::DEFAULT_LISTENERS.to_owned());
             self.set(
                 ADVERTISED,
@@ -78,7 +120,7 @@ impl Loading {
     pub(super) fn warn_of_unread_variables(&mut self, environment: &[(OsString, OsString)]) {
         let names: Vec<String> = environment::variables(environment)
             .into_iter()
-            .filter(|it| table::broker_setting(&it.key).is_some())
+            .filter(|it| setting_of(&it.key).is_some())
             .map(|it| it.name)
             .collect();
         if !names.is_empty() {

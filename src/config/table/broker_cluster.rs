@@ -54,7 +54,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["initial.broker.registration.timeout.ms", Int, "60000", Any, Medium, ReadOnly, Inert(REGISTRATION),
       "How long a broker tries to register before it gives up, in milliseconds."],
     ["inter.broker.listener.name", String, null, Any, Medium, ReadOnly, Effective,
-      "The listener that brokers use among themselves; by default the first client listener."],
+      "The listener that brokers use among themselves; by default the one that \
+       `security.inter.broker.protocol` chooses, or else the first client listener."],
     ["leader.imbalance.check.interval.seconds", Long, "300", AtLeast(1), High, ReadOnly,
       Effective,
       "How often leadership is checked for balance, in seconds."],

@@ -20,10 +20,10 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["connections.max.idle.ms", Long, "600000", Any, Medium, ReadOnly, Effective,
       "How long a connection may be idle before it is closed, in milliseconds; negative never \
        closes one."],
-    ["controller.quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly, Inert(QUOTAS),
-      "How many windows the quota for metadata changes remembers."],
-    ["controller.quota.window.size.seconds", Int, "1", AtLeast(1), Low, ReadOnly, Inert(QUOTAS),
-      "The length of such a window, in seconds."],
+    ["controller.quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly, Effective,
+      "The burst of the controller mutation quota, in windows of `controller.quota.window.size.seconds`."],
+    ["controller.quota.window.size.seconds", Int, "1", AtLeast(1), Low, ReadOnly, Effective,
+      "The length of a window of `controller.quota.window.num`, in seconds."],
     ["fetch.max.bytes", Int, "57671680", AtLeast(1024), Medium, ReadOnly, Effective,
       "Maximum size of the records in a Fetch response, in bytes, regardless of the client's \
        limit."],
@@ -37,7 +37,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["listener.security.protocol.map", String,
       "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL", Any, Low,
       ReadOnly, Effective,
-      "Which protocol each listener name stands for; only PLAINTEXT is available."],
+      "Which protocol each listener name stands for: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL."],
     ["listeners", String, "PLAINTEXT://127.0.0.1:9092", Any, High, ReadOnly, Effective,
       "The addresses to listen on, as a comma-separated list of NAME://HOST:PORT; port 0 picks a free \
        port."],
@@ -83,10 +83,10 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Maximum requests in progress on this node; further ones wait. Waiting Fetch, JoinGroup \
        and SyncGroup requests do not count, nor does any request after 5 seconds. Applies only \
        when set."],
-    ["quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly, Inert(QUOTAS),
-      "How many windows a client quota remembers."],
-    ["quota.window.size.seconds", Int, "1", AtLeast(1), Low, ReadOnly, Inert(QUOTAS),
-      "The length of such a window, in seconds."],
+    ["quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly, Effective,
+      "The burst of a client quota, in windows of `quota.window.size.seconds`."],
+    ["quota.window.size.seconds", Int, "1", AtLeast(1), Low, ReadOnly, Effective,
+      "The length of a window of `quota.window.num`, in seconds."],
     ["request.timeout.ms", Int, "30000", Any, High, ReadOnly, Inert(PEER_TIMEOUTS),
       "How long one broker waits for another's answer, in milliseconds."],
     ["socket.connection.setup.timeout.max.ms", Long, "30000", Any, Medium, ReadOnly,

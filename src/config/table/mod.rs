@@ -11,6 +11,7 @@ mod broker_log;
 mod broker_network;
 mod broker_security;
 mod broker_tiered;
+mod classes;
 pub(super) mod group;
 mod own;
 mod reasons;
@@ -87,6 +88,17 @@ impl Setting {
     pub fn default_value(&self) -> Option<Value> {
         let text = self.default?;
         Some(self.parse(text).expect("the table's defaults are valid"))
+    }
+
+    /// Why a value of the right type is not accepted.
+    pub(super) fn refusal(&self, value: &Value) -> Option<&'static str> {
+        match (self.support, value) {
+            (Support::Refused(reason), _) => {
+                (self.default_value().as_ref() != Some(value)).then_some(reason)
+            }
+            (_, Value::Text(class)) => classes::refusal(self.name, class),
+            _ => None,
+        }
     }
 
     /// What a person who sets it has to know.

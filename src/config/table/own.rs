@@ -6,6 +6,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.admin.listener", String, "127.0.0.1:9644", NonEmpty, High, ReadOnly, Effective,
       "The address of the admin HTTP server (`/metrics`, `/healthz`, `/readyz`), as host:port; \
        port 0 picks a free one."],
+    ["ringmain.admin.security.listener", String, null, Any, High, ReadOnly, Effective,
+      "The client listener whose TLS settings and users the admin HTTP server uses. If not set, that \
+       server has neither TLS nor log-in."],
     ["ringmain.commit.log.bytes", Long, "268435456", AtLeast(4194304), Medium, ReadOnly, Effective,
       "Size of each core's commit log (write-ahead log), in bytes. It is preallocated at first \
        startup and when the size changes. The default shrinks to fit the disk and the memory."],
@@ -43,6 +46,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.reassignment.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium, ClusterWide, Effective,
       "The most that a node sends, and the most that it receives, for replicas that a reassignment \
        adds, in bytes per second. 0 pauses the copying."],
+    ["ringmain.scram.initial.users", Password, null, Any, Medium, ReadOnly, Effective,
+      "SCRAM users that are stored once, at the cluster's first start. Entries are separated by `;` and \
+       written as for `kafka-storage --add-scram`: `SCRAM-SHA-256=[name=admin,password=...]`."],
     ["ringmain.scrub.bytes.per.second", Long, "8388608", AtLeast(0), Low, ReadOnly, Effective,
       "The rate at which a node of a cluster reads its replicated logs to find damage, for all cores \
        together; 0 disables scrubbing."],

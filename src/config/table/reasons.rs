@@ -1,6 +1,9 @@
 //! Why a setting has no effect, or is refused: the end of a sentence that began with its name.
 
-pub(super) const AUTHORIZER: &str = "access control lists are not supported yet; remove the key";
+pub(super) const ASSERTIONS: &str =
+    "OAuth assertions are not supported, only client credentials; remove the key";
+pub(super) const AUTHORIZER: &str =
+    "Java classes cannot be loaded; use org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 pub(super) const AUTOTUNING: &str = "the kernel sizes these buffers";
 pub(super) const CHECKPOINT: &str = "one checkpoint per core holds this state; `log.flush.offset.checkpoint.interval.ms` sets its \
      interval";
@@ -11,29 +14,36 @@ pub(super) const END_AWAITED: &str =
 pub(super) const FETCHERS: &str = "each core has one connection to each leader";
 pub(super) const FETCH_WAIT: &str = "a leader sends records to its followers as soon as it has any";
 pub(super) const JAVA: &str = "Java classes cannot be loaded; remove the key";
+pub(super) const JAVA_TLS: &str = "TLS does not use Java's providers";
+pub(super) const KERBEROS: &str = "Kerberos is not supported";
+pub(super) const LOGIN_REFRESH: &str = "a node fetches a new OAuth token when it needs one";
 pub(super) const LZ4_LEVEL: &str = "the broker always compresses LZ4 at the fastest level";
 pub(super) const METADATA: &str = "Ringmain keeps its metadata in `metadata/` of the data directory \
                                    and snapshots it by itself";
 pub(super) const METRICS: &str = "metrics are served by the admin HTTP server, see \
                                   `ringmain.admin.listener`";
+pub(super) const NAME_CHANGES: &str = "a reloaded certificate may always have other names";
+pub(super) const NO_TOKENS: &str = "delegation tokens are not supported";
 pub(super) const OFFSETS_CODEC: &str = "the offsets topic is not compressed";
 pub(super) const ONE_DIRECTORY: &str = "there is one data directory";
+pub(super) const OTHER_CLASS: &str =
+    "Java classes cannot be loaded, and this one is not built in; remove the key";
 pub(super) const PEER_TIMEOUTS: &str =
     "connections between nodes use fixed timeouts and `replica.socket.timeout.ms`";
 pub(super) const PREALLOCATE: &str = "segments are always allocated ahead in steps";
 pub(super) const PURGATORY: &str = "delayed requests are freed as soon as they complete";
 pub(super) const QUORUM: &str =
     "the quorum derives its timing from `controller.quorum.election.timeout.ms`";
-pub(super) const QUOTAS: &str = "quotas are not supported yet";
 pub(super) const REGISTRATION: &str = "a node waits for its quorum without a time limit";
-pub(super) const SASL: &str = "SASL is not supported yet; remove the key";
+pub(super) const SCOPES: &str = "ACLs do not use a token's scope";
 pub(super) const SHARE: &str = "share groups are not supported yet";
 pub(super) const STREAMS: &str = "streams groups are not supported yet";
 pub(super) const TELEMETRY: &str = "client telemetry is not supported yet";
 pub(super) const THREADS: &str = "one executor per core does all work, see `ringmain.cores`";
 pub(super) const THROTTLES: &str = "replication throttles use a token bucket, not sample windows";
 pub(super) const TIERED: &str = "there is no remote storage";
-pub(super) const TLS: &str = "TLS is not supported yet; remove the key";
-pub(super) const TLS_SASL: &str = "only PLAINTEXT is supported yet; remove the key";
+pub(super) const TLS_VERSION: &str = "`ssl.enabled.protocols` chooses the TLS versions";
 pub(super) const TOKENS: &str = "delegation tokens are not supported yet; remove the key";
 pub(super) const TWO_PHASE: &str = "two-phase commit (KIP-939) is not supported yet";
+pub(super) const ZOOKEEPER_AUTHORIZER: &str =
+    "that authorizer needs ZooKeeper; use org.apache.kafka.metadata.authorizer.StandardAuthorizer";

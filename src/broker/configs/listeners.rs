@@ -1,0 +1,37 @@
+//! DescribeConfigs for the settings of single listeners, whose names are not in the table.
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+
+use super::{BROKER, described_setting};
+use crate::broker::Broker;
+use crate::broker::errors::text;
+use crate::config::alter::BrokerScope;
+use crate::config::describe::describe_listeners;
+
+/// Empty unless the resource is this broker or the cluster's default.
+pub(super) fn describe(
+    broker: &Broker,
+    resource: &DescribeConfigsResource,
+    with_synonyms: bool,
+    with_documentation: bool,
+) -> Vec<DescribeConfigsResourceResult> {
+    if resource.resource_type != BROKER {
+        return Vec::new();
+    }
+    let Ok(scope) = BrokerScope::of_resource(&resource.resource_name, broker.node_id().0) else {
+        return Vec::new();
+    };
+    let wanted = resource.configuration_keys.as_deref().unwrap_or_default();
+    describe_listeners(&broker.config().settings, scope)
+        .into_iter()
+        .filter(|it| wanted.is_empty() || wanted.iter().any(|key| key.as_str() == it.key))
+        .map(|it| {
+            let mut result = described_setting(it.described, with_synonyms, with_documentation);
+            for synonym in result.synonyms.iter_mut().take(it.prefixed_synonyms) {
+                synonym.name = text(&it.key);
+            }
+            result.with_name(text(&it.key))
+        })
+        .collect()
+}

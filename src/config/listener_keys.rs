@@ -1,0 +1,104 @@
+//! Settings of one listener: `listener.name.LISTENER.KEY` and `listener.name.LISTENER.MECHANISM.KEY`.
+
+use super::security::LISTENER_PREFIX;
+use super::table::{self, Setting};
+
+const MECHANISMS: [&str; 5] = [
+    "plain",
+    "scram-sha-256",
+    "scram-sha-512",
+    "oauthbearer",
+    "gssapi",
+];
+
+pub(super) struct ListenerKey<'a> {
+    pub listener: &'a str,
+    mechanism: Option<&'static str>,
+    /// The row of the key without its prefix.
+    pub setting: &'static Setting,
+}
+
+impl<'a> ListenerKey<'a> {
+    /// `None` unless a listener can have the setting that `key` ends in.
+    pub fn parse(key: &'a str) -> Option<Self> {
+        let (scope, setting) = split(key).filter(|(_, it)| is_per_listener(it.name))?;
+        let with_mechanism = |mechanism: &'static str| {
+            let start = scope.len().checked_sub(mechanism.len())?;
+            let (listener, written) = scope.split_at_checked(start)?;
+            // The name of a variable cannot have hyphens.
+            let written = written.replace(['.', '_'], "-");
+            let is_match =
+                written.eq_ignore_ascii_case(mechanism) && is_per_mechanism(setting.name);
+            Some((listener.strip_suffix('.')?, Some(mechanism))).filter(|_| is_match)
+        };
+        let found = MECHANISMS.into_iter().find_map(with_mechanism);
+        let (listener, mechanism) = found.unwrap_or((scope, None));
+        let is_in_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+        (!listener.is_empty() && listener.chars().all(is_in_name)).then_some(Self {
+            listener,
+            mechanism,
+            setting,
+        })
+    }
+
+    /// The one spelling under which the key is stored and looked up.
+    pub fn canonical(&self) -> String {
+        self.with_listener(self.listener)
+    }
+
+    /// For a variable, where `SASL_SSL` written with one underscore has become `sasl.ssl`.
+    pub fn canonical_of_variable(&self) -> String {
+        self.with_listener(&self.listener.replace('.', "_"))
+    }
+
+    fn with_listener(&self, listener: &str) -> String {
+        let (listener, name) = (listener.to_ascii_lowercase(), self.setting.name);
+        match self.mechanism {
+            Some(mechanism) => format!("{LISTENER_PREFIX}{listener}.{mechanism}.{name}"),
+            None => format!("{LISTENER_PREFIX}{listener}.{name}"),
+        }
+    }
+}
+
+/// The row of a broker's key, with or without a listener's prefix.
+pub(super) fn setting_of(key: &str) -> Option<&'static Setting> {
+    table::broker_setting(key).or_else(|| Some(ListenerKey::parse(key)?.setting))
+}
+
+pub(super) fn canonical(key: &str) -> String {
+    ListenerKey::parse(key).map_or_else(|| key.to_owned(), |it| it.canonical())
+}
+
+/// What to do about a key that has a listener's prefix but no row.
+pub(super) fn advice(key: &str) -> Option<&'static str> {
+    key.starts_with(LISTENER_PREFIX).then(|| match split(key) {
+        Some((_, setting)) if setting.name.starts_with("max.connection") => {
+            "connection limits of single listeners are not supported yet; remove the key"
+        }
+        _ => {
+            "is no setting of a listener; `listener.name.NAME.` can precede `ssl.*`, `sasl.*`, \
+             `connections.max.reauth.ms` and `principal.builder.class`"
+        }
+    })
+}
+
+/// What stands between `listener.name.` and the longest setting that ends the key, and that setting.
+fn split(key: &str) -> Option<(&str, &'static Setting)> {
+    let rest = key.strip_prefix(LISTENER_PREFIX)?;
+    rest.match_indices('.')
+        .find_map(|(dot, _)| Some((&rest[..dot], table::broker_setting(&rest[dot + 1..])?)))
+}
+
+fn is_per_listener(name: &str) -> bool {
+    name.starts_with("ssl.")
+        || name.starts_with("sasl.")
+        || matches!(
+            name,
+            "connections.max.reauth.ms" | "principal.builder.class" | "num.network.threads"
+        )
+}
+
+fn is_per_mechanism(name: &str) -> bool {
+    name == "connections.max.reauth.ms"
+        || (name.starts_with("sasl.") && name != "sasl.enabled.mechanisms")
+}

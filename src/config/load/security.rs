@@ -1,0 +1,64 @@
+//! Placeholders of config providers, and warnings about security settings that do less than they seem to.
+
+use std::ffi::OsString;
+
+use super::{Loading, check};
+use crate::config::error::Problem;
+use crate::config::layers::BrokerSettings;
+use crate::config::listener_keys::setting_of;
+use crate::config::providers::{self, PROVIDERS, Providers};
+use crate::config::secrets::HIDDEN;
+use crate::config::{BrokerConfig, listeners, security_rules};
+
+impl Loading {
+    /// Replaces the placeholders, and checks the values that had any.
+    pub(super) fn resolve_placeholders(&mut self, environment: &[(OsString, OsString)]) {
+        let names = self.entries.get(PROVIDERS).map_or("", String::as_str);
+        let providers = Providers::new(names, &self.provider_parameters, environment);
+        if let Err(sentence) = &providers {
+            let place = self.places.get(PROVIDERS).cloned();
+            self.problem(place, Problem::unusable(PROVIDERS, sentence));
+        }
+        let pending = self
+            .entries
+            .extract_if(.., |_, it| providers::has_placeholder(it));
+        for (key, text) in pending.collect::<Vec<_>>() {
+            let (Ok(providers), Some(setting)) = (&providers, setting_of(&key)) else {
+                continue;
+            };
+            let outcome = providers
+                .resolve(setting, &text)
+                .map_err(|sentence| Problem::unusable(setting.name, sentence))
+                .and_then(|resolved| match check(&key, setting, &resolved) {
+                    Ok(()) => Ok(resolved),
+                    Err(problem) if resolved == text => Err(problem),
+                    Err(problem) => Err(without_value(problem)),
+                });
+            match outcome {
+                Ok(resolved) => drop(self.entries.insert(key, resolved)),
+                Err(problem) => self.problem(self.places.get(&key).cloned(), problem),
+            }
+        }
+    }
+
+    pub(super) fn warn_of_security_settings(&mut self, config: &BrokerConfig) {
+        let settings: &BrokerSettings = &config.settings;
+        for key in settings.static_entries.keys() {
+            self.warn_of(key, security_rules::warning(settings, key));
+        }
+        if config.cluster().is_clustered() {
+            let warning = listeners::unmapped_controller_warning(settings);
+            self.warn_of(listeners::PROTOCOL_MAP, warning);
+        }
+    }
+}
+
+/// What a provider returns may be a secret, whichever setting it is for.
+fn without_value(mut problem: Problem) -> Problem {
+    match &mut problem {
+        Problem::InvalidValue(invalid) => HIDDEN.clone_into(&mut invalid.value),
+        Problem::Refused { value, .. } => HIDDEN.clone_into(value),
+        _ => {}
+    }
+    problem
+}

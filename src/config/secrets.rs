@@ -1,0 +1,68 @@
+//! Keeps secrets out of messages and `Debug` output, also where a mistake has put one in the wrong place.
+
+use std::fmt;
+
+use super::layers::Entries;
+use super::table;
+use super::value::Kind;
+
+pub(super) const HIDDEN: &str = "[hidden]";
+
+/// Whether the key's value is a secret. The key may have a prefix, or be misspelled.
+pub(super) fn is_secret(key: &str) -> bool {
+    match super::listener_keys::setting_of(key) {
+        Some(setting) => setting.kind == Kind::Password,
+        None => {
+            let nearest = table::nearest_broker_setting(key);
+            ["password", "secret", "jaas"]
+                .iter()
+                .any(|word| key.contains(word))
+                || secret_names().any(|name| key.ends_with(name) || nearest == Some(name))
+        }
+    }
+}
+
+/// Whether text that should be public assigns a secret, as after a stray backslash or an unclosed quote.
+pub(crate) fn assigns_secret(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let is_followed_by = |word: &str, separators: &[char]| {
+        let mut rests = text.split(word).skip(1);
+        rests.any(|rest| rest.starts_with(separators) || rest.trim_start().starts_with('='))
+    };
+    secret_names().any(|name| is_followed_by(name, &[':', ' ', '\t', '"']))
+        || is_followed_by("password", &[])
+        || is_followed_by("secret", &[])
+        || text.contains("loginmodule ")
+        || text.contains("private key-----")
+}
+
+/// An unknown key without the part that may be a value whose separator is missing.
+pub(super) fn shown_key(key: &str) -> String {
+    let is_in_key = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-');
+    let ends = secret_names().filter_map(|name| Some(key.find(name)? + name.len()));
+    match ends.chain(key.find(|c| !is_in_key(c))).min() {
+        Some(end) if end < key.len() => format!("{}...", &key[..end]),
+        _ => key.to_owned(),
+    }
+}
+
+pub(super) fn shown_value<'a>(key: &str, value: &'a str) -> &'a str {
+    if is_secret(key) { HIDDEN } else { value }
+}
+
+/// Prints entries without their secrets.
+pub(crate) struct Redacted<'a>(pub &'a Entries);
+
+impl fmt::Debug for Redacted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entries = self.0.iter();
+        f.debug_map()
+            .entries(entries.map(|(key, value)| (key, shown_value(key, value))))
+            .finish()
+    }
+}
+
+fn secret_names() -> impl Iterator<Item = &'static str> {
+    let secrets = table::broker_settings().filter(|it| it.kind == Kind::Password);
+    secrets.map(|it| it.name)
+}
