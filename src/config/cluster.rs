@@ -24,6 +24,7 @@ pub(super) const VOTERS: &str = "controller.quorum.voters";
 pub(crate) const CORDONED: &str = "ringmain.cordoned";
 const SELECTOR: &str = "replica.selector.class";
 const RACK_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+const PROTOCOL: &str = "security.inter.broker.protocol";
 const ROLES: &str = "process.roles";
 const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
 const SESSION: &str = "broker.session.timeout.ms";
@@ -145,9 +146,11 @@ impl ClusterConfig {
             },
         };
         match config.clone().with_listeners(settings, node) {
+            // These arise only with security, which must not fall back to running alone.
             Err(
                 problem @ Problem::Unusable {
-                    key: PROTOCOL_MAP, ..
+                    key: PROTOCOL_MAP | PROTOCOL,
+                    ..
                 },
             ) => Err(problem),
             // Such a file has always run as a single node, whatever else it says of clusters.
@@ -294,7 +297,6 @@ fn check_timers(settings: &BrokerSettings) -> Result<(), Problem> {
 
 pub(super) fn inter_broker_listener(settings: &BrokerSettings) -> Result<usize, Problem> {
     const NAME: &str = "inter.broker.listener.name";
-    const PROTOCOL: &str = "security.inter.broker.protocol";
     let reader = Reader(|name: &str| settings.value(name));
     let wanted = reader
         .text(PROTOCOL)
