@@ -1,0 +1,212 @@
+//! The private key and the certificate chain that one side presents.
+
+use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
+
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use x509_parser::certificate::X509Certificate;
+
+use super::certificate::{is_self_issued, parse};
+use super::store::{self, Content, Origin};
+use super::{der, pem, pkcs12};
+use crate::config::security::SecuritySettings;
+use crate::security::SecurityError;
+
+const CHAIN: &str = "ssl.keystore.certificate.chain";
+const INLINE_KEY: &str = "ssl.keystore.key";
+const KEY_PASSWORD: &str = "ssl.key.password";
+const STORE_PASSWORD: &str = "ssl.keystore.password";
+const EXPIRY_WARNING_SECONDS: i64 = 14 * 86_400;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Server,
+    Client,
+}
+
+pub(super) struct Identity {
+    pub certified: Arc<CertifiedKey>,
+    pub key: PrivateKeyDer<'static>,
+    pub origin: Origin,
+}
+
+impl Identity {
+    /// `None` if no key store is set.
+    pub fn load(settings: &SecuritySettings, role: Role) -> Result<Option<Self>, SecurityError> {
+        if settings.get(CHAIN).is_some() != settings.get(INLINE_KEY).is_some() {
+            let sentence = format!("and `{}` must be set together", settings.name_of(CHAIN));
+            return Err(Origin::of_setting(settings, INLINE_KEY).error(sentence));
+        }
+        let Some((origin, content)) = store::read(settings, "ssl.keystore", INLINE_KEY)? else {
+            return Ok(None);
+        };
+        let (key, certified) = read(settings, &content, &origin).map_err(|it| origin.error(it))?;
+        let now = UnixTime::now().as_secs() as i64;
+        let leaf = certified.cert.first().and_then(|it| parse(it).ok());
+        for warning in leaf.iter().flat_map(|it| warnings(it, role, now)) {
+            origin.warn(warning);
+        }
+        let metadata = settings.get("ssl.keystore.location").map(std::fs::metadata);
+        if matches!(metadata, Some(Ok(it)) if it.permissions().mode() & 0o004 != 0) {
+            origin.warn(
+                "holds a private key, and all users can read it; restrict it with `chmod o-r`",
+            );
+        }
+        Ok(Some(Self {
+            certified: Arc::new(certified),
+            key,
+            origin,
+        }))
+    }
+
+    pub fn resolver(&self) -> Arc<SingleCertAndKey> {
+        Arc::new(Arc::clone(&self.certified).into())
+    }
+}
+
+fn read(
+    settings: &SecuritySettings,
+    content: &Content,
+    origin: &Origin,
+) -> Result<(PrivateKeyDer<'static>, CertifiedKey), String> {
+    let (key, certificates) = match content {
+        Content::Pem(text) => (
+            pem::private_key(
+                text,
+                settings.get(KEY_PASSWORD),
+                &settings.name_of(KEY_PASSWORD),
+            )?,
+            match settings.get(CHAIN) {
+                Some(chain) => pem::certificates(chain).map_err(|it| {
+                    format!("comes with `{}`, which {it}", settings.name_of(CHAIN))
+                })?,
+                None => pem::certificates(text)?,
+            },
+        ),
+        Content::Pkcs12(bytes) => {
+            let name = [STORE_PASSWORD, KEY_PASSWORD]
+                .into_iter()
+                .find(|it| settings.get(it).is_some());
+            let name = name.unwrap_or(STORE_PASSWORD);
+            let mut archive = pkcs12::open(bytes, settings.get(name), &settings.name_of(name))?;
+            if archive.keys.len() > 1 {
+                origin.warn("has several private keys; only the first is used");
+            }
+            // The certificates of key entries go before others for the same key.
+            archive.certs.sort_by_key(|it| it.local_key_id.is_none());
+            let key = archive.keys.first().map(|it| it.key.as_der().to_vec());
+            (
+                key.map(|it| PrivateKeyDer::Pkcs8(it.into())),
+                archive.certs.iter().map(pkcs12::certificate).collect(),
+            )
+        }
+    };
+    let key =
+        key.ok_or("has no private key; a key store needs the key and its certificate chain")?;
+    certify(&key, &certificates, matches!(content, Content::Pem(_)))
+}
+
+/// Finds the key's certificate, and from it the chain of issuers. A PEM file is one chain, whereas PKCS12 may also
+/// hold unrelated certificates.
+fn certify(
+    key: &PrivateKeyDer<'static>,
+    certificates: &[CertificateDer<'static>],
+    is_one_chain: bool,
+) -> Result<(PrivateKeyDer<'static>, CertifiedKey), String> {
+    let parsed: Result<Vec<_>, _> = certificates.iter().map(|it| parse(it)).collect();
+    let parsed = parsed.map_err(|_| "has a malformed certificate")?;
+    if parsed.is_empty() {
+        return Err(
+            "has no certificate; a key store needs the key and its certificate chain".to_owned(),
+        );
+    }
+    let is_supported = any_supported_type(key).is_ok();
+    let matching = parsed.iter().enumerate().find_map(|(index, certificate)| {
+        let key = match is_supported {
+            true => key.clone_key(),
+            false => with_public_point(key, certificate)?,
+        };
+        let signer = any_supported_type(&key).ok()?;
+        let is_match = signer.public_key()?.as_ref() == certificate.public_key().raw;
+        is_match.then_some((index, key, signer))
+    });
+    let (leaf, key, signer) = matching.ok_or(match is_supported {
+        true => "has a private key that does not match its certificate; use the certificate that was issued for this key",
+        false => {
+            "has a private key that is not supported or does not match its certificate; \
+             use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519"
+        }
+    })?;
+    let mut chain = vec![leaf];
+    let mut next = 0;
+    // A cross-signed authority has several certificates; the peer picks the one that it can verify.
+    while let Some(issuer) = chain.get(next).map(|it| parsed[*it].issuer().as_raw()) {
+        for (index, certificate) in parsed.iter().enumerate() {
+            let is_new = chain
+                .iter()
+                .all(|it| certificates[*it] != certificates[index]);
+            if is_new && (is_one_chain || certificate.subject().as_raw() == issuer) {
+                chain.push(index);
+            }
+        }
+        next += 1;
+    }
+    let chain = chain.into_iter().map(|it| certificates[it].clone());
+    Ok((key, CertifiedKey::new(chain.collect(), signer)))
+}
+
+/// Java writes EC keys without their public point, which ring requires. Ring checks that it belongs to the key.
+fn with_public_point(
+    key: &PrivateKeyDer<'_>,
+    certificate: &X509Certificate<'_>,
+) -> Option<PrivateKeyDer<'static>> {
+    let sec1 = match key {
+        PrivateKeyDer::Pkcs8(_) => der::fields::<3>(key.secret_der())?[2].content,
+        _ => key.secret_der(),
+    };
+    let [version, scalar] = der::fields(sec1)?;
+    let point: &[u8] = &certificate.public_key().subject_public_key.data;
+    let point = der::encode(
+        der::EXPLICIT_1,
+        &[&der::encode(der::BIT_STRING, &[&[0], point])],
+    );
+    let sec1 = der::encode(der::SEQUENCE, &[version.encoded, scalar.encoded, &point]);
+    Some(PrivateKeyDer::Sec1(sec1.into()))
+}
+
+/// Why peers may refuse the certificate. Each completes a sentence about the key store.
+pub(super) fn warnings(leaf: &X509Certificate<'_>, role: Role, now: i64) -> Vec<String> {
+    let (from, until) = (leaf.validity().not_before, leaf.validity().not_after);
+    let usage = leaf.extended_key_usage().ok().flatten().map(|it| it.value);
+    let mut reasons = Vec::new();
+    if until.timestamp() < now {
+        reasons.push(format!("expired on {until}; renew it"));
+    } else if until.timestamp() < now + EXPIRY_WARNING_SECONDS {
+        reasons.push(format!("expires on {until}; renew it"));
+    } else if now < from.timestamp() {
+        reasons.push(format!("is not valid before {from}; check the clock"));
+    }
+    let mut note = |applies: bool, reason: &str| reasons.extend(applies.then(|| reason.to_owned()));
+    note(
+        role == Role::Server && usage.is_some_and(|it| !it.server_auth),
+        "lacks the extended key usage serverAuth, so clients will refuse it",
+    );
+    note(
+        role == Role::Client && usage.is_some_and(|it| !it.client_auth),
+        "lacks the extended key usage clientAuth, so a listener that asks for a certificate will refuse it",
+    );
+    note(
+        role == Role::Server && !matches!(leaf.subject_alternative_name(), Ok(Some(_))),
+        "has no subject alternative name, which some clients require",
+    );
+    note(
+        leaf.is_ca() && !is_self_issued(leaf),
+        "has CA:true, so Ringmain accepts it only if this very certificate is in the trust store",
+    );
+    reasons
+        .iter()
+        .map(|it| format!("has a certificate that {it}"))
+        .collect()
+}
