@@ -206,6 +206,20 @@ pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 /// their group. Beyond it a change that adds to them gets POLICY_VIOLATION.
 pub(crate) const GROUP_CONFIGS_BYTES_MAX: usize = 64 << 20;
 
+/// Memory for all ACLs, in bytes: about 100,000 with names of usual length. Beyond it a new one gets
+/// POLICY_VIOLATION, as for the next two.
+pub(crate) const ACLS_BYTES_MAX: usize = 64 << 20;
+
+/// Memory for all SCRAM credentials, in bytes: about 50,000.
+pub(crate) const CREDENTIALS_BYTES_MAX: usize = 32 << 20;
+
+/// Memory for all quotas, in bytes: about 50,000 entities.
+pub(crate) const QUOTAS_BYTES_MAX: usize = 32 << 20;
+
+/// The ACLs, credentials or quota entities that one request may change, as in Kafka. Beyond it:
+/// POLICY_VIOLATION.
+pub(crate) const SECURITY_CHANGES_PER_REQUEST_MAX: usize = 10_000;
+
 /// A compiled pattern of a client, and again its cache of DFA states, in bytes. Compiling does not
 /// yield, and takes time in proportion. Beyond it: INVALID_REGULAR_EXPRESSION, as for the next four.
 pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 20;

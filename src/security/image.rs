@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use super::acl::AclSet;
-use super::quota::QuotaSet;
+use serde::{Deserialize, Serialize};
+
+use super::acl::{Acl, AclSet};
+use super::quota::{QuotaEdits, QuotaEntity, QuotaSet};
 use super::sasl::credential::{ScramCredential, ScramMechanism};
+use super::shared_map::SharedMap;
 
 /// Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -14,16 +17,163 @@ pub(crate) struct SecurityImage {
     pub quotas: Arc<QuotaSet>,
 }
 
+/// As the metadata log stores it. Each fits any image, and applying it again changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum SecurityChange {
+    AclCreated(Acl),
+    AclRemoved(Acl),
+    CredentialReplaced {
+        user: String,
+        mechanism: ScramMechanism,
+        credential: ScramCredential,
+    },
+    CredentialRemoved {
+        user: String,
+        mechanism: ScramMechanism,
+    },
+    InitialUsersStored,
+    QuotasEdited {
+        entity: QuotaEntity,
+        edits: QuotaEdits,
+    },
+}
+
+impl SecurityChange {
+    /// Whether it can only free space.
+    pub fn is_removal(&self) -> bool {
+        match self {
+            Self::AclRemoved(_) | Self::CredentialRemoved { .. } => true,
+            Self::QuotasEdited { edits, .. } => edits.values().all(Option::is_none),
+            Self::AclCreated(_) | Self::CredentialReplaced { .. } | Self::InitialUsersStored => {
+                false
+            }
+        }
+    }
+}
+
+impl SecurityImage {
+    /// Returns whether anything has changed.
+    pub fn apply(&mut self, change: &SecurityChange) -> bool {
+        match change {
+            SecurityChange::AclCreated(acl) => Arc::make_mut(&mut self.acls).insert(acl),
+            SecurityChange::AclRemoved(acl) => Arc::make_mut(&mut self.acls).remove(acl),
+            SecurityChange::CredentialReplaced {
+                user,
+                mechanism,
+                credential,
+            } => Arc::make_mut(&mut self.credentials).replace(user, *mechanism, Some(credential)),
+            SecurityChange::CredentialRemoved { user, mechanism } => {
+                Arc::make_mut(&mut self.credentials).replace(user, *mechanism, None)
+            }
+            SecurityChange::InitialUsersStored => !std::mem::replace(
+                &mut Arc::make_mut(&mut self.credentials).has_initial_users,
+                true,
+            ),
+            SecurityChange::QuotasEdited { entity, edits } => {
+                Arc::make_mut(&mut self.quotas).edit(entity, edits)
+            }
+        }
+    }
+
+    /// The changes that lead from the empty image to this one.
+    pub fn to_changes(&self) -> impl Iterator<Item = SecurityChange> {
+        let acls = self.acls.iter().cloned().map(SecurityChange::AclCreated);
+        let credentials = self.credentials.users().flat_map(|user| {
+            let credentials = self.credentials.of_user(user);
+            credentials.map(
+                |(mechanism, credential)| SecurityChange::CredentialReplaced {
+                    user: user.to_owned(),
+                    mechanism,
+                    credential: credential.clone(),
+                },
+            )
+        });
+        let initial_users = self
+            .credentials
+            .has_initial_users
+            .then_some(SecurityChange::InitialUsersStored);
+        let quotas = self
+            .quotas
+            .iter()
+            .map(|(entity, values)| SecurityChange::QuotasEdited {
+                entity: entity.clone(),
+                edits: values.iter().map(|(key, it)| (*key, Some(*it))).collect(),
+            });
+        acls.chain(credentials).chain(initial_users).chain(quotas)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct CredentialSet {}
+pub(crate) struct CredentialSet {
+    users: SharedMap<Arc<str>, Arc<[(ScramMechanism, ScramCredential)]>>,
+    has_initial_users: bool,
+    memory_bytes: usize,
+}
 
 impl CredentialSet {
     pub fn find(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
-        unimplemented!()
+        let found = self.of_user(user).find(|(it, _)| *it == mechanism);
+        found.map(|(_, credential)| credential)
     }
 
     /// Whether `ringmain.scram.initial.users` has been stored, which happens once in a cluster's life.
     pub fn has_initial_users(&self) -> bool {
-        unimplemented!()
+        self.has_initial_users
+    }
+
+    /// In order; each has a credential.
+    pub fn users(&self) -> impl Iterator<Item = &str> {
+        self.users.iter().map(|(user, _)| &**user)
+    }
+
+    pub fn of_user<'a>(
+        &'a self,
+        user: &str,
+    ) -> impl Iterator<Item = (ScramMechanism, &'a ScramCredential)> + use<'a> {
+        let credentials = self.users.get(user).into_iter().flat_map(|it| it.iter());
+        credentials.map(|(mechanism, credential)| (*mechanism, credential))
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// An estimate for one credential, its keys included.
+    pub fn memory_bytes_of(user: &str, credential: &ScramCredential) -> usize {
+        const OVERHEAD_BYTES: usize = 512;
+        OVERHEAD_BYTES + user.len() + credential.salt.len()
+    }
+
+    fn replace(
+        &mut self,
+        user: &str,
+        mechanism: ScramMechanism,
+        credential: Option<&ScramCredential>,
+    ) -> bool {
+        let former = self.find(user, mechanism);
+        if former == credential {
+            return false;
+        }
+        let bytes =
+            |it: Option<&ScramCredential>| it.map_or(0, |it| Self::memory_bytes_of(user, it));
+        self.memory_bytes = self.memory_bytes - bytes(former) + bytes(credential);
+        let credentials: Arc<[_]> = ScramMechanism::ALL
+            .into_iter()
+            .filter_map(|it| {
+                let kept = if it == mechanism {
+                    credential
+                } else {
+                    self.find(user, it)
+                };
+                Some((it, kept?.clone()))
+            })
+            .collect();
+        if credentials.is_empty() {
+            self.users.remove(user);
+        } else {
+            self.users.insert(user.into(), credentials);
+        }
+        true
     }
 }

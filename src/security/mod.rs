@@ -10,6 +10,7 @@ pub(crate) mod audit;
 pub(crate) mod image;
 pub(crate) mod quota;
 pub(crate) mod sasl;
+mod shared_map;
 pub(crate) mod tls;
 
 /// The principal of a connection that has not authenticated.

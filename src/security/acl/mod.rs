@@ -1,14 +1,28 @@
 //! Access control lists, with the semantics of Kafka's `StandardAuthorizer`.
 
+mod authorizer;
+mod filter;
+mod host;
+mod set;
+
+use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::SecurityError;
-use crate::config::BrokerSettings;
+use crate::base::text::printable;
+
+pub(crate) use authorizer::Authorizer;
+pub(crate) use filter::{AclFilter, PatternFilter};
+pub(crate) use host::check_host;
+pub(crate) use set::AclSet;
 
 /// The name of the one cluster resource.
 pub(crate) const CLUSTER: &str = "kafka-cluster";
+
+/// As a literal name it stands for all resources of a type, and as a host for all addresses.
+pub(crate) const WILDCARD: &str = "*";
+pub(crate) const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// The numbers are Kafka's codes, here and in the enums below.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -55,6 +69,32 @@ pub(crate) enum Permission {
     Allow = 3,
 }
 
+macro_rules! codes_and_names {
+    ($type:ident: $($variant:ident),+) => {
+        impl $type {
+            pub const ALL: [Self; [$(Self::$variant),+].len()] = [$(Self::$variant),+];
+
+            /// `None` also for the codes that only filters have, such as ANY.
+            pub fn from_code(code: i8) -> Option<Self> {
+                Self::ALL.into_iter().find(|it| *it as i8 == code)
+            }
+
+            /// As Kafka's tools and audit log spell it.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => stringify!($variant)),+
+                }
+            }
+        }
+    };
+}
+
+codes_and_names!(ResourceType: Topic, Group, Cluster, TransactionalId, DelegationToken, User);
+codes_and_names!(Operation: All, Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs,
+    AlterConfigs, IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit);
+codes_and_names!(PatternType: Literal, Prefixed);
+codes_and_names!(Permission: Deny, Allow);
+
 /// Who asks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Caller<'a> {
@@ -63,40 +103,44 @@ pub(crate) struct Caller<'a> {
     pub address: IpAddr,
 }
 
-/// All ACLs of the cluster, indexed for lookups.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct AclSet {}
+/// One binding. [`AclSet`] relies on the order of the first two fields.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Acl {
+    pub resource: ResourceType,
+    pub principal: String,
+    pub pattern: PatternType,
+    pub name: String,
+    /// `*`, an address or a CIDR range, as it was written. Anything else matches no caller.
+    pub host: String,
+    pub operation: Operation,
+    pub permission: Permission,
+}
 
-/// A node's rules beside the ACLs: `super.users` and `allow.everyone.if.no.acl.found`.
-#[derive(Debug)]
-pub(crate) struct Authorizer {}
-
-impl Authorizer {
-    /// `None` where `authorizer.class.name` is not set.
-    pub fn from_settings(settings: &BrokerSettings) -> Result<Option<Self>, SecurityError> {
-        unimplemented!()
-    }
-
-    /// Does not allocate: it is on the path of every Produce and Fetch.
-    pub fn allows(
-        &self,
-        acls: &AclSet,
-        caller: Caller<'_>,
-        operation: Operation,
-        resource: ResourceType,
-        name: &str,
-    ) -> bool {
-        unimplemented!()
-    }
-
-    /// Whether the operation is allowed on at least one resource of the type (Kafka's `authorizeByResourceType`).
-    pub fn allows_any(
-        &self,
-        acls: &AclSet,
-        caller: Caller<'_>,
-        operation: Operation,
-        resource: ResourceType,
-    ) -> bool {
-        unimplemented!()
+impl Acl {
+    /// An estimate that includes its place in the index.
+    pub fn memory_bytes(&self) -> usize {
+        const OVERHEAD_BYTES: usize = 512;
+        OVERHEAD_BYTES + 2 * (self.principal.len() + self.name.len()) + self.host.len()
     }
 }
+
+/// Escaped for logs.
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} {} on {}:{}:{} for {} from {}",
+            self.permission.name(),
+            self.operation.name(),
+            self.resource.name(),
+            self.pattern.name(),
+            printable(&self.name),
+            printable(&self.principal),
+            printable(&self.host),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,131 @@
+//! Decides whether a caller may do something.
+
+use std::collections::BTreeSet;
+
+use super::set::PatternAcls;
+use super::{Acl, AclSet, Caller, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use crate::base::text::printable;
+use crate::config::BrokerSettings;
+use crate::security::SecurityError;
+
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// A node's rules beside the ACLs: `super.users` and `allow.everyone.if.no.acl.found`.
+#[derive(Debug)]
+pub(crate) struct Authorizer {
+    super_users: BTreeSet<String>,
+    allows_without_acls: bool,
+}
+
+impl Authorizer {
+    /// `None` where `authorizer.class.name` is not set.
+    pub fn from_settings(settings: &BrokerSettings) -> Result<Option<Self>, SecurityError> {
+        match settings
+            .text("authorizer.class.name")
+            .unwrap_or_default()
+            .trim()
+        {
+            "" => Ok(None),
+            STANDARD_AUTHORIZER => Self::new(
+                &settings.text("super.users").unwrap_or_default(),
+                settings.boolean("allow.everyone.if.no.acl.found"),
+            )
+            .map(Some),
+            other => Err(SecurityError(format!(
+                "authorizer.class.name: `{}` is not a known authorizer; use {STANDARD_AUTHORIZER}",
+                printable(other)
+            ))),
+        }
+    }
+
+    /// Semicolons separate the super users, because the subject of a certificate has commas.
+    pub(super) fn new(super_users: &str, allows_without_acls: bool) -> Result<Self, SecurityError> {
+        let principals = super_users
+            .split(';')
+            .map(str::trim)
+            .filter(|it| !it.is_empty());
+        let super_users: BTreeSet<String> = principals.map(str::to_owned).collect();
+        if let Some(name) = super_users.iter().find(|it| !it.contains(':')) {
+            let name = printable(name);
+            return Err(SecurityError(format!(
+                "super.users: `{name}` is not a principal; write User:{name}, with `;` between principals"
+            )));
+        }
+        Ok(Self {
+            super_users,
+            allows_without_acls,
+        })
+    }
+
+    /// Does not allocate: it is on the path of every Produce and Fetch.
+    pub fn allows(
+        &self,
+        acls: &AclSet,
+        caller: Caller<'_>,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> bool {
+        if self.super_users.contains(caller.principal) {
+            return true;
+        }
+        let (mut has_acls, mut is_granted) = (false, false);
+        for pattern in acls.applying_to(resource, name) {
+            has_acls = true;
+            let is_denied = pattern.any_of_caller(caller, |acl| {
+                is_granted |= grants(acl, operation);
+                states(acl, Permission::Deny, operation)
+            });
+            if is_denied {
+                return false;
+            }
+        }
+        is_granted || (!has_acls && self.allows_without_acls)
+    }
+
+    /// Whether the operation is allowed on at least one resource of the type (Kafka's `authorizeByResourceType`).
+    pub fn allows_any(
+        &self,
+        acls: &AclSet,
+        caller: Caller<'_>,
+        operation: Operation,
+        resource: ResourceType,
+    ) -> bool {
+        // Kafka probes this name, which covers super users and resources without ACLs.
+        if self.allows(acls, caller, operation, resource, "hardcode") {
+            return true;
+        }
+        let denies = |pattern: &PatternAcls| {
+            pattern.any_of_caller(caller, |acl| states(acl, Permission::Deny, operation))
+        };
+        let denies_literal = |name| {
+            acls.pattern(resource, PatternType::Literal, name)
+                .is_some_and(denies)
+        };
+        let denies_prefix = |name| acls.prefixes_of(resource, name).any(denies);
+        if denies_literal(WILDCARD) {
+            return false;
+        }
+        acls.of_caller(caller, resource)
+            .filter(|acl| states(acl, Permission::Allow, operation))
+            .any(|acl| match (acl.pattern, acl.name.as_str()) {
+                (PatternType::Literal, WILDCARD) => true,
+                (PatternType::Literal, name) => !denies_literal(name) && !denies_prefix(name),
+                (PatternType::Prefixed, name) => !denies_prefix(name),
+            })
+    }
+}
+
+fn states(acl: &Acl, permission: Permission, operation: Operation) -> bool {
+    acl.permission == permission && (acl.operation == operation || acl.operation == Operation::All)
+}
+
+/// Only an ACL that allows implies other operations: denying Read does not deny Describe.
+fn grants(acl: &Acl, operation: Operation) -> bool {
+    use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let is_implied = matches!(
+        (acl.operation, operation),
+        (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+    );
+    states(acl, Permission::Allow, operation) || (is_implied && acl.permission == Permission::Allow)
+}

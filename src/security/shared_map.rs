@@ -1,0 +1,196 @@
+//! A sorted map whose clones share memory. Every change of the metadata makes a new image while shards still read the
+//! old one, so a plain map would be copied whole for each new ACL.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::sync::Arc;
+
+/// A change of a shared map copies one chunk and the list of chunks.
+const CHUNK_ENTRIES_MAX: usize = 128;
+
+type Chunk<K, V> = Arc<Vec<(K, V)>>;
+
+/// Keys and values should be cheap to clone.
+#[derive(Clone)]
+pub(super) struct SharedMap<K, V> {
+    /// In order; none is empty.
+    chunks: Arc<Vec<Chunk<K, V>>>,
+}
+
+impl<K, V> Default for SharedMap<K, V> {
+    fn default() -> Self {
+        Self {
+            chunks: Arc::default(),
+        }
+    }
+}
+
+impl<K, V> SharedMap<K, V> {
+    pub fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
+        self.chunks.iter().flat_map(|chunk| chunk.iter())
+    }
+
+    /// Skips the keys for which `is_before` holds, which must be the first ones.
+    pub fn iter_from<F: Fn(&K) -> bool>(&self, is_before: F) -> impl Iterator<Item = &(K, V)> {
+        let (chunk, at) = self.boundary(is_before);
+        let first = self.chunks.get(chunk).map_or(&[][..], |it| &it[at..]);
+        let rest = self.chunks.get(chunk + 1..).unwrap_or_default();
+        first
+            .iter()
+            .chain(rest.iter().flat_map(|chunk| chunk.iter()))
+    }
+
+    /// The last entry that [`Self::iter_from`] skips.
+    pub fn last_before(&self, is_before: impl Fn(&K) -> bool) -> Option<&(K, V)> {
+        let (chunk, at) = self.boundary(is_before);
+        self.chunks.get(chunk)?.get(at.checked_sub(1)?)
+    }
+
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, at) = self.position(key).ok()?;
+        Some(&self.chunks[chunk][at].1)
+    }
+
+    /// The place behind the last key for which `is_before` holds, in that key's chunk.
+    fn boundary(&self, is_before: impl Fn(&K) -> bool) -> (usize, usize) {
+        let Some((_, later)) = self.chunks.split_first() else {
+            return (0, 0);
+        };
+        let chunk = later.partition_point(|it| is_before(&it[0].0));
+        (
+            chunk,
+            self.chunks[chunk].partition_point(|(key, _)| is_before(key)),
+        )
+    }
+
+    /// Where the key is, or else where it belongs.
+    fn position<Q: Ord + ?Sized>(&self, key: &Q) -> Result<(usize, usize), (usize, usize)>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, at) = self.boundary(|it| it.borrow() <= key);
+        match at.checked_sub(1) {
+            Some(last) if self.chunks[chunk][last].0.borrow() == key => Ok((chunk, last)),
+            _ => Err((chunk, at)),
+        }
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+    pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, at) = self.position(key).ok()?;
+        Some(&mut self.chunk_mut(chunk)[at].1)
+    }
+
+    /// Returns the value that was replaced.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        match self.position(&key) {
+            Ok((chunk, at)) => Some(std::mem::replace(&mut self.chunk_mut(chunk)[at].1, value)),
+            Err(_) if self.is_empty() => {
+                self.chunks = Arc::new(vec![Arc::new(vec![(key, value)])]);
+                None
+            }
+            Err((chunk, at)) => {
+                let entries = self.chunk_mut(chunk);
+                entries.insert(at, (key, value));
+                if entries.len() > CHUNK_ENTRIES_MAX {
+                    let upper = entries.split_off(CHUNK_ENTRIES_MAX / 2);
+                    entries.shrink_to_fit();
+                    Arc::make_mut(&mut self.chunks).insert(chunk + 1, Arc::new(upper));
+                }
+                None
+            }
+        }
+    }
+
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, at) = self.position(key).ok()?;
+        let entries = self.chunk_mut(chunk);
+        let (_, value) = entries.remove(at);
+        entries.shrink_to(2 * entries.len());
+        if entries.is_empty() {
+            Arc::make_mut(&mut self.chunks).remove(chunk);
+        }
+        Some(value)
+    }
+
+    fn chunk_mut(&mut self, chunk: usize) -> &mut Vec<(K, V)> {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[chunk])
+    }
+}
+
+/// Chunk boundaries depend on the order of changes, so they do not count.
+impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.chunks, &other.chunks) || self.iter().eq(other.iter())
+    }
+}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn it_agrees_with_a_plain_map(steps in prop::collection::vec((0..1000_u16, 0..4_u8), 0..2000)) {
+            let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
+            let pair = |it: &(u16, u8)| *it;
+            let copied = |(key, value): (&u16, &u8)| (*key, *value);
+            for (key, value) in steps {
+                match value {
+                    0 => prop_assert_eq!(map.remove(&key), model.remove(&key)),
+                    _ => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
+                }
+                let probe = key ^ 5;
+                prop_assert_eq!(map.get(&probe), model.get(&probe));
+                let last = map.last_before(|it| *it < probe).map(pair);
+                prop_assert_eq!(last, model.range(..probe).next_back().map(copied));
+                let from = map.iter_from(|it| *it < probe).map(pair).take(3);
+                prop_assert!(from.eq(model.range(probe..).map(copied).take(3)));
+            }
+            let clone = map.clone();
+            for (key, value) in &model {
+                prop_assert_eq!(map.remove(key), Some(*value));
+            }
+            prop_assert!(map.is_empty());
+            prop_assert!(clone.iter().map(pair).eq(model));
+        }
+    }
+
+    #[test]
+    fn a_change_copies_one_chunk() {
+        let mut map = SharedMap::default();
+        for key in 0..10_000 {
+            map.insert(2 * key, ());
+        }
+        let _former = map.clone();
+        map.insert(5001, ());
+        let copied = map.chunks.iter().filter(|it| Arc::strong_count(it) == 1);
+        assert_eq!(copied.count(), 1);
+    }
+}
