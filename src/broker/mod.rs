@@ -8,6 +8,7 @@
 //!
 //! Deliberately absent: sockets, files, and state beyond what a connection's shard needs.
 
+mod acls;
 pub mod committed;
 pub mod configs;
 pub mod consumers;
@@ -32,9 +33,11 @@ mod reassignments;
 mod redirects;
 mod replica_selector;
 pub mod replicas;
+mod security_changes;
 pub mod topics;
 pub mod transactional_offsets;
 pub mod transactions;
+mod users;
 mod view;
 
 use std::cell::RefCell;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use super::controller::elect_leaders::{ElectionResults, ElectionType};
 use super::controller::group_configs::{GroupEdits, GroupRefusals};
 use super::controller::reassign::{ReassignErrors, Reassignments};
+use super::controller::security::SecurityRefusals;
 use super::controller::{
     Command, ConfigChange, ConfigResult, ControllerContext, ControllerError, ControllerErrorKind,
     DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
@@ -24,7 +25,10 @@ use super::image::{BrokerImage, MetadataImage};
 use super::quorum::{QuorumDescription, QuorumRequest};
 use super::store::{MetadataStore, StoreError};
 use crate::base::NodeId;
+use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::io::ring::across_threads;
+use crate::security::image::SecurityChange;
+use crate::security::sasl::credential::UserCredential;
 use crate::storage::log_manager::PartitionKey;
 
 mod batch;
@@ -74,6 +78,38 @@ impl ControlHandle {
             reply,
         })
         .await
+    }
+
+    /// Changes ACLs, credentials or quotas. Resolves as [`ControlHandle::submit`] does. A change that is in effect already
+    /// succeeds, so a batch that is decided again after an unknown outcome gives the same answer.
+    pub(crate) async fn alter_security(
+        &self,
+        changes: Vec<SecurityChange>,
+        validate_only: bool,
+    ) -> Answer<SecurityRefusals> {
+        if changes.len() > SECURITY_CHANGES_PER_REQUEST_MAX {
+            return Err(ControllerErrorKind::PolicyViolation.with(format!(
+                "A request may make {SECURITY_CHANGES_PER_REQUEST_MAX} changes at most; split it."
+            )));
+        }
+        self.call(|reply| Request::AlterSecurity {
+            changes,
+            validate_only,
+            reply,
+        })
+        .await
+    }
+
+    /// Resolves when the shards' image has all changes that any node had acknowledged before the call.
+    pub(crate) async fn await_current_image(&self) -> Answer<()> {
+        self.alter_security(Vec::new(), false).await.map(drop)
+    }
+
+    /// Stores the users that have no credential yet, once in a cluster's life. An empty list does not count as that once.
+    /// Resolves as [`ControlHandle::submit`] does.
+    pub(crate) async fn store_initial_users(&self, users: Vec<UserCredential>) -> Answer<()> {
+        self.call(|reply| Request::StoreInitialUsers(users, reply))
+            .await
     }
 
     /// `None` asks for all partitions. Resolves as [`ControlHandle::submit`] does.

@@ -16,6 +16,7 @@ use super::image::{Overrides, PartitionChange, PartitionImage, Registration, Rep
 use super::records::MetadataRecord;
 use crate::base::versions::FIRST_METADATA_LEVEL;
 use crate::base::{NodeId, TopicId};
+use crate::security::image::SecurityChange;
 use crate::storage::log_manager::PartitionKey;
 
 /// One change of the metadata image; it takes one offset.
@@ -52,6 +53,8 @@ pub enum MetadataEntry {
     },
     /// The controller's static settings that elections depend on, which hold for all nodes from now on.
     ElectionDefaultsSet(Overrides),
+    /// An ACL, a SCRAM credential or a quota.
+    Security(Box<SecurityChange>),
 }
 
 impl MetadataEntry {
@@ -66,6 +69,10 @@ impl MetadataEntry {
 
     pub(crate) fn from_records(records: &[MetadataRecord]) -> Vec<Self> {
         records.iter().cloned().map(Self::Record).collect()
+    }
+
+    pub(crate) fn from_security(change: SecurityChange) -> Self {
+        Self::Security(Box::new(change))
     }
 
     /// One entry for each topic.
@@ -98,4 +105,37 @@ impl MetadataEntry {
 
 pub(crate) fn encode_entries(entries: &[MetadataEntry]) -> Vec<u8> {
     serde_json::to_vec(entries).expect("entries have string keys and go to memory")
+}
+
+pub(crate) fn decode_entries(json: &str) -> Result<Vec<MetadataEntry>, String> {
+    serde_json::from_str(json).map_err(|error| {
+        let message = error.to_string();
+        // These messages quote the value, which may be a credential or a password.
+        if message.starts_with("invalid type") || message.starts_with("invalid value") {
+            format!("an unexpected value at column {}", error.column())
+        } else {
+            message
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_entry_is_reported_without_its_values() {
+        let json =
+            r#"[{"security":{"credential-replaced":{"credential":{"stored_key":"secret"}}}}]"#;
+        let error = decode_entries(json).unwrap_err();
+        assert!(
+            error.starts_with("an unexpected value at column"),
+            "{error}"
+        );
+        assert!(
+            decode_entries(r#"[{"later":1}]"#)
+                .unwrap_err()
+                .contains("`later`")
+        );
+    }
 }

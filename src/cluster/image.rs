@@ -369,6 +369,10 @@ impl MetadataImage {
                     self.change_partitions(*id, changes)?;
                     self.version += 1;
                 }
+                MetadataEntry::Security(change) => {
+                    self.security.apply(change);
+                    self.version += 1;
+                }
                 MetadataEntry::ElectionDefaultsSet(defaults) => {
                     self.election_defaults = Some(Arc::new(defaults.clone()));
                     self.prune_replica_states(None);
@@ -467,6 +471,7 @@ impl MetadataImage {
             .chain(records)
             .chain(groups)
             .chain(self.replication_entries())
+            .chain(self.security.to_changes().map(MetadataEntry::from_security))
             .collect()
     }
 

@@ -60,6 +60,7 @@ const INT8: Shape = Shape::Fixed(1);
 const INT16: Shape = Shape::Fixed(2);
 const INT32: Shape = Shape::Fixed(4);
 const INT64: Shape = Shape::Fixed(8);
+const FLOAT64: Shape = Shape::Fixed(8);
 const UUID: Shape = Shape::Fixed(16);
 const TEXT: Shape = Shape::Text;
 /// An array of one primitive has no tagged fields of its own; see [`walk_array`].
@@ -94,6 +95,17 @@ const NO_FLEXIBLE_VERSION: i16 = i16::MAX;
 const fn between(from: i16, to: i16, shape: Shape) -> Field {
     Field { from, to, shape }
 }
+
+/// An ACL or a filter: resource type, name, pattern type, principal, host, operation, permission.
+const ACL: &[Field] = &[
+    all(INT8),
+    all(TEXT),
+    all(INT8),
+    all(TEXT),
+    all(TEXT),
+    all(INT8),
+    all(INT8),
+];
 
 const SCHEMAS: &[Schema] = &[
     Schema {
@@ -438,6 +450,61 @@ const SCHEMAS: &[Schema] = &[
             all(Shape::Array(&[all(TEXT), all(INT8), all(TEXT)])),
             all(INT8),
         ],
+    },
+    Schema {
+        key: ApiKey::AlterClientQuotas,
+        flexible_from: 1,
+        fields: &[
+            all(Shape::Array(&[
+                all(Shape::Array(&[all(TEXT), all(TEXT)])),
+                all(Shape::Array(&[all(TEXT), all(FLOAT64), all(INT8)])),
+            ])),
+            all(INT8),
+        ],
+    },
+    Schema {
+        key: ApiKey::DescribeAcls,
+        flexible_from: 2,
+        fields: ACL,
+    },
+    Schema {
+        key: ApiKey::CreateAcls,
+        flexible_from: 2,
+        fields: &[all(Shape::Array(ACL))],
+    },
+    Schema {
+        key: ApiKey::DeleteAcls,
+        flexible_from: 2,
+        fields: &[all(Shape::Array(ACL))],
+    },
+    Schema {
+        key: ApiKey::DescribeUserScramCredentials,
+        flexible_from: 0,
+        fields: &[all(Shape::Array(&[all(TEXT)]))],
+    },
+    Schema {
+        key: ApiKey::AlterUserScramCredentials,
+        flexible_from: 0,
+        fields: &[
+            all(Shape::Array(&[all(TEXT), all(INT8)])),
+            all(Shape::Array(&[
+                all(TEXT),
+                all(INT8),
+                all(INT32),
+                all(Shape::Bytes),
+                all(Shape::Bytes),
+            ])),
+        ],
+    },
+    Schema {
+        key: ApiKey::SaslHandshake,
+        flexible_from: NO_FLEXIBLE_VERSION,
+        fields: &[all(TEXT)],
+    },
+    Schema {
+        key: ApiKey::SaslAuthenticate,
+        flexible_from: 2,
+        fields: &[all(Shape::Bytes)],
     },
     Schema {
         key: ApiKey::DescribeQuorum,

@@ -1,5 +1,6 @@
 //! The part of the metadata image that holds ACLs, SCRAM credentials and quotas.
 
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -8,6 +9,7 @@ use super::acl::{Acl, AclSet};
 use super::quota::{QuotaEdits, QuotaEntity, QuotaSet};
 use super::sasl::credential::{ScramCredential, ScramMechanism};
 use super::shared_map::SharedMap;
+use crate::base::text::printable;
 
 /// Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -47,6 +49,42 @@ impl SecurityChange {
             Self::QuotasEdited { edits, .. } => edits.values().all(Option::is_none),
             Self::AclCreated(_) | Self::CredentialReplaced { .. } | Self::InitialUsersStored => {
                 false
+            }
+        }
+    }
+}
+
+/// For the audit log: escaped, and without secrets.
+impl fmt::Display for SecurityChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AclCreated(acl) => write!(f, "created the ACL {acl}"),
+            Self::AclRemoved(acl) => write!(f, "deleted the ACL {acl}"),
+            Self::CredentialReplaced {
+                user, mechanism, ..
+            } => {
+                write!(
+                    f,
+                    "set the {} credential of {}",
+                    mechanism.name(),
+                    printable(user)
+                )
+            }
+            Self::CredentialRemoved { user, mechanism } => {
+                write!(
+                    f,
+                    "deleted the {} credential of {}",
+                    mechanism.name(),
+                    printable(user)
+                )
+            }
+            Self::InitialUsersStored => f.write_str("stored the initial users"),
+            Self::QuotasEdited { entity, edits } => {
+                write!(f, "changed the quotas of {entity}:")?;
+                edits.iter().try_for_each(|(key, value)| match value {
+                    Some(value) => write!(f, " {}={}", key.name(), value.get()),
+                    None => write!(f, " {}=none", key.name()),
+                })
             }
         }
     }

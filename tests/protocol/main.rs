@@ -25,5 +25,6 @@ mod patterns;
 mod produce_rules;
 mod producer_budget;
 mod retention;
+mod security_store;
 mod topic_rules;
 mod transactions;

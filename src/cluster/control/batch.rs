@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use super::Answer;
 use crate::base::NodeId;
+use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::cluster::controller::draft::Drafts;
 use crate::cluster::controller::elect_leaders::{self, ElectionResults, ElectionType};
 use crate::cluster::controller::group_configs::{self, GroupEdits, GroupRefusals};
 use crate::cluster::controller::reassign::{self, ReassignErrors, Reassignments};
+use crate::cluster::controller::security::{self, SecurityRefusals};
 use crate::cluster::controller::{
     Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide, unregister,
 };
@@ -16,6 +18,8 @@ use crate::cluster::image::MetadataImage;
 use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
 use crate::cluster::records::MetadataRecord;
 use crate::cluster::store::BATCH_BYTES_MAX;
+use crate::security::image::SecurityChange;
+use crate::security::sasl::credential::UserCredential;
 use crate::storage::log_manager::PartitionKey;
 
 /// The commands that share one append, and the bytes of records after which no further one joins.
@@ -34,6 +38,12 @@ pub(crate) enum Request {
         validate_only: bool,
         reply: flume::Sender<Answer<GroupRefusals>>,
     },
+    AlterSecurity {
+        changes: Vec<SecurityChange>,
+        validate_only: bool,
+        reply: flume::Sender<Answer<SecurityRefusals>>,
+    },
+    StoreInitialUsers(Vec<UserCredential>, flume::Sender<Answer<()>>),
     ElectLeaders {
         kind: ElectionType,
         partitions: Option<BTreeSet<PartitionKey>>,
@@ -49,6 +59,8 @@ impl Request {
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::StoreInitialUsers(_, reply) => drop(reply.try_send(Err(error))),
             Self::ElectLeaders { reply, .. } => drop(reply.try_send(Err(error))),
         }
     }
@@ -73,6 +85,8 @@ pub(crate) struct Batch {
     /// Of the quorum, which the image does not show.
     pub voters: Vec<NodeId>,
     bytes: usize,
+    /// Counted apart from the bytes, because a change that has no effect still takes time to decide.
+    security_changes: usize,
     answers: Vec<Respond>,
     drafts: Vec<Drafts>,
 }
@@ -84,6 +98,7 @@ impl Batch {
             entries: Vec::new(),
             voters: Vec::new(),
             bytes: 0,
+            security_changes: 0,
             answers: Vec::new(),
             drafts: Vec::new(),
         }
@@ -95,7 +110,10 @@ impl Batch {
             self.entries.last(),
             Some(MetadataEntry::Record(MetadataRecord::TopicDeleted { .. }))
         );
-        self.answers.len() < GROUP_COMMANDS_MAX && self.bytes < GROUP_BYTES_MAX && !ends
+        self.answers.len() < GROUP_COMMANDS_MAX
+            && self.bytes < GROUP_BYTES_MAX
+            && self.security_changes < SECURITY_CHANGES_PER_REQUEST_MAX
+            && !ends
     }
 
     /// Decides a request on the image that those before it have made.
@@ -122,6 +140,20 @@ impl Batch {
                 let (entries, refusals) = group_configs::decide(&self.image, edits.clone());
                 let entries = if *validate_only { Vec::new() } else { entries };
                 respond(reply, self.add(entries).map(|()| refusals))
+            }
+            Request::AlterSecurity {
+                changes,
+                validate_only,
+                reply,
+            } => {
+                self.security_changes += changes.len();
+                let (entries, refusals) = security::decide(&self.image, changes);
+                let entries = if *validate_only { Vec::new() } else { entries };
+                respond(reply, self.add(entries).map(|()| refusals))
+            }
+            Request::StoreInitialUsers(users, reply) => {
+                let entries = security::decide_initial_users(&self.image, users);
+                respond(reply, entries.and_then(|it| self.add(it)))
             }
             Request::ElectLeaders {
                 kind,

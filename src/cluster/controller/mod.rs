@@ -33,6 +33,7 @@ mod internal_topics;
 mod isr;
 pub(crate) mod reassign;
 pub(crate) mod registration;
+pub(crate) mod security;
 pub(crate) mod sessions;
 pub(crate) mod unregister;
 

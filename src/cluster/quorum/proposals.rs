@@ -82,15 +82,13 @@ impl<F: MetadataFiles> Quorum<F> {
             )));
             return;
         }
-        let needs_space = |entry: &MetadataEntry| {
-            matches!(
-                entry,
-                MetadataEntry::GroupConfigsReplaced { .. }
-                    | MetadataEntry::Record(
-                        MetadataRecord::TopicCreated { .. }
-                            | MetadataRecord::PartitionsAdded { .. }
-                    )
-            )
+        let needs_space = |entry: &MetadataEntry| match entry {
+            MetadataEntry::GroupConfigsReplaced { .. }
+            | MetadataEntry::Record(
+                MetadataRecord::TopicCreated { .. } | MetadataRecord::PartitionsAdded { .. },
+            ) => true,
+            MetadataEntry::Security(change) => !change.is_removal(),
+            _ => false,
         };
         let proposal = Proposal {
             id: self.random.random(),

@@ -9,7 +9,7 @@ use raft::prelude::{
 use serde::{Deserialize, Serialize};
 
 use crate::base::{NodeId, TopicId};
-use crate::cluster::entries::{MetadataEntry, encode_entries};
+use crate::cluster::entries::{MetadataEntry, decode_entries, encode_entries};
 use crate::cluster::image::MetadataImage;
 
 /// Random for each metadata directory, so that a wiped node cannot vote twice in a term. Never zero.
@@ -37,12 +37,22 @@ pub(super) struct Membership {
 }
 
 /// Entries that were decided on one version of the image. On any other they do nothing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proposal {
     pub id: u64,
     pub base_version: i64,
     /// JSON, as in [`crate::cluster::entries`].
     pub entries: String,
+}
+
+/// Without the entries, which may hold credentials.
+impl std::fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Proposal")
+            .field("id", &self.id)
+            .field("base_version", &self.base_version)
+            .finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -76,8 +86,7 @@ pub(super) fn entries_json(entries: &[MetadataEntry]) -> String {
 }
 
 fn with_entries(image: &MetadataImage, json: &str) -> Result<MetadataImage, String> {
-    let entries: Vec<MetadataEntry> =
-        serde_json::from_str(json).map_err(|error| error.to_string())?;
+    let entries = decode_entries(json)?;
     image
         .with_entries(&entries)
         .map_err(|error| error.to_string())
@@ -127,8 +136,7 @@ impl State {
         if proposal.base_version != self.image.version() {
             return Ok(None);
         }
-        let entries: Vec<MetadataEntry> =
-            serde_json::from_str(&proposal.entries).map_err(|error| error.to_string())?;
+        let entries = decode_entries(&proposal.entries)?;
         // In place where nobody shares the image, as during startup.
         Arc::make_mut(&mut self.image)
             .apply_entries(&entries)

@@ -1,4 +1,5 @@
 mod discovery;
+mod security;
 
 use std::path::Path;
 

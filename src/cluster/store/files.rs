@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// A directory tree. Names become durable with [`MetadataFiles::sync_dir`], contents with
@@ -34,6 +34,8 @@ pub trait MetadataFile {
 }
 
 /// The kernel's file system. Its calls block: they belong on the quorum thread.
+///
+/// `metadata/` holds credentials and passwords, so it and the files written in it are private to their owner.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealFiles;
 
@@ -41,7 +43,11 @@ impl MetadataFiles for RealFiles {
     type File = fs::File;
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        fs::create_dir_all(path)?;
+        if is_metadata_directory(path) {
+            make_private(path);
+        }
+        Ok(())
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -55,11 +61,11 @@ impl MetadataFiles for RealFiles {
     }
 
     fn create(&self, path: &Path) -> io::Result<fs::File> {
-        fs::File::create(path)
+        open_for_writing(fs::OpenOptions::new().create(true).truncate(true), path)
     }
 
     fn open(&self, path: &Path) -> io::Result<fs::File> {
-        fs::OpenOptions::new().write(true).open(path)
+        open_for_writing(&mut fs::OpenOptions::new(), path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -72,6 +78,32 @@ impl MetadataFiles for RealFiles {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         fs::File::open(path)?.sync_all()
+    }
+}
+
+fn is_metadata_directory(path: &Path) -> bool {
+    path.ends_with("metadata")
+}
+
+fn open_for_writing(options: &mut fs::OpenOptions, path: &Path) -> io::Result<fs::File> {
+    options.write(true);
+    let Some(directory) = path.parent().filter(|it| is_metadata_directory(it)) else {
+        return options.open(path);
+    };
+    let file = options.mode(0o600).open(path)?;
+    make_private(directory);
+    make_private(path);
+    Ok(file)
+}
+
+/// Only warns: a node must still start on a volume whose files belong to another user, or that has no modes.
+fn make_private(path: &Path) {
+    let result = fs::metadata(path).and_then(|found| match found.permissions().mode() {
+        mode if mode & 0o077 == 0 => Ok(()),
+        mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o7700)),
+    });
+    if let Err(error) = result {
+        tracing::warn!(path = %path.display(), %error, "other users may be able to read stored credentials; run `chmod go=` on this path");
     }
 }
 
@@ -166,4 +198,27 @@ pub fn publish_file<F: MetadataFiles>(
 /// Where [`publish_file`] prepares a file.
 pub fn temporary_path(path: &Path) -> PathBuf {
     path.with_added_extension("tmp")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_is_created_private_and_made_private_when_opened() {
+        let home = tempfile::tempdir().unwrap();
+        let directory = home.path().join("metadata");
+        let file = directory.join("quorum.log");
+        let paths = [&directory, &file];
+        let modes = || paths.map(|it| fs::metadata(it).unwrap().permissions().mode() & 0o777);
+        RealFiles.create_dir_all(&directory).unwrap();
+        publish_file(&RealFiles, &file, b"contents").unwrap();
+        assert_eq!(modes(), [0o700, 0o600]);
+        for (path, mode) in paths.into_iter().zip([0o755, 0o644]) {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        }
+        RealFiles.open(&file).unwrap();
+        assert_eq!(modes(), [0o700, 0o600]);
+        assert_eq!(fs::read(&file).unwrap(), b"contents");
+    }
 }

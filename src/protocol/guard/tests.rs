@@ -24,6 +24,7 @@ use super::*;
 use crate::protocol::versions::APIS;
 
 mod groups;
+mod security;
 mod transactions;
 
 /// A request of each guarded API with something in every array, in all versions that it has.
@@ -282,6 +283,7 @@ fn samples() -> Vec<(ApiKey, i16, Bytes)> {
             .unwrap();
     });
     groups::add_samples(&mut add);
+    security::add_samples(&mut add);
     transactions::add_samples(&mut add);
     samples
 }
@@ -364,7 +366,9 @@ struct RequestKind;
 impl RequestKind {
     fn decode_any(key: ApiKey, mut body: Bytes, version: i16) -> bool {
         let body = &mut body;
-        if let Some(is_ok) = groups::decode(key, body, version) {
+        if let Some(is_ok) =
+            groups::decode(key, body, version).or_else(|| security::decode(key, body, version))
+        {
             return is_ok;
         }
         match key {

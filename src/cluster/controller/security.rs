@@ -1,0 +1,219 @@
+//! Changing ACLs, SCRAM credentials and quotas. Requests are validated and ACL filters are matched before they get here,
+//! so the work is proportional to the number of changes, not to what is stored.
+
+use std::collections::BTreeMap;
+
+use super::{ControllerError, ControllerErrorKind};
+use crate::base::limits::{ACLS_BYTES_MAX, CREDENTIALS_BYTES_MAX, QUOTAS_BYTES_MAX};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::MetadataImage;
+use crate::security::image::{CredentialSet, SecurityChange, SecurityImage};
+use crate::security::sasl::credential::UserCredential;
+
+/// The changes that were refused, by their position in the request.
+pub(crate) type SecurityRefusals = BTreeMap<usize, ControllerError>;
+
+pub(crate) fn decide(
+    image: &MetadataImage,
+    changes: &[SecurityChange],
+) -> (Vec<MetadataEntry>, SecurityRefusals) {
+    let mut security = image.security().clone();
+    let (mut entries, mut refusals) = (Vec::new(), SecurityRefusals::new());
+    for (position, change) in changes.iter().enumerate() {
+        if let Err(error) = check_size(&security, change) {
+            refusals.insert(position, error);
+        } else if security.apply(change) {
+            entries.push(MetadataEntry::from_security(change.clone()));
+        }
+    }
+    (entries, refusals)
+}
+
+/// A user that has a credential for any mechanism gets none for another: its password may have been changed.
+pub(crate) fn decide_initial_users(
+    image: &MetadataImage,
+    users: &[UserCredential],
+) -> Result<Vec<MetadataEntry>, ControllerError> {
+    let stored = &image.security().credentials;
+    if stored.has_initial_users() || users.is_empty() {
+        return Ok(Vec::new());
+    }
+    let changes: Vec<_> = users
+        .iter()
+        .filter(|(user, ..)| stored.of_user(user).next().is_none())
+        .cloned()
+        .map(
+            |(user, mechanism, credential)| SecurityChange::CredentialReplaced {
+                user,
+                mechanism,
+                credential,
+            },
+        )
+        .chain([SecurityChange::InitialUsersStored])
+        .collect();
+    let (entries, refusals) = decide(image, &changes);
+    refusals.into_values().next().map_or(Ok(entries), Err)
+}
+
+fn check_size(security: &SecurityImage, change: &SecurityChange) -> Result<(), ControllerError> {
+    let SecurityImage {
+        acls,
+        credentials,
+        quotas,
+    } = security;
+    let (what, bytes, bytes_max) = match change {
+        SecurityChange::AclCreated(acl) if !acls.contains(acl) => (
+            "ACLs",
+            acls.memory_bytes() + acl.memory_bytes(),
+            ACLS_BYTES_MAX,
+        ),
+        SecurityChange::CredentialReplaced {
+            user,
+            mechanism,
+            credential,
+        } => {
+            let former = credentials.find(user, *mechanism);
+            let freed = former.map_or(0, |it| CredentialSet::memory_bytes_of(user, it));
+            let added = CredentialSet::memory_bytes_of(user, credential);
+            (
+                "SCRAM credentials",
+                credentials.memory_bytes() - freed + added,
+                CREDENTIALS_BYTES_MAX,
+            )
+        }
+        SecurityChange::QuotasEdited { entity, .. }
+            if !change.is_removal() && quotas.get(entity).is_none() =>
+        {
+            (
+                "Quotas",
+                quotas.memory_bytes() + entity.memory_bytes(),
+                QUOTAS_BYTES_MAX,
+            )
+        }
+        _ => return Ok(()),
+    };
+    if bytes > bytes_max {
+        let message = format!("{what} may take {bytes_max} bytes in all; delete unused ones.");
+        return Err(ControllerErrorKind::PolicyViolation.with(message));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+    use crate::security::quota::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
+    use crate::security::sasl::credential::{ScramCredential, ScramMechanism};
+
+    fn credential(byte: u8) -> ScramCredential {
+        ScramCredential {
+            salt: vec![byte; 8],
+            stored_key: vec![byte; 32],
+            server_key: vec![byte; 32],
+            iterations: 4096,
+        }
+    }
+
+    /// What adds something of this name, and what removes it.
+    type Changes = fn(String) -> [SecurityChange; 2];
+
+    fn acl_changes(name: String) -> [SecurityChange; 2] {
+        let acl = Acl {
+            resource: ResourceType::Topic,
+            principal: "User:a".to_owned(),
+            pattern: PatternType::Literal,
+            name,
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        [
+            SecurityChange::AclCreated(acl.clone()),
+            SecurityChange::AclRemoved(acl),
+        ]
+    }
+
+    fn credential_changes(user: String) -> [SecurityChange; 2] {
+        let mechanism = ScramMechanism::Sha256;
+        [
+            SecurityChange::CredentialReplaced {
+                user: user.clone(),
+                mechanism,
+                credential: credential(1),
+            },
+            SecurityChange::CredentialRemoved { user, mechanism },
+        ]
+    }
+
+    fn quota_changes(user: String) -> [SecurityChange; 2] {
+        let key = QuotaKey::ProducerByteRate;
+        [QuotaValue::new(key, 1.0).ok(), None].map(|value| SecurityChange::QuotasEdited {
+            entity: QuotaEntity::Client {
+                user: Some(EntityName::Named(user.clone())),
+                client_id: None,
+            },
+            edits: [(key, value)].into(),
+        })
+    }
+
+    #[test]
+    fn additions_beyond_a_limit_are_refused_and_repeated_changes_succeed() {
+        let kinds: [(Changes, usize); 3] = [
+            (acl_changes, ACLS_BYTES_MAX / 4),
+            (credential_changes, CREDENTIALS_BYTES_MAX / 2),
+            (quota_changes, QUOTAS_BYTES_MAX / 2),
+        ];
+        for (changes, half) in kinds {
+            let ([add_a, remove_a], [add_b, _]) =
+                (changes("a".repeat(half)), changes("b".repeat(half)));
+            let mut image = MetadataImage::empty("cluster");
+            let steps = [
+                ([add_a, add_b.clone()], 1, vec![1]),
+                ([remove_a, add_b], 2, vec![]),
+            ];
+            for (request, entry_count, refused) in steps {
+                // The second round is the retry after an unknown outcome.
+                for entry_count in [entry_count, 0] {
+                    let (entries, refusals) = decide(&image, &request);
+                    assert_eq!(entries.len(), entry_count);
+                    assert!(refusals.keys().eq(&refused));
+                    image = image.with_entries(&entries).unwrap();
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn initial_users_are_stored_once_and_never_replace_a_user() {
+        let store = |image: &MetadataImage, users: &[UserCredential]| {
+            image
+                .with_entries(&decide_initial_users(image, users).unwrap())
+                .unwrap()
+        };
+        let change = |image: &MetadataImage, change| {
+            image
+                .with_entries(&[MetadataEntry::from_security(change)])
+                .unwrap()
+        };
+        let initial = ["old", "new"]
+            .map(|user| ScramMechanism::ALL.map(|it| (user.to_owned(), it, credential(2))));
+        let [add_old, _] = credential_changes("old".to_owned());
+        let image = store(&change(&MetadataImage::empty("cluster"), add_old), &[]);
+        assert!(!image.security().credentials.has_initial_users());
+
+        let image = store(&image, initial.as_flattened());
+        let stored = &image.security().credentials;
+        assert!(stored.has_initial_users());
+        assert!(
+            stored
+                .of_user("old")
+                .eq([(ScramMechanism::Sha256, &credential(1))])
+        );
+        assert_eq!(stored.of_user("new").count(), 2);
+
+        let [_, remove_old] = credential_changes("old".to_owned());
+        let image = change(&image, remove_old);
+        assert_eq!(store(&image, initial.as_flattened()), image);
+    }
+}
