@@ -12,6 +12,7 @@ pub(crate) mod listener;
 pub(crate) mod node;
 pub(crate) mod quota;
 pub(crate) mod sasl;
+mod shared_map;
 pub(crate) mod tls;
 
 /// The principal of a connection that has not authenticated.

@@ -28,5 +28,6 @@ mod quotas;
 mod retention;
 mod sasl;
 mod tls;
+mod security_store;
 mod topic_rules;
 mod transactions;
