@@ -13,9 +13,11 @@ use super::reassign::report::{Move, running_text};
 use super::reassign::watch;
 use crate::client::reassignments::Reassignments;
 use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
-use cores::{AdminOffline, AdminStatus, Node, fetch_status, fetch_status_with_stop_checks};
+use admin_client::AdminClient;
+use cores::{AdminOffline, AdminStatus, Node};
 use replication::Replication;
 
+mod admin_client;
 mod can_stop;
 mod cores;
 mod dev;
@@ -28,6 +30,8 @@ mod voters;
 const ADMIN_PORT: u16 = 9644;
 /// How long a guessed admin address may take to answer.
 const GUESS_PATIENCE: Duration = Duration::from_millis(500);
+/// The same with a TLS handshake and a log-in.
+const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
 /// How long the cores are watched to tell what they do in a second.
 const WATCHED: Duration = Duration::from_secs(1);
 
@@ -65,6 +69,7 @@ enum ClusterCommand {
 Examples:
   ringmain cluster status
   ringmain cluster status --bootstrap 10.0.0.5:9092 --admin 10.0.0.5:9644
+  ringmain cluster status --admin https://node1:9644 --command-config admin.properties
   ringmain cluster status --cores                         # add a CPU time breakdown per core
   ringmain cluster status --json | jq -e .is_healthy      # exit code 0 if healthy
   ringmain cluster status --admin 10.0.0.5:9644 --can-stop 2 && ssh node2 reboot
@@ -73,7 +78,8 @@ Core statistics and damaged partitions come from Ringmain's admin HTTP server, b
 9644 of the broker's host. If it is unreachable, is_healthy is null, or false if the cluster
 metadata shows a problem.")]
 struct StatusArgs {
-    /// Address of a broker's admin HTTP server, for the quorum, replica lag and core statistics
+    /// Address of a broker's admin HTTP server, for the quorum, replica lag and core statistics.
+    /// It may begin with http:// or https://; the default is https if --command-config has TLS
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
     /// Show each core's CPU time, queues, batching, fetch sources and partition moves
@@ -152,16 +158,14 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let (node, offline, replication) = match find_node(args, &info, &home)? {
         Some((admin, first)) => {
             std::thread::sleep(WATCHED);
-            let second = fetch_status(&admin, args.connect.timeout).map_err(Failure::run)?;
+            let second = admin.status(args.connect.timeout)?;
             let offline = second.offline_partitions.clone();
             // Apart from the two samples, because the checks can take seconds.
-            let checked = fetch_status_with_stop_checks(&admin, args.connect.timeout)
-                .or_else(|_| fetch_status(&admin, args.connect.timeout))
-                .map_err(Failure::run)?;
+            let checked = admin.status_with_stop_checks(args.connect.timeout).or_else(|_| admin.status(args.connect.timeout))?;
             let replication = checked
                 .cluster
                 .map(|it| Replication::new(it, checked.stop_checks));
-            (Some(Node::new(admin, &first, second)), offline, replication)
+            (Some(Node::new(admin.address, &first, second)), offline, replication)
         }
         None if args.cores => {
             let reason = format!(
@@ -172,7 +176,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         None => (None, Vec::new(), None),
     };
     let mut report = report(&info, node, offline, running.as_ref());
-    report.reassignments = running.map(|it| watch::progress(&info.brokers, &it));
+    report.reassignments = running.map(|it| watch::progress(&cluster, &info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
     }
@@ -187,16 +191,21 @@ fn find_node(
     args: &StatusArgs,
     info: &ClusterInfo,
     home: &str,
-) -> Result<Option<(String, AdminStatus)>, Failure> {
+) -> Result<Option<(AdminClient, AdminStatus)>, Failure> {
     if let Some(admin) = &args.admin {
-        let status = fetch_status(admin, args.connect.timeout).map_err(Failure::run)?;
-        return Ok(Some((admin.clone(), status)));
+        let admin = AdminClient::new(admin, &args.connect)?;
+        let status = admin.status(args.connect.timeout)?;
+        return Ok(Some((admin, status)));
     }
     let Some((host, _)) = home.rsplit_once(':') else {
         return Ok(None);
     };
-    let guess = format!("{host}:{ADMIN_PORT}");
-    let found = fetch_status(&guess, GUESS_PATIENCE).ok();
+    let guess = AdminClient::guessed(&format!("{host}:{ADMIN_PORT}"), &args.connect)?;
+    let patience = match guess.has_tls() {
+        true => SECURED_GUESS_PATIENCE,
+        false => GUESS_PATIENCE,
+    };
+    let found = guess.status(patience).ok();
     Ok(found
         .filter(|status| Some(&status.cluster_id) == info.cluster_id.as_ref())
         .map(|status| (guess, status)))

@@ -1,8 +1,8 @@
 //! The command line: one file a command.
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
-//! [`config`], [`cluster`], [`log`], [`bench`], [`tune`], [`generate`]), then what they
-//! share: [`options`], [`output`] (tables, JSON,
+//! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`log`], [`bench`], [`tune`], [`generate`]),
+//! then what they share: [`options`], [`command_config`] (TLS and SASL), [`output`] (tables, JSON,
 //! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
 //! JSON lines), [`units`], [`reassign`] (moving replicas).
 
@@ -17,15 +17,19 @@ pub mod topic;
 pub mod tune;
 pub mod txn;
 
+mod acl;
+mod command_config;
 mod config;
 mod generate;
 mod interrupt;
 mod options;
 mod output;
+mod quota;
 mod reassign;
 mod record_json;
 mod sizing;
 mod units;
+mod user;
 mod when;
 
 use std::process::ExitCode;
@@ -49,8 +53,8 @@ Examples:
   ringmain consume orders
   ringmain COMMAND --help                          # more examples, for each command
 
-Client commands take --bootstrap HOST:PORT or the RINGMAIN_BOOTSTRAP environment variable. They
-also work with Apache Kafka."
+Client commands take --bootstrap HOST:PORT or the RINGMAIN_BOOTSTRAP environment variable, and
+--command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. They also work with Apache Kafka."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -66,6 +70,9 @@ enum Command {
     Group(group::GroupArgs),
     Txn(txn::TxnArgs),
     Config(config::ConfigArgs),
+    User(user::UserArgs),
+    Acl(acl::AclArgs),
+    Quota(quota::QuotaArgs),
     Cluster(cluster::ClusterArgs),
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
@@ -125,6 +132,9 @@ pub fn main() -> ExitCode {
             Command::Group(args) => group::run(args),
             Command::Txn(args) => txn::run(args),
             Command::Config(args) => config::run(args),
+            Command::User(args) => user::run(args),
+            Command::Acl(args) => acl::run(args),
+            Command::Quota(args) => quota::run(args),
             Command::Cluster(args) => cluster::run(args),
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),

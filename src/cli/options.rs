@@ -7,23 +7,26 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::Failure;
+use super::command_config::CommandConfigArgs;
 use crate::client::connection::host_of;
+use crate::client::connector::Connector;
 use crate::client::{Cluster, ConnectOptions, TopicInfo};
 use crate::protocol::batch::Compression;
 
 /// Which cluster, and how patiently.
 #[derive(Debug, Args)]
 pub struct ConnectArgs {
-    /// Comma-separated broker addresses
+    /// Comma-separated broker addresses [default: 127.0.0.1:9092]
     #[arg(
         long,
         short = 'b',
         visible_alias = "bootstrap-server",
         value_name = "HOST:PORT",
-        default_value = "127.0.0.1:9092",
         env = "RINGMAIN_BOOTSTRAP"
     )]
-    pub bootstrap: String,
+    bootstrap: Option<String>,
+    #[command(flatten)]
+    pub(super) config: CommandConfigArgs,
     /// Timeout for requests to the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_seconds)]
     pub timeout: Duration,
@@ -31,11 +34,15 @@ pub struct ConnectArgs {
 
 impl ConnectArgs {
     pub fn connect(&self) -> Result<Cluster, Failure> {
-        let options = ConnectOptions {
+        let bootstrap = self.config.bootstrap(self.bootstrap.as_deref());
+        Ok(Cluster::connect_with(bootstrap, &self.connector())?)
+    }
+
+    pub(super) fn connector(&self) -> Connector {
+        self.config.connector(ConnectOptions {
             timeout: self.timeout,
             ..ConnectOptions::default()
-        };
-        Ok(Cluster::connect(&self.bootstrap, &options)?)
+        })
     }
 
     /// For requests that carry a timeout of their own.

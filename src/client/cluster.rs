@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::configs::{ConfigEntry, Resource};
 use super::connection::{Client, ConnectOptions};
+use super::connector::Connector;
 use super::error::{ClientError, is_retriable};
 use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::topics::{PartitionSizes, PerPartition};
@@ -21,7 +22,7 @@ const LIKENESS_MIN: f64 = 0.8;
 /// Connections to the brokers of one cluster, each opened when it is needed.
 #[derive(Debug)]
 pub struct Cluster {
-    options: ConnectOptions,
+    connector: Connector,
     /// Whom to ask for a new `home`, as [`Cluster::connect`] got it.
     bootstrap: String,
     /// The broker that answers general questions: the first of those named that was there.
@@ -57,18 +58,24 @@ impl Cluster {
     /// # Errors
     /// None does; the error is the first's.
     pub fn connect(bootstrap: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
+        Self::connect_with(bootstrap, &Connector::plaintext(options))
+    }
+
+    /// The same with TLS and SASL. A failure of those is not tried on the other brokers.
+    pub(crate) fn connect_with(bootstrap: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut failure = None;
         for address in bootstrap.split(',') {
-            match Client::connect(address.trim(), options) {
+            match connector.connect(address.trim()) {
                 Ok(home) => {
                     return Ok(Self {
-                        options: options.clone(),
+                        connector: connector.clone(),
                         bootstrap: bootstrap.to_owned(),
                         home,
                         others: BTreeMap::new(),
                         known: Vec::new(),
                     });
                 }
+                Err(error) if error.is_security_failure() => return Err(error),
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
@@ -81,7 +88,11 @@ impl Cluster {
     }
 
     pub fn options(&self) -> &ConnectOptions {
-        &self.options
+        &self.connector.options
+    }
+
+    pub(crate) fn connector(&self) -> &Connector {
+        &self.connector
     }
 
     /// Asks again as long as the options' timeout, like [`patiently`]; and over new connections where one was
@@ -116,7 +127,7 @@ impl Cluster {
             }
             let is_worth_it = was_lost || matches!(error, ClientError::Refused { .. });
             let since = *first_failed_at.get_or_insert_with(Instant::now);
-            if !is_worth_it || !error.is_passing() || since.elapsed() >= self.options.timeout {
+            if !is_worth_it || !error.is_passing() || since.elapsed() >= self.options().timeout {
                 return Err(error);
             }
             std::thread::sleep(LOOK_AGAIN);
@@ -164,7 +175,7 @@ impl Cluster {
             addresses.extend(self.known.iter().map(String::as_str));
         }
         self.home =
-            Self::connect_avoiding(&addresses.join(","), self.home.address(), &self.options)?.home;
+            Self::connect_avoiding(&addresses.join(","), self.home.address(), &self.connector)?.home;
         self.others.clear();
         Ok(())
     }
@@ -173,18 +184,18 @@ impl Cluster {
     pub(super) fn connect_avoiding(
         bootstrap: &str,
         suspect: &str,
-        options: &ConnectOptions,
+        connector: &Connector,
     ) -> Result<Self, ClientError> {
         let mut addresses: Vec<&str> = bootstrap.split(',').collect();
         addresses.sort_by_key(|address| *address == suspect);
         addresses.dedup();
-        Self::connect(&addresses.join(","), options)
+        Self::connect_with(&addresses.join(","), connector)
     }
 
     /// Where another replica can take over, the wait for a hung leader must leave time to retry.
     pub(super) fn retry_time(&self, topic: &TopicInfo, patience: Duration) -> Duration {
         match topic.partitions.iter().any(|it| it.replicas.len() > 1) {
-            true => patience.saturating_add(self.options.timeout),
+            true => patience.saturating_add(self.options().timeout),
             false => patience,
         }
     }
@@ -241,7 +252,7 @@ impl Cluster {
         match self.others.entry(address.to_owned()) {
             Entry::Occupied(there) => Ok(there.into_mut()),
             Entry::Vacant(free) => {
-                let client = Client::connect(address, &self.options);
+                let client = self.connector.connect(address);
                 Ok(free.insert(client.map_err(ClientError::of_advertised)?))
             }
         }
@@ -309,7 +320,7 @@ impl Cluster {
         name: &str,
         partitions: Option<&[i32]>,
     ) -> Result<TopicInfo, ClientError> {
-        let end = Instant::now() + self.options.timeout;
+        let end = Instant::now() + self.options().timeout;
         loop {
             let topic = self.topic(name)?;
             let wanted = |index: i32| partitions.is_none_or(|wanted| wanted.contains(&index));
@@ -332,7 +343,7 @@ impl Cluster {
 
     /// [`Cluster::led_topic`] for a topic that was just created: brokers learn of it a moment later.
     pub fn new_topic(&mut self, name: &str) -> Result<TopicInfo, ClientError> {
-        let end = Instant::now() + self.options.timeout;
+        let end = Instant::now() + self.options().timeout;
         while self.find_topic(name)?.is_none() && Instant::now() < end {
             std::thread::sleep(LOOK_AGAIN);
         }
@@ -347,20 +358,19 @@ impl Cluster {
         if self.known.len() < 2 {
             return;
         }
-        let options = ConnectOptions {
-            timeout: self.options.timeout.min(PROPAGATION_WAIT_MAX),
-            ..self.options.clone()
-        };
-        for mut client in self
-            .known
-            .iter()
-            .filter_map(|it| Client::connect(it, &options).ok())
-        {
-            let end = Instant::now() + options.timeout;
-            while let Ok(info) = client.metadata(Some(&[name]))
-                && !is_expected(info.topics.first().map_or(0, |it| it.partitions.len()))
-                && Instant::now() < end
-            {
+        self.await_brokers(|client| {
+            let info = client.metadata(Some(&[name]))?;
+            Ok(is_expected(info.topics.first().map_or(0, |it| it.partitions.len())))
+        });
+    }
+
+    /// Gives each known broker a moment to show a committed change. One that fails is skipped.
+    pub(crate) fn await_brokers(&self, is_shown: impl Fn(&mut Client) -> Result<bool, ClientError>) {
+        let timeout = self.options().timeout.min(PROPAGATION_WAIT_MAX);
+        let connector = self.connector.with_timeout(timeout);
+        for mut client in self.known.iter().filter_map(|it| connector.connect(it).ok()) {
+            let end = Instant::now() + timeout;
+            while matches!(is_shown(&mut client), Ok(false)) && Instant::now() < end {
                 std::thread::sleep(LOOK_AGAIN);
             }
         }

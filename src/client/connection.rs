@@ -1,22 +1,32 @@
 //! One blocking connection to a broker, with the versions that both sides speak.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes, encode_request_header_into_buffer};
 
+use super::connector::Connector;
 use super::error::ClientError;
+use super::stream::Stream;
 use crate::protocol::versions::response_header_is_flexible;
 use crate::protocol::wire::{Reader, WireError};
+
+mod login;
+mod throttle;
 
 /// The largest response that is read whole, in bytes: the metadata of about a million partitions.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 const UNSUPPORTED_VERSION: i16 = 35;
+
+/// How a TLS listener's response to plaintext begins: record type and major version.
+const TLS_ALERT: [u8; 2] = [21, 3];
+const TLS_HINT: &str =
+    "if that listener has TLS, give --command-config FILE with security.protocol=SSL or SASL_SSL";
 
 #[derive(Debug, Clone)]
 pub struct ConnectOptions {
@@ -38,12 +48,20 @@ impl Default for ConnectOptions {
 /// A connection that asks one thing at a time.
 #[derive(Debug)]
 pub struct Client {
-    stream: TcpStream,
+    stream: Stream,
     address: String,
-    options: ConnectOptions,
+    connector: Connector,
     versions: BTreeMap<i16, (i16, i16)>,
     next_correlation_id: i32,
     response_bytes_max: usize,
+    /// Whether the broker has responded to a request other than ApiVersions.
+    is_accepted: bool,
+    session: login::Session,
+    throttled_until: Option<Instant>,
+    /// The API and version of the caller's last request.
+    last_asked: Option<(ApiKey, i16)>,
+    /// Response frames that were read before the caller asked for them, oldest first.
+    early: VecDeque<Bytes>,
 }
 
 /// A request whose response is due.
@@ -62,28 +80,43 @@ impl Client {
     /// # Errors
     /// Nothing listens there, or what listens is not a Kafka broker.
     pub fn connect(address: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
+        Connector::plaintext(options).connect(address)
+    }
+
+    /// A connection that has not logged in yet.
+    pub(super) fn open(address: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut client = Self {
-            stream: open(address, options.timeout)?,
+            stream: connector.open_stream(address)?,
             address: address.to_owned(),
-            options: options.clone(),
+            connector: connector.clone(),
             versions: BTreeMap::new(),
             next_correlation_id: 0,
             response_bytes_max: RESPONSE_BYTES_MAX,
+            is_accepted: false,
+            session: login::Session::default(),
+            throttled_until: None,
+            last_asked: None,
+            early: VecDeque::new(),
         };
-        match client.learn_versions(3) {
+        let hint = match connector.has_tls() {
+            true => "if that listener requires a client certificate, check ssl.keystore.* in --command-config",
+            false => TLS_HINT,
+        };
+        client.agree_on_versions().map_err(|error| error.with_hint(hint))?;
+        client.is_accepted = false;
+        Ok(client)
+    }
+
+    fn agree_on_versions(&mut self) -> Result<(), ClientError> {
+        match self.learn_versions(3) {
             // Brokers before 0.10 close the connection at what they do not know.
             Err(ClientError::Lost { .. }) => {
-                client.stream = open(address, options.timeout)?;
-                client.learn_versions(0)?;
+                self.stream = self.connector.open_stream(&self.address)?;
+                self.learn_versions(0).map(drop)
             }
-            Ok(UNSUPPORTED_VERSION) => {
-                client.learn_versions(0)?;
-            }
-            other => {
-                other?;
-            }
+            Ok(UNSUPPORTED_VERSION) => self.learn_versions(0).map(drop),
+            other => other.map(drop),
         }
-        Ok(client)
     }
 
     /// Gives the error code, and keeps the versions if there were any.
@@ -160,7 +193,7 @@ impl Client {
         request: &impl Encodable,
         patience: Duration,
     ) -> Result<Bytes, ClientError> {
-        let usual = self.options.timeout;
+        let usual = self.connector.options.timeout;
         self.set_read_timeout(usual.max(patience))?;
         let answer = self.call(api, version, request);
         self.set_read_timeout(usual)?;
@@ -184,8 +217,9 @@ impl Client {
     }
 
     fn set_read_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
-        self.options.timeout = timeout;
+        self.connector.options.timeout = timeout;
         self.stream
+            .socket()
             .set_read_timeout(Some(timeout))
             .map_err(|source| self.broken(source))
     }
@@ -197,18 +231,25 @@ impl Client {
         version: i16,
         request: &impl Encodable,
     ) -> Result<Asked, ClientError> {
+        self.wait_while_throttled();
+        if self.must_reauthenticate() {
+            self.reauthenticate()?;
+        }
+        let asked = self.send(api, version, request)?;
+        self.last_asked = Some((api, version));
+        Ok(asked)
+    }
+
+    fn send(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        request: &impl Encodable,
+    ) -> Result<Asked, ClientError> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = correlation_id.wrapping_add(1);
-        let frame = encode_request(
-            api,
-            version,
-            correlation_id,
-            &self.options.client_id,
-            request,
-        )?;
-        self.stream
-            .write_all(&frame)
-            .map_err(|source| self.broken(source))?;
+        let frame = encode_request(api, version, correlation_id, self.client_id(), request)?;
+        self.write_frame(&frame)?;
         Ok(Asked {
             api,
             version,
@@ -216,10 +257,44 @@ impl Client {
         })
     }
 
+    fn write_frame(&mut self, mut frame: &[u8]) -> Result<(), ClientError> {
+        while !frame.is_empty() || self.stream.has_buffered_output() {
+            let written = match frame.is_empty() {
+                true => self.stream.flush().map(|()| 0),
+                false => self.stream.write(frame),
+            };
+            match written {
+                Ok(0) if !frame.is_empty() => {
+                    return Err(self.broken(io::ErrorKind::WriteZero.into()));
+                }
+                Ok(bytes) => frame = &frame[bytes..],
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // A response that is waiting may say that the broker has stopped reading on purpose.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock && self.stream.has_input() => {
+                    let response = self.read_frame()?;
+                    self.keep_early(response)?;
+                    self.wait_while_throttled();
+                }
+                Err(error) => return Err(self.broken(error)),
+            }
+        }
+        Ok(())
+    }
+
     /// Waits for the response to a request and gives its body.
     pub fn answer(&mut self, asked: &Asked) -> Result<Bytes, ClientError> {
+        if let Some(frame) = self.early.pop_front() {
+            return self.body_of(&frame, asked);
+        }
+        self.wait_while_throttled();
         let frame = self.read_frame()?;
-        let mut reader = Reader::new(&frame);
+        let body = self.body_of(&frame, asked)?;
+        self.note_throttle(asked, &body);
+        Ok(body)
+    }
+
+    fn body_of(&self, frame: &Bytes, asked: &Asked) -> Result<Bytes, ClientError> {
+        let mut reader = Reader::new(frame);
         let unreadable = |source| self.unreadable(asked.api, source);
         if reader.read_i32().map_err(unreadable)? != asked.correlation_id {
             return Err(ClientError::Correlation {
@@ -238,6 +313,11 @@ impl Client {
         self.stream
             .read_exact(&mut length)
             .map_err(|source| self.broken(source))?;
+        if self.versions.is_empty() && length.starts_with(&TLS_ALERT) {
+            let reason = "that listener has TLS; give --command-config FILE with security.protocol=SSL or SASL_SSL";
+            return Err(ClientError::security(&self.address, reason));
+        }
+        self.is_accepted = true;
         let announced = i32::from_be_bytes(length);
         let len = usize::try_from(announced)
             .ok()
@@ -260,13 +340,15 @@ impl Client {
     }
 
     fn broken(&self, source: io::Error) -> ClientError {
-        let address = self.address.clone();
-        match source.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => ClientError::NoAnswer {
-                address,
-                after: self.options.timeout,
-            },
-            _ => ClientError::Lost { address, source },
+        // With TLS 1.3, the broker's verdict on our certificate comes after the handshake.
+        if !self.is_accepted && let Some(error) = ClientError::of_tls(&self.address, &source) {
+            return error;
+        }
+        match ClientError::of_io(&self.address, source, self.connector.options.timeout) {
+            lost @ ClientError::Lost { .. } if !self.is_accepted => {
+                self.detect_missing_login().unwrap_or(lost)
+            }
+            error => error,
         }
     }
 
@@ -280,7 +362,20 @@ impl Client {
 
     /// The socket, for a caller that speaks the protocol itself from here on.
     pub fn into_stream(self) -> TcpStream {
-        self.stream
+        self.stream.into_socket()
+    }
+
+    /// For a caller that writes and reads frames itself. It must heed [`Self::must_reauthenticate`].
+    pub(crate) fn stream_mut(&mut self) -> &mut Stream {
+        &mut self.stream
+    }
+
+    pub(crate) fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    pub(crate) fn client_id(&self) -> &str {
+        &self.connector.options.client_id
     }
 }
 
@@ -318,34 +413,6 @@ pub fn host_of(address: &str) -> Result<&str, ClientError> {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(host),
         _ => Err(ClientError::Address(address.to_owned())),
     }
-}
-
-fn open(address: &str, timeout: Duration) -> Result<TcpStream, ClientError> {
-    let host = host_of(address)?;
-    let resolved: Vec<SocketAddr> = address
-        .to_socket_addrs()
-        .map_err(|error| ClientError::Resolve {
-            address: host.to_owned(),
-            reason: error.to_string(),
-        })?
-        .collect();
-    let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for candidate in resolved {
-        let opened = TcpStream::connect_timeout(&candidate, timeout).and_then(|stream| {
-            stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(timeout))?;
-            stream.set_write_timeout(Some(timeout))?;
-            Ok(stream)
-        });
-        match opened {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(ClientError::Connect {
-        address: address.to_owned(),
-        source: failure,
-    })
 }
 
 type Versions = BTreeMap<i16, (i16, i16)>;

@@ -15,7 +15,8 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest};
 
 use super::cluster::{Cluster, by_leader};
-use super::connection::{Client, ConnectOptions};
+use super::connection::Client;
+use super::connector::Connector;
 use super::error::ClientError;
 use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
@@ -142,7 +143,7 @@ impl Consumer {
         for (topic_index, (topic, stretches)) in topics.iter().enumerate() {
             let reader = Arc::new(Reader {
                 addresses: addresses.clone(),
-                connect: cluster.options().clone(),
+                connect: cluster.connector().clone(),
                 topic: topic.name.clone(),
                 options: ConsumerOptions {
                     patience: options.patience.map(|it| cluster.retry_time(topic, it)),
@@ -234,7 +235,7 @@ impl Outage {
 #[derive(Debug)]
 struct Reader {
     addresses: String,
-    connect: ConnectOptions,
+    connect: Connector,
     topic: String,
     options: ConsumerOptions,
 }
@@ -309,7 +310,7 @@ impl Reader {
         events: &Events,
     ) -> Result<(), Stop> {
         let mut client =
-            Client::connect(leader, &self.connect).map_err(ClientError::of_advertised)?;
+            self.connect.connect(leader).map_err(ClientError::of_advertised)?;
         client.set_response_bytes_max(RESPONSE_BYTES_MAX);
         let version = client.version(ApiKey::Fetch, 4, 12)?;
         let mut empty_fetches = 0;
@@ -323,7 +324,9 @@ impl Reader {
                 return Err(ClientError::refused(what, answer.error_code, None).into());
             }
             let is_empty = answer.partitions.iter().all(|it| it.records.is_empty());
-            empty_fetches = if is_empty { empty_fetches + 1 } else { 0 };
+            // A throttled response is empty whatever there is to read.
+            let is_drained = is_empty && client.throttled_until().is_none();
+            empty_fetches = if is_drained { empty_fetches + 1 } else { 0 };
             for fetched in &answer.partitions {
                 let stretch = stretches
                     .iter_mut()
@@ -333,7 +336,7 @@ impl Reader {
                     self.take(&mut client, fetched, records, stretch, events)?;
                 }
             }
-            if !is_empty || stretches.iter().all(|it| it.end.is_none()) {
+            if !is_drained || stretches.iter().all(|it| it.end.is_none()) {
                 *outage = Outage::none();
             }
             stretches.retain(|stretch| !stretch.is_read());

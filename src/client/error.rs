@@ -14,10 +14,10 @@ pub enum ClientError {
     Address(String),
     #[error("cannot find the host of {address}: {reason}; check the name in --bootstrap")]
     Resolve { address: String, reason: String },
-    #[error("cannot connect to {address}: {}; {}", .source.kind(), connect_advice(.source.kind()))]
+    #[error("cannot connect to {address}: {}", connect_reason(.source))]
     Connect { address: String, source: io::Error },
     #[error(
-        "the connection to {address} broke: {}; the broker's log says why", io_reason(.source)
+        "the connection to {address} broke: {}; the broker's log says why{}", io_reason(.source), hint_of(.source)
     )]
     Lost { address: String, source: io::Error },
     #[error(
@@ -78,7 +78,76 @@ pub enum ClientError {
     Encode { api: ApiKey, reason: String },
 }
 
+/// In the source of [`ClientError::Connect`]: TLS or the log-in failed, and would fail again.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct SecurityFailure(String);
+
+/// In the source of [`ClientError::Lost`]: a likely cause.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Hint(&'static str);
+
 impl ClientError {
+    /// A failure of TLS or SASL, which is not retried.
+    pub(super) fn security(address: &str, reason: impl ToString) -> Self {
+        Self::Connect {
+            address: address.to_owned(),
+            source: io::Error::other(SecurityFailure(reason.to_string())),
+        }
+    }
+
+    /// `None` unless TLS itself failed.
+    pub(super) fn of_tls(address: &str, source: &io::Error) -> Option<Self> {
+        use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+        let error = payload::<rustls::Error>(source)?;
+        let advice = match error {
+            rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
+                "use a host name that the broker's certificate has, also in advertised.listeners"
+            }
+            rustls::Error::InvalidCertificate(_) => {
+                "check the broker's certificate, and ssl.truststore.* in --command-config"
+            }
+            rustls::Error::AlertReceived(_) => {
+                "the broker refused the handshake; check ssl.keystore.* in --command-config, and the broker's log"
+            }
+            _ => "check that the listener has TLS, and security.protocol in --command-config",
+        };
+        Some(Self::security(address, format!("TLS failed: {error}; {advice}")))
+    }
+
+    /// A failed read or write on a socket with this timeout.
+    pub(super) fn of_io(address: &str, source: io::Error, timeout: Duration) -> Self {
+        let address = address.to_owned();
+        match source.kind() {
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::NoAnswer {
+                address,
+                after: timeout,
+            },
+            _ => Self::Lost { address, source },
+        }
+    }
+
+    /// Adds a likely cause to a lost connection.
+    pub(super) fn with_hint(self, hint: &'static str) -> Self {
+        match self {
+            Self::Lost { address, source } => Self::Lost {
+                address,
+                source: io::Error::new(source.kind(), Hint(hint)),
+            },
+            other => other,
+        }
+    }
+
+    /// Whether TLS or the log-in failed. Other brokers would refuse the same credentials.
+    pub(super) fn is_security_failure(&self) -> bool {
+        match self {
+            Self::Connect { source, .. } => payload::<SecurityFailure>(source).is_some(),
+            Self::Refused { code, .. } => *code == ResponseError::SaslAuthenticationFailed.code(),
+            _ => false,
+        }
+    }
+
     /// The broker said no to `what` with a code of its own.
     pub fn refused(what: impl Into<String>, code: i16, message: Option<&str>) -> Self {
         let (meaning, advice) = explain(code);
@@ -103,8 +172,8 @@ impl ClientError {
     pub fn is_passing(&self) -> bool {
         match self {
             Self::Refused { code, .. } => is_retriable(*code),
+            Self::Connect { .. } => !self.is_security_failure(),
             Self::Resolve { .. }
-            | Self::Connect { .. }
             | Self::Lost { .. }
             | Self::NoAnswer { .. }
             | Self::Advertised { .. }
@@ -123,6 +192,7 @@ impl ClientError {
     /// What is said of a broker that was not named by the person but by the cluster.
     pub(super) fn of_advertised(self) -> Self {
         match self {
+            _ if self.is_security_failure() => self,
             Self::Resolve { address, reason } => Self::Advertised {
                 reason: format!("that name is not known here ({reason})"),
                 address,
@@ -163,6 +233,7 @@ pub fn error_name(code: i16) -> String {
 
 /// What a code means, for brokers that say no more than the number, and what to do about it.
 fn explain(code: i16) -> (&'static str, &'static str) {
+    const DENIED: &str = "this user is not allowed to";
     match code {
         1 => (
             "that offset is not there",
@@ -193,7 +264,11 @@ fn explain(code: i16) -> (&'static str, &'static str) {
             "fewer replicas are in sync than min.insync.replicas demands",
             "`ringmain cluster status` says which are not",
         ),
-        29..=31 => ("this user is not allowed to", ""),
+        29 => (DENIED, "it needs an ACL on the topic, see `ringmain acl`"),
+        30 => (DENIED, "it needs an ACL on the group, see `ringmain acl`"),
+        31 => (DENIED, "it needs an ACL on the cluster, see `ringmain acl`"),
+        33 => ("the mechanism is not enabled", "change sasl.mechanism in --command-config"),
+        34 => ("the broker expects another kind of log-in", "check security.protocol in --command-config"),
         36 => ("it exists already", "choose another name"),
         37 => ("the number of partitions is not possible", ""),
         38 => (
@@ -201,10 +276,13 @@ fn explain(code: i16) -> (&'static str, &'static str) {
             "ask for fewer replicas",
         ),
         41 => ("the controller has moved", "try again"),
+        53 => (DENIED, "it needs an ACL on the transactional id, see `ringmain acl`"),
+        54 => ("the broker has no authorizer", "set authorizer.class.name on all brokers"),
         56 => (
             "the broker's disk failed or is full",
             "the broker's log says why",
         ),
+        58 => ("the credentials were refused", "check the credentials in --command-config"),
         68 => ("the group has members", "stop its consumers first"),
         69 => (
             "there is no such group",
@@ -223,6 +301,21 @@ pub fn io_reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),
         kind => kind.to_string(),
+    }
+}
+
+fn payload<T: std::error::Error + 'static>(error: &io::Error) -> Option<&T> {
+    error.get_ref()?.downcast_ref()
+}
+
+fn hint_of(error: &io::Error) -> String {
+    payload::<Hint>(error).map_or_else(String::new, |hint| format!("; {hint}"))
+}
+
+fn connect_reason(error: &io::Error) -> String {
+    match payload::<SecurityFailure>(error) {
+        Some(failure) => failure.to_string(),
+        None => format!("{}; {}", error.kind(), connect_advice(error.kind())),
     }
 }
 

@@ -19,7 +19,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::cluster::Cluster;
-use super::connection::{Client, ConnectOptions};
+use super::connection::Client;
+use super::connector::Connector;
 use super::error::ClientError;
 use super::groups::{GroupOffsets, read_assignment};
 use crate::protocol::wire::{Reader, WireError, Writer};
@@ -111,7 +112,7 @@ impl Membership {
         };
         let beat = Heartbeat {
             address,
-            connect: cluster.options().clone(),
+            connect: cluster.connector().clone(),
             group: membership.group.clone(),
             member_id: membership.member_id.clone(),
             generation: membership.generation,
@@ -174,7 +175,7 @@ impl Drop for Membership {
 /// The thread that keeps a membership alive, on a connection of its own.
 struct Heartbeat {
     address: String,
-    connect: ConnectOptions,
+    connect: Connector,
     group: String,
     member_id: String,
     generation: i32,
@@ -202,7 +203,7 @@ impl Heartbeat {
     fn beat(&self, client: &mut Option<Client>) -> Result<i16, ClientError> {
         let client = match client {
             Some(client) => client,
-            None => client.insert(Client::connect(&self.address, &self.connect)?),
+            None => client.insert(self.connect.connect(&self.address)?),
         };
         let version = client.version(ApiKey::Heartbeat, 0, 3)?;
         let request = HeartbeatRequest::default()

@@ -4,7 +4,8 @@
 //! agreed), what it can be asked ([`metadata`], [`topics`], [`configs`]), [`cluster`] (all brokers
 //! behind one value), then records: [`producer`] with [`partitioner`] and [`produced`],
 //! [`consumer`] with [`fetched`], and consumer groups: [`groups`] (from outside), [`member`].
-//! [`transactions`] are seen from outside only.
+//! [`transactions`] are seen from outside only. `connector` and `stream` add TLS and SASL; `users`,
+//! `acls` and `quotas` administer security.
 //!
 //! Requests are encoded by the crate `kafka-protocol`. Responses are read by our own code, which
 //! bounds every count by the bytes behind it: a hostile broker must not be able to exhaust memory
@@ -12,11 +13,13 @@
 //!
 //! Deliberately absent: an asynchronous runtime, and transactions of our own.
 
+pub(crate) mod acls;
 pub(crate) mod broker_configs;
 mod brokers;
 pub mod cluster;
 pub mod configs;
 pub mod connection;
+pub(crate) mod connector;
 pub mod consumer;
 mod deletions;
 pub mod error;
@@ -28,9 +31,12 @@ pub mod partitioner;
 pub mod produced;
 pub mod producer;
 pub(crate) mod quorum;
+pub(crate) mod quotas;
 pub(crate) mod reassignments;
+pub(crate) mod stream;
 pub mod topics;
 pub mod transactions;
+pub(crate) mod users;
 
 pub use cluster::Cluster;
 pub use connection::{Client, ConnectOptions};

@@ -17,6 +17,14 @@ pub struct ProducedPartition {
 
 /// Reads a response's body, behind its header.
 pub fn read_produce_answer(body: &[u8], version: i16) -> Result<Vec<ProducedPartition>, WireError> {
+    Ok(read_produce_answer_with_throttle(body, version)?.0)
+}
+
+/// The same, and the throttle time in milliseconds.
+pub(crate) fn read_produce_answer_with_throttle(
+    body: &[u8],
+    version: i16,
+) -> Result<(Vec<ProducedPartition>, i32), WireError> {
     let flexible = version >= 9;
     let mut reader = Reader::of_response(body);
     let mut partitions = Vec::new();
@@ -27,7 +35,7 @@ pub fn read_produce_answer(body: &[u8], version: i16) -> Result<Vec<ProducedPart
         }
         reader.skip_tagged_fields(flexible)?;
     }
-    Ok(partitions)
+    Ok((partitions, reader.read_i32().unwrap_or(0)))
 }
 
 fn read_partition(reader: &mut Reader<'_>, version: i16) -> Result<ProducedPartition, WireError> {

@@ -12,6 +12,7 @@
 pub mod alter;
 mod bootstrap;
 pub mod broker;
+pub(crate) mod client;
 pub(crate) mod cluster;
 pub mod cores;
 pub mod describe;

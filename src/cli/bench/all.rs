@@ -9,7 +9,6 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Value, json};
 
 use super::report::Report;
-use super::request::connect_options;
 use super::{TargetArgs, consume, disk, end_to_end, net, produce};
 use crate::cli::options::parse_address;
 use crate::cli::output::{is_watched, tell};
@@ -61,12 +60,12 @@ pub struct AllArgs {
 pub fn run(args: &AllArgs) -> Result<Report, Failure> {
     produce::seconds(args.target.retry_seconds, "retry-seconds")?;
     let topic = &args.target.topic;
-    let mut cluster = Cluster::connect(&args.target.bootstrap, &connect_options())?;
+    let mut cluster = args.target.connect()?;
     let is_new = cluster.find_topic(topic)?.is_none();
     let measured = measure(args, &mut cluster);
     if is_new {
         // The connection may have been closed for its long silence.
-        let deleted = Cluster::connect(&args.target.bootstrap, &connect_options())
+        let deleted = args.target.connect()
             .and_then(|mut cluster| cluster.controller()?.delete_topic(topic, 30_000));
         if let (Ok(_), Err(error)) = (&measured, deleted) {
             tell(&format!("topic `{topic}` is left behind: {error}"));
@@ -132,7 +131,7 @@ fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Report, Failure> {
         latency("p50"),
         latency("p99"),
     ];
-    let title = format!("all: {}, {}", args.target.bootstrap, show_bytes(args.bytes));
+    let title = format!("all: {}, {}", args.target.bootstrap(), show_bytes(args.bytes));
     let mut report = Report::new("all", title);
     report.show_cells(["", "found", "limit", "share", "bottleneck"].map(str::to_owned));
     for row in &rows {
@@ -181,10 +180,11 @@ fn on_target<T: Args + FromArgMatches>(args: &AllArgs, words: &[&str]) -> Result
     let connections = target.connections.to_string();
     let retry_seconds = target.retry_seconds.to_string();
     let pid = target.broker_pid.map(|pid| pid.to_string());
-    let mut all = vec!["--bootstrap", &target.bootstrap, "--topic", &target.topic];
+    let mut all = vec!["--bootstrap", target.bootstrap(), "--topic", &target.topic];
     all.extend(["--connections", &connections]);
     all.extend(["--retry-seconds", &retry_seconds]);
     all.extend(pid.iter().flat_map(|pid| ["--broker-pid", pid]));
+    all.extend(target.config.path().iter().flat_map(|path| ["--command-config", path]));
     all.extend(words);
     typed(&all)
 }

@@ -4,8 +4,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::ApiKey;
@@ -48,8 +47,7 @@ pub(super) struct Response {
 
 #[derive(Debug)]
 pub struct Fetcher {
-    stream: TcpStream,
-    address: String,
+    client: Client,
     version: i16,
     request: BytesMut,
     idle: VecDeque<Lane>,
@@ -77,20 +75,18 @@ impl Connection for Fetcher {
     fn open(client: Client) -> Result<Self, ClientError> {
         let fetcher = Self {
             version: client.version(ApiKey::Fetch, 4, 12)?,
-            address: client.address().to_owned(),
-            stream: client.into_stream(),
+            client,
             request: BytesMut::new(),
             idle: VecDeque::new(),
             in_flight: VecDeque::new(),
             next_correlation_id: 0,
         };
-        let configured = fetcher.stream.set_read_timeout(Some(RESPONSE_WAIT_MAX));
-        configured.map_err(|error| fetcher.lost(error))?;
+        fetcher.set_read_timeout(RESPONSE_WAIT_MAX)?;
         Ok(fetcher)
     }
 
-    fn stream(&self) -> &TcpStream {
-        &self.stream
+    fn client(&self) -> &Client {
+        &self.client
     }
 
     fn interest(&self) -> PollFlags {
@@ -126,6 +122,12 @@ impl Fetcher {
         shape: &FetchShape,
         admit: impl Fn(&[Cursor]) -> Option<bool>,
     ) -> Result<(), ClientError> {
+        if !self.idle.is_empty() && self.client.must_reauthenticate() {
+            if self.is_busy() {
+                return Ok(());
+            }
+            self.client.reauthenticate()?;
+        }
         while let Some(mut lane) = self.idle.pop_front() {
             let Some(counts) = admit(&lane.cursors) else {
                 continue;
@@ -140,12 +142,14 @@ impl Fetcher {
                 &mut self.request,
                 self.version,
                 correlation_id,
+                self.client.client_id(),
                 &shape.topic,
                 shape.fetch_bytes,
                 &lane.cursors,
             );
             patch_length(&mut self.request, 0);
-            let written = self.stream.write_all(&self.request);
+            let stream = self.client.stream_mut();
+            let written = stream.write_all(&self.request).and_then(|()| stream.flush());
             let since = Instant::now();
             self.in_flight.push_back(InFlight {
                 requested: lane.cursors.len(),
@@ -167,9 +171,13 @@ impl Fetcher {
         mut on_batch: impl FnMut(i32, i64, Instant),
         mut on_success: impl FnMut(i32),
     ) -> Result<Response, ClientError> {
+        if let Some(until) = self.client.throttled_until() {
+            let throttle = until.saturating_duration_since(Instant::now());
+            self.set_read_timeout(RESPONSE_WAIT_MAX + throttle)?;
+        }
         let len = self.read_frame(frame, shape.fetch_bytes as usize + RESPONSE_SLACK_BYTES)?;
         let now = Instant::now();
-        let address = || self.address.clone();
+        let address = || self.client.address().to_owned();
         let unexpected = || ClientError::Correlation { address: address() };
         let fetch = self.in_flight.pop_front().ok_or_else(unexpected)?;
         let mut lane = fetch.lane;
@@ -185,6 +193,7 @@ impl Fetcher {
         if fetched.correlation_id != fetch.correlation_id {
             return Err(unexpected());
         }
+        self.client.set_throttle(fetched.throttle_ms);
         let mut failed = Vec::new();
         for position in (0..fetch.requested).rev() {
             let partition = lane.cursors[position].partition;
@@ -195,7 +204,8 @@ impl Fetcher {
             }
         }
         let empty_responses = match fetched.records {
-            0 if failed.is_empty() => lane.empty_responses.saturating_add(1),
+            // A throttled response is empty whatever there is to read.
+            0 if failed.is_empty() && fetched.throttle_ms <= 0 => lane.empty_responses.saturating_add(1),
             _ => 0,
         };
         lane.empty_responses = empty_responses;
@@ -225,13 +235,13 @@ impl Fetcher {
     fn read_frame(&mut self, frame: &mut Vec<u8>, bytes_max: usize) -> Result<usize, ClientError> {
         const GROWTH_BYTES: usize = 4 << 20;
         let mut length = [0; 4];
-        self.stream
+        self.client.stream_mut()
             .read_exact(&mut length)
             .map_err(|error| self.lost(error))?;
         let length = u32::from_be_bytes(length) as usize;
         if length > bytes_max {
             return Err(ClientError::Frame {
-                address: self.address.clone(),
+                address: self.client.address().to_owned(),
                 bytes: length as i64,
                 bytes_max,
             });
@@ -243,7 +253,7 @@ impl Fetcher {
                 frame.resize(length.min(filled + GROWTH_BYTES), 0);
             }
             let end = length.min(frame.len());
-            self.stream
+            self.client.stream_mut()
                 .read_exact(&mut frame[filled..end])
                 .map_err(|error| self.lost(error))?;
             filled = end;
@@ -251,8 +261,13 @@ impl Fetcher {
         Ok(length)
     }
 
+    fn set_read_timeout(&self, timeout: Duration) -> Result<(), ClientError> {
+        let socket = self.client.stream().socket();
+        socket.set_read_timeout(Some(timeout)).map_err(|error| self.lost(error))
+    }
+
     fn lost(&self, source: io::Error) -> ClientError {
-        let address = self.address.clone();
+        let address = self.client.address().to_owned();
         match source.kind() {
             io::ErrorKind::WouldBlock => ClientError::NoAnswer {
                 address,

@@ -71,6 +71,7 @@ pub fn put_fetch_request(
     buffer: &mut BytesMut,
     version: i16,
     correlation_id: i32,
+    client_id: &str,
     topic: &str,
     fetch_bytes: i32,
     cursors: &[Cursor],
@@ -78,7 +79,7 @@ pub fn put_fetch_request(
     const WAIT_MS_MAX: i32 = 500;
     let flexible = version >= FLEXIBLE_FROM;
     let correlation_at = buffer.len() + 4;
-    put_header(buffer, ApiKey::Fetch, version, flexible);
+    put_header(buffer, ApiKey::Fetch, version, flexible, client_id);
     buffer[correlation_at..correlation_at + 4].copy_from_slice(&correlation_id.to_be_bytes());
     buffer.put_i32(-1); // replica id of a consumer
     buffer.put_i32(WAIT_MS_MAX);
@@ -121,6 +122,7 @@ pub fn put_fetch_request(
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Fetched {
     pub correlation_id: i32,
+    pub throttle_ms: i32,
     /// Of whole batches; a batch that begins before the wanted offset counts whole.
     pub records: u64,
     pub bytes: u64,
@@ -146,6 +148,7 @@ pub fn read_fetch_response(
     reader.skip_tagged_fields(version >= FLEXIBLE_FROM)?;
     let body = reader.take(reader.remaining())?;
     let answer = read_fetch_answer(body, version)?;
+    fetched.throttle_ms = Reader::new(body).read_i32()?;
     fetched.refuse(answer.error_code, None);
     for partition in answer.partitions {
         let index = partition.partition;

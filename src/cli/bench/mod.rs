@@ -40,6 +40,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::Failure;
+use super::command_config::CommandConfigArgs;
+use crate::client::{ClientError, Cluster};
 pub use all::AllArgs;
 pub use consume::ConsumeArgs;
 pub use disk::DiskArgs;
@@ -82,15 +84,16 @@ enum BenchCommand {
 /// Options of both halves of the load generator.
 #[derive(Debug, Clone, Args)]
 struct TargetArgs {
-    /// Broker address.
+    /// Broker address [default: 127.0.0.1:9092].
     #[arg(
         long,
         visible_alias = "bootstrap-server",
         value_name = "HOST:PORT",
-        default_value = "127.0.0.1:9092",
         env = "RINGMAIN_BOOTSTRAP"
     )]
-    bootstrap: String,
+    bootstrap: Option<String>,
+    #[command(flatten)]
+    config: CommandConfigArgs,
     /// Topic to use; `produce` creates it if it is missing, with the cluster's default replication factor.
     #[arg(long, default_value = "ringmain-bench")]
     topic: String,
@@ -109,10 +112,19 @@ struct TargetArgs {
 }
 
 impl TargetArgs {
+    fn bootstrap(&self) -> &str {
+        self.config.bootstrap(self.bootstrap.as_deref())
+    }
+
+    fn connect(&self) -> Result<Cluster, ClientError> {
+        let connector = self.config.connector(request::connect_options());
+        Cluster::connect_with(self.bootstrap(), &connector)
+    }
+
     /// The broker's process, if it runs here.
     fn find_broker(&self) -> Option<u32> {
         self.broker_pid
-            .or_else(|| meter::find_listener(&self.bootstrap))
+            .or_else(|| meter::find_listener(self.bootstrap()))
     }
 }
 

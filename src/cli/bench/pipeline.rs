@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
@@ -57,8 +56,7 @@ impl Attempt {
 
 #[derive(Debug)]
 pub(super) struct Pipeline {
-    stream: TcpStream,
-    address: String,
+    client: Client,
     encoder: Encoder,
     small: SmallRequests,
     /// To be written after `small`.
@@ -69,6 +67,8 @@ pub(super) struct Pipeline {
     sent: VecDeque<(i32, Attempt)>,
     next_correlation_id: i32,
     incoming: Incoming,
+    /// `unsent` waits for the outstanding responses, and then for the re-authentication.
+    is_draining: bool,
 }
 
 impl Connection for Pipeline {
@@ -77,27 +77,29 @@ impl Connection for Pipeline {
         let pipeline = Self {
             encoder: Encoder {
                 version: client.version(ApiKey::Produce, oldest, newest)?,
+                client_id: client.client_id().to_owned(),
                 ..Encoder::default()
             },
-            address: client.address().to_owned(),
-            stream: client.into_stream(),
+            client,
             small: SmallRequests::default(),
             unsent: VecDeque::new(),
             sent_bytes: 0,
             sent: VecDeque::new(),
             next_correlation_id: 0,
             incoming: Incoming::default(),
+            is_draining: false,
         };
-        pipeline.check(pipeline.stream.set_nonblocking(true))?;
+        pipeline.set_nonblocking(true)?;
         Ok(pipeline)
     }
 
-    fn stream(&self) -> &TcpStream {
-        &self.stream
+    fn client(&self) -> &Client {
+        &self.client
     }
 
     fn interest(&self) -> PollFlags {
-        match self.has_backlog() || !self.small.is_empty() {
+        let may_write = self.has_backlog() && !self.is_draining;
+        match may_write || !self.small.is_empty() || self.client.stream().has_buffered_output() {
             true => PollFlags::IN | PollFlags::OUT,
             false => PollFlags::IN,
         }
@@ -112,7 +114,7 @@ impl Pipeline {
     /// Queues an attempt for [`Self::flush`].
     pub fn push(&mut self, attempt: Attempt, workload: &Workload) {
         let id = self.next_correlation_id;
-        let may_coalesce = workload.acks != 0 && !self.has_backlog();
+        let may_coalesce = workload.acks != 0 && !self.has_backlog() && !self.client.must_reauthenticate();
         if may_coalesce && self.small.take(self.encoder.encode(&attempt, id, workload)) {
             self.mark_sent(attempt);
         } else {
@@ -127,8 +129,21 @@ impl Pipeline {
 
     /// Writes until nothing is left or the socket is full.
     pub fn flush(&mut self, workload: &Workload) -> Result<(), ClientError> {
-        let written = self.write(workload);
-        self.check(written)
+        loop {
+            let written = self.write(workload);
+            let awaits_responses = workload.acks != 0 && !self.sent.is_empty();
+            if written.is_err() || !self.is_draining || awaits_responses {
+                return self.check(written);
+            }
+            self.set_nonblocking(false)?;
+            self.client.reauthenticate()?;
+            self.set_nonblocking(true)?;
+            self.is_draining = false;
+            // One request goes out in any case, or a very short session would only ever be renewed.
+            if let Err(error) = self.write_next(workload) {
+                return self.check(Err(error));
+            }
+        }
     }
 
     /// The oldest written attempt, for `acks=0`, where no response follows.
@@ -138,7 +153,7 @@ impl Pipeline {
 
     /// Reads from the socket once.
     pub fn receive(&mut self) -> Result<(), ClientError> {
-        match self.incoming.read_from(&mut self.stream) {
+        match self.incoming.read_from(self.client.stream_mut()) {
             Ok(0) => self.check(Err(io::ErrorKind::UnexpectedEof.into())),
             result => self.check(result.map(drop)),
         }
@@ -146,20 +161,21 @@ impl Pipeline {
 
     /// The next complete response that was received.
     pub fn next_response(&mut self) -> Result<Option<(Attempt, ProduceAnswer)>, ClientError> {
-        let Some(frame) = self.incoming.next_frame(&self.address)? else {
+        let Some(frame) = self.incoming.next_frame(self.client.address())? else {
             return Ok(None);
         };
         let response = read_produce_response(frame, self.encoder.version).map_err(|source| {
             ClientError::Unreadable {
-                address: self.address.clone(),
+                address: self.client.address().to_owned(),
                 api: ApiKey::Produce,
                 source,
             }
         })?;
+        self.client.set_throttle(response.throttle_ms);
         match self.sent.pop_front() {
             Some((id, attempt)) if id == response.correlation_id => Ok(Some((attempt, response))),
             _ => Err(ClientError::Correlation {
-                address: self.address.clone(),
+                address: self.client.address().to_owned(),
             }),
         }
     }
@@ -171,20 +187,38 @@ impl Pipeline {
     }
 
     fn write(&mut self, workload: &Workload) -> io::Result<()> {
-        self.small.write(&mut self.stream)?;
-        while let Some(attempt) = self.unsent.front() {
-            let request = self
-                .encoder
-                .encode(attempt, self.next_correlation_id, workload);
-            while self.sent_bytes < request.total_bytes() {
-                self.sent_bytes = request.write_from(self.sent_bytes, &mut self.stream)?;
+        self.small.write(self.client.stream_mut())?;
+        self.client.stream_mut().flush()?;
+        while self.has_backlog() {
+            self.is_draining = self.sent_bytes == 0 && self.client.must_reauthenticate();
+            if self.is_draining {
+                break;
             }
-            self.sent_bytes = 0;
-            if let Some(attempt) = self.unsent.pop_front() {
-                self.mark_sent(attempt);
-            }
+            self.write_next(workload)?;
         }
         Ok(())
+    }
+
+    /// Writes the rest of the first of `unsent`.
+    fn write_next(&mut self, workload: &Workload) -> io::Result<()> {
+        let Some(attempt) = self.unsent.front() else {
+            return Ok(());
+        };
+        let request = self.encoder.encode(attempt, self.next_correlation_id, workload);
+        let stream = self.client.stream_mut();
+        while self.sent_bytes < request.total_bytes() {
+            self.sent_bytes = request.write_from(self.sent_bytes, stream)?;
+        }
+        stream.flush()?;
+        self.sent_bytes = 0;
+        if let Some(attempt) = self.unsent.pop_front() {
+            self.mark_sent(attempt);
+        }
+        Ok(())
+    }
+
+    fn set_nonblocking(&self, is_nonblocking: bool) -> Result<(), ClientError> {
+        self.check(self.client.stream().socket().set_nonblocking(is_nonblocking))
     }
 
     fn mark_sent(&mut self, attempt: Attempt) {
@@ -197,7 +231,7 @@ impl Pipeline {
         result.or_else(|source| match source.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => Ok(()),
             _ => Err(ClientError::Lost {
-                address: self.address.clone(),
+                address: self.client.address().to_owned(),
                 source,
             }),
         })
@@ -208,6 +242,7 @@ impl Pipeline {
 #[derive(Debug, Default)]
 struct Encoder {
     version: i16,
+    client_id: String,
     whole: Vec<Option<ProduceRequest>>,
     partial: Option<ProduceRequest>,
 }
@@ -219,6 +254,7 @@ impl Encoder {
             acks: workload.acks,
             timeout_ms: 30_000,
             topic: &workload.topic,
+            client_id: &self.client_id,
         };
         let encode = || ProduceRequest::new(&shape, attempt.partitions(workload), &workload.batch);
         let request = match attempt.batches {

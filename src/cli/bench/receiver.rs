@@ -108,7 +108,7 @@ impl Receiver {
             Err(error) => return self.disconnect(broker, &error, load).map(|()| None),
         };
         if let Some(refusal) = response.fetched.refusal {
-            return Err(refusal);
+            return Err(format!("cannot read `{}`: {refusal}", self.shape.topic));
         }
         for (cursor, code) in response.failed.drain(..) {
             let what = format!("cannot fetch partition {}", cursor.partition);

@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
 use crate::client::error::is_retriable;
-use crate::client::produced::{ProducedPartition, read_produce_answer};
+use crate::client::produced::{ProducedPartition, read_produce_answer_with_throttle};
 use crate::client::{ClientError, ConnectOptions};
 use crate::protocol::frame::patch_length;
 use crate::protocol::wire::{Reader, WireError, Writer};
@@ -16,7 +16,7 @@ use crate::protocol::wire::{Reader, WireError, Writer};
 /// The versions of Produce that name topics by name.
 pub const PRODUCE_VERSIONS: (i16, i16) = (3, 12);
 
-/// What the broker shows of us.
+/// What the broker shows of us, unless `--command-config` has a `client.id`.
 const CLIENT_ID: &str = "ringmain-bench";
 
 /// The longest wait for a connection or an ordinary answer: a topic of thousands of partitions
@@ -41,6 +41,7 @@ pub struct ProduceShape<'a> {
     pub acks: i16,
     pub timeout_ms: i32,
     pub topic: &'a str,
+    pub client_id: &'a str,
 }
 
 /// One request: small pieces of its own, with the shared batch between them.
@@ -65,7 +66,7 @@ impl ProduceRequest {
         let mut own = BytesMut::new();
         let mut ends = Vec::with_capacity(partitions.len() + 1);
         own.put_i32(0);
-        put_header(&mut own, ApiKey::Produce, shape.version, flexible);
+        put_header(&mut own, ApiKey::Produce, shape.version, flexible, shape.client_id);
         own.put_nullable_string(None, flexible); // transactional id
         own.put_i16(shape.acks);
         own.put_i32(shape.timeout_ms);
@@ -131,11 +132,11 @@ impl ProduceRequest {
 }
 
 /// Request header version 1, or 2 where `flexible`; the correlation id is 0.
-pub fn put_header(buffer: &mut BytesMut, api: ApiKey, version: i16, flexible: bool) {
+pub fn put_header(buffer: &mut BytesMut, api: ApiKey, version: i16, flexible: bool, client_id: &str) {
     buffer.put_i16(api as i16);
     buffer.put_i16(version);
     buffer.put_i32(0);
-    buffer.put_string(CLIENT_ID, false);
+    buffer.put_string(client_id, false);
     buffer.put_no_tags(flexible);
 }
 
@@ -147,6 +148,7 @@ pub struct ProduceAnswer {
     pub refusal: Option<String>,
     /// Where each batch lies.
     pub partitions: Vec<ProducedPartition>,
+    pub throttle_ms: i32,
 }
 
 /// Reads a response of versions 3 to 12.
@@ -154,7 +156,7 @@ pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceAnswer
     let mut reader = Reader::new(frame);
     let correlation_id = reader.read_i32()?;
     reader.skip_tagged_fields(version >= 9)?;
-    let partitions = read_produce_answer(reader.take(reader.remaining())?, version)?;
+    let (partitions, throttle_ms) = read_produce_answer_with_throttle(reader.take(reader.remaining())?, version)?;
     let is_fatal = |code| code != 0 && !is_retriable(code);
     let refused = partitions.iter().find(|it| is_fatal(it.error_code));
     let refusal = refused.map(|refused| batch_error(refused).to_string());
@@ -162,6 +164,7 @@ pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceAnswer
         correlation_id,
         refusal,
         partitions,
+        throttle_ms,
     })
 }
 

@@ -4,18 +4,18 @@
 //! serving its other connections, so that recovery does not show up in their latencies.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::request::connect_options;
 use super::target::{RETRY_BACKOFF, Target};
-use crate::client::{Client, ClientError, ConnectOptions, TopicInfo};
+use crate::client::connector::Connector;
+use crate::client::{Client, ClientError, TopicInfo};
 
-/// A connection with outstanding requests counts as lost after this much silence.
+/// A connection with outstanding requests counts as lost after this much silence, not counting
+/// the time for which it is throttled.
 pub(super) const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The timeout of each step of a refresh: short, so that another broker is tried soon.
@@ -30,7 +30,7 @@ const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A producer's or a consumer's connection.
 pub(super) trait Connection: Sized {
     fn open(client: Client) -> Result<Self, ClientError>;
-    fn stream(&self) -> &TcpStream;
+    fn client(&self) -> &Client;
     /// The events to wait for; none if the connection is not to be polled.
     fn interest(&self) -> PollFlags;
     /// Whether requests are outstanding.
@@ -71,7 +71,7 @@ impl Refresh {
         topic: &TopicInfo,
         partitions: &BTreeSet<i32>,
         connected: &[String],
-        options: &ConnectOptions,
+        connector: &Connector,
     ) -> Self {
         let mut refresh = Self::default();
         let all = topic.partitions.iter();
@@ -79,7 +79,7 @@ impl Refresh {
             let leader = partition.leader.clone();
             if let Some(address) = leader.as_ref().filter(|it| !connected.contains(it)) {
                 let entry = refresh.clients.entry(address.clone());
-                entry.or_insert_with(|| Client::connect(address, options));
+                entry.or_insert_with(|| connector.connect(address));
             }
             refresh.leaders.push((partition.index, leader));
         }
@@ -108,12 +108,12 @@ impl<C: Connection> Router<C> {
                 Some(topic) => topic,
                 None => &target.look_up_leaders()?.1,
             };
-            let (connected, options) = (router.connected(), connect_options());
+            let connected = router.connected();
             router.apply(Refresh::connect(
                 topic,
                 &router.partitions,
                 &connected,
-                &options,
+                &target.connector,
             ))
         })?;
         Ok(router)
@@ -193,7 +193,7 @@ impl<C: Connection> Router<C> {
             None => SILENCE_CHECK_INTERVAL,
         };
         let pause = timeout.map_or(interval, |timeout| timeout.min(interval));
-        let pause = Timespec {
+        let mut pause = Timespec {
             tv_sec: pause.as_secs() as i64,
             tv_nsec: pause.subsec_nanos().into(),
         };
@@ -202,7 +202,11 @@ impl<C: Connection> Router<C> {
             if let Some(connection) = &broker.connection
                 && !connection.interest().is_empty()
             {
-                descriptors.push(PollFd::new(connection.stream(), connection.interest()));
+                let stream = connection.client().stream();
+                if stream.has_buffered_input() {
+                    pause = Timespec::default();
+                }
+                descriptors.push(PollFd::new(stream.socket(), connection.interest()));
                 polled.push((
                     position,
                     connection,
@@ -218,11 +222,16 @@ impl<C: Connection> Router<C> {
         for (descriptor, (broker, connection, address, silent_since)) in
             descriptors.iter().zip(polled)
         {
-            let ready = descriptor.revents();
+            let mut ready = descriptor.revents();
+            if connection.client().stream().has_buffered_input() {
+                ready |= PollFlags::IN;
+            }
             if ready.intersects(PollFlags::IN | PollFlags::HUP | PollFlags::ERR) {
                 events.push((broker, Ok(())));
             }
-            if !ready.is_empty() || !connection.is_busy() {
+            let throttled_until = connection.client().throttled_until();
+            let is_throttled = throttled_until.is_some_and(|it| it > Instant::now());
+            if !ready.is_empty() || !connection.is_busy() || is_throttled {
                 *silent_since = None;
             } else if silent_since.get_or_insert_with(Instant::now).elapsed() >= RESPONSE_WAIT_MAX {
                 let (address, after) = (address.clone(), RESPONSE_WAIT_MAX);
@@ -237,12 +246,9 @@ impl<C: Connection> Router<C> {
         let connected = self.connected();
         let thread = std::thread::Builder::new().spawn(move || {
             std::thread::sleep(RETRY_BACKOFF);
-            let options = ConnectOptions {
-                timeout: REFRESH_TIMEOUT,
-                ..connect_options()
-            };
-            let (_, topic) = target.look_up(&options)?;
-            Ok(Refresh::connect(&topic, &partitions, &connected, &options))
+            let connector = target.connector.with_timeout(REFRESH_TIMEOUT);
+            let (_, topic) = target.look_up(&connector)?;
+            Ok(Refresh::connect(&topic, &partitions, &connected, &connector))
         });
         self.refresh = Some(thread.map_err(|error| format!("cannot start a thread: {error}"))?);
         Ok(())

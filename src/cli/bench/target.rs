@@ -11,12 +11,12 @@ use kafka_protocol::messages::ApiKey;
 
 use super::TargetArgs;
 use super::produce::seconds;
-use super::request::connect_options;
 use crate::cli::Failure;
 use crate::cli::output::{is_watched, tell};
 use crate::client::cluster::by_leader;
+use crate::client::connector::Connector;
 use crate::client::topics::all_of;
-use crate::client::{ClientError, Cluster, ConnectOptions, NewTopic, TopicInfo};
+use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
 
 /// The pause before a retry; the default of `retry.backoff.ms` in Kafka's clients.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -26,6 +26,7 @@ pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 pub(super) struct Target {
     pub topic: String,
     pub retry_time: Duration,
+    pub connector: Connector,
     /// The bootstrap addresses and all brokers known at startup.
     brokers: Vec<String>,
     lookups: AtomicUsize,
@@ -35,13 +36,14 @@ impl Target {
     /// The first connection is not retried, so that a wrong `--bootstrap` fails at once.
     pub fn connect(args: &TargetArgs) -> Result<(Arc<Self>, Cluster), Failure> {
         let retry_time = seconds(args.retry_seconds, "retry-seconds")?;
-        let mut cluster = Cluster::connect(&args.bootstrap, &connect_options())?;
-        let addresses = format!("{},{}", cluster.addresses()?, args.bootstrap);
+        let mut cluster = args.connect()?;
+        let addresses = format!("{},{}", cluster.addresses()?, args.bootstrap());
         let mut seen = BTreeSet::new();
         let brokers = addresses.split(',').filter(|address| seen.insert(*address));
         let target = Self {
             topic: args.topic.clone(),
             retry_time,
+            connector: cluster.connector().clone(),
             brokers: brokers.map(str::to_owned).collect(),
             lookups: AtomicUsize::new(0),
         };
@@ -49,10 +51,10 @@ impl Target {
     }
 
     /// Each call starts with another broker, since one may be stale or hang.
-    fn connect_any(&self, options: &ConnectOptions) -> Result<Cluster, ClientError> {
+    fn connect_any(&self, connector: &Connector) -> Result<Cluster, ClientError> {
         let mut brokers = self.brokers.clone();
         brokers.rotate_left(self.lookups.fetch_add(1, Ordering::Relaxed) % self.brokers.len());
-        Cluster::connect(&brokers.join(","), options)
+        Cluster::connect_with(&brokers.join(","), connector)
     }
 
     /// Creates the topic with the cluster's `default.replication.factor`.
@@ -60,7 +62,7 @@ impl Target {
         // An attempt whose response was lost may have succeeded.
         let exists = ResponseError::TopicAlreadyExists.code();
         self.retry(|| {
-            let mut cluster = self.connect_any(&connect_options())?;
+            let mut cluster = self.connect_any(&self.connector)?;
             let controller = cluster.controller()?;
             // Before Kafka 2.4 (KIP-464), the default cannot be asked for.
             let has_default = controller.version(ApiKey::CreateTopics, 4, 4).is_ok();
@@ -78,8 +80,8 @@ impl Target {
     }
 
     /// The topic's current metadata.
-    pub fn look_up(&self, options: &ConnectOptions) -> Result<(Cluster, TopicInfo), ClientError> {
-        let mut cluster = self.connect_any(options)?;
+    pub fn look_up(&self, connector: &Connector) -> Result<(Cluster, TopicInfo), ClientError> {
+        let mut cluster = self.connect_any(connector)?;
         let topic = cluster.find_topic(&self.topic)?.ok_or_else(|| {
             let what = format!("cannot use topic `{}`", self.topic);
             ClientError::refused(what, ResponseError::UnknownTopicOrPartition.code(), None)
@@ -89,7 +91,7 @@ impl Target {
 
     /// The same, but a partition without a leader is an error.
     pub fn look_up_leaders(&self) -> Result<(Cluster, TopicInfo), ClientError> {
-        let (cluster, topic) = self.look_up(&connect_options())?;
+        let (cluster, topic) = self.look_up(&self.connector)?;
         match topic.partitions.iter().find(|it| it.leader.is_none()) {
             Some(partition) => Err(self.no_leader(partition.index)),
             None if topic.partitions.is_empty() => Err(self.no_leader(0)),

@@ -70,6 +70,7 @@ fn produce_requests_of_every_version_are_what_the_broker_reads() {
     let batch = batch(3);
     for version in 3..=12 {
         let shape = ProduceShape {
+            client_id: "ringmain-bench",
             version,
             acks: -1,
             timeout_ms: 1_500,
@@ -151,7 +152,7 @@ fn fetch_requests_of_every_version_are_what_the_broker_reads() {
     ];
     for version in 4..=12 {
         let mut frame = BytesMut::new();
-        put_fetch_request(&mut frame, version, 77, "a-topic", 4_096, &cursors);
+        put_fetch_request(&mut frame, version, 77, "ringmain-bench", "a-topic", 4_096, &cursors);
         let header = RequestHeader::parse(&frame).unwrap();
         assert_eq!((header.api_version, header.correlation_id), (version, 77));
         let read = fetch::FetchRequest::decode(&frame[header.body_start..], version).unwrap();
@@ -209,7 +210,7 @@ fn whole_batches_are_counted_and_move_the_offset() {
         assert_eq!(fetched.records, 6, "version {version}");
         assert_eq!(fetched.bytes, 2 * batch(3).len() as u64);
         let mut next = BytesMut::new();
-        put_fetch_request(&mut next, 12, 0, "a-topic", 1, &[cursor]);
+        put_fetch_request(&mut next, 12, 0, "ringmain-bench", "a-topic", 1, &[cursor]);
         let header = RequestHeader::parse(&next).unwrap();
         let read = fetch::FetchRequest::decode(&next[header.body_start..], 12).unwrap();
         assert_eq!(read.topics[0].partitions[0].fetch_offset.0, 6);

@@ -1,6 +1,6 @@
 //! The part of `ringmain cluster status` that says which nodes can be stopped safely.
 
-use super::cores::fetch_status_with_stop_checks;
+use super::admin_client::AdminClient;
 use super::{StatusArgs, find_node};
 use crate::admin::can_stop::StopCheck;
 use crate::cli::Failure;
@@ -9,7 +9,7 @@ use crate::cli::output::{print_json, print_line, printable};
 /// `--can-stop NODE`. It succeeds only on a yes, also when nobody reads the output.
 pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
     let admin = match &args.admin {
-        Some(admin) => admin.clone(),
+        Some(admin) => AdminClient::new(admin, &args.connect)?,
         None => {
             let mut cluster = args.connect.connect()?;
             let found = find_node(args, &cluster.info()?, cluster.home().address())?;
@@ -22,8 +22,8 @@ pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
                 .0
         }
     };
-    let status =
-        fetch_status_with_stop_checks(&admin, args.connect.timeout).map_err(Failure::run)?;
+    let status = admin.status_with_stop_checks(args.connect.timeout)?;
+    let admin = admin.address;
     let check = status
         .stop_checks
         .iter()

@@ -1,7 +1,5 @@
 //! What the cores of a broker do within a second, from its admin HTTP.
 
-use std::time::Duration;
-
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
@@ -122,42 +120,6 @@ struct AdminShard {
 pub struct AdminOffline {
     pub partition: String,
     pub reason: String,
-}
-
-/// Asks a broker's admin HTTP. The error is one line that says what to do.
-pub fn fetch_status(admin: &str, patience: Duration) -> Result<AdminStatus, String> {
-    get_status(admin, "", patience)
-}
-
-pub fn fetch_status_with_stop_checks(
-    admin: &str,
-    patience: Duration,
-) -> Result<AdminStatus, String> {
-    get_status(admin, "?stop_checks", patience)
-}
-
-fn get_status(admin: &str, query: &str, patience: Duration) -> Result<AdminStatus, String> {
-    const BODY_BYTES_MAX: u64 = 64 << 20;
-    let agent = ureq::Agent::config_builder()
-        .timeout_global(Some(patience))
-        .build()
-        .new_agent();
-    let wrong = |error: ureq::Error| {
-        format!("no status from {admin}: {error}; give the broker's --admin address")
-    };
-    let mut response = agent
-        .get(format!("http://{admin}/v1/status{query}"))
-        .call()
-        .map_err(wrong)?;
-    let body = response
-        .body_mut()
-        .with_config()
-        .limit(BODY_BYTES_MAX)
-        .read_to_vec()
-        .map_err(wrong)?;
-    serde_json::from_slice(&body).map_err(|error| {
-        format!("{admin} is not the admin address of a Ringmain broker of this version: {error}")
-    })
 }
 
 impl Node {

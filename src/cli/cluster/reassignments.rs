@@ -63,7 +63,8 @@ pub(super) fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
         watch::verify(&mut cluster, &running)?;
         elect(&mut cluster, &running.keys().cloned().collect::<Vec<_>>())?;
     }
-    let moves = watch::progress(&cluster.with_failover(Cluster::live_brokers)?, &running);
+    let brokers = cluster.with_failover(Cluster::live_brokers)?;
+    let moves = watch::progress(&cluster, &brokers, &running);
     let rate = throttle::get(&mut cluster)?;
     let ended = args
         .cancel

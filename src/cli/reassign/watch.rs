@@ -10,7 +10,7 @@ use crate::cli::output::{counted, is_watched, tell};
 use crate::cli::{Failure, interrupt};
 use crate::client::reassignments::{Reassignments, TopicPartition};
 use crate::client::topics::PartitionSizes;
-use crate::client::{BrokerInfo, Client, ClientError, Cluster, ConnectOptions};
+use crate::client::{BrokerInfo, Client, ClientError, Cluster};
 
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 
@@ -62,7 +62,7 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
             }
         }
         if !bar.is_hidden() || measured_at.elapsed() >= SYNC_INTERVAL {
-            let moves = progress(&brokers, awaited);
+            let moves = progress(cluster, &brokers, awaited);
             measured_at = Instant::now();
             let copied_bytes = moves.iter().filter_map(|it| it.copied_bytes).sum();
             if stall.is_due((running.len(), copied_bytes), measured_at) {
@@ -146,22 +146,19 @@ fn progress_bar() -> ProgressBar {
 }
 
 /// Compares the size of each new replica with that of the partition's largest.
-pub fn progress(brokers: &[BrokerInfo], moves: &Reassignments) -> Vec<Move> {
+pub fn progress(cluster: &Cluster, brokers: &[BrokerInfo], moves: &Reassignments) -> Vec<Move> {
     let involved: BTreeSet<&i32> = moves
         .values()
         .flat_map(|it| it.original.iter().chain(&it.target))
         .collect();
-    let options = ConnectOptions {
-        timeout: SIZES_TIMEOUT,
-        ..ConnectOptions::default()
-    };
+    let connector = cluster.connector().with_timeout(SIZES_TIMEOUT);
     let sizes: BTreeMap<i32, PartitionSizes> = brokers
         .iter()
         .filter(|it| involved.contains(&it.id))
         .filter_map(|it| {
             Some((
                 it.id,
-                Client::connect(&it.address, &options)
+                connector.connect(&it.address)
                     .ok()?
                     .log_dirs()
                     .ok()??

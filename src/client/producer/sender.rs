@@ -20,7 +20,8 @@ use super::{
 };
 use crate::base::limits::PRODUCER_BATCHES_REMEMBERED;
 use crate::client::cluster::Cluster;
-use crate::client::connection::{Asked, Client, ConnectOptions};
+use crate::client::connection::{Asked, Client};
+use crate::client::connector::Connector;
 use crate::client::error::ClientError;
 use crate::client::metadata::TopicInfo;
 use crate::client::produced::{ProducedPartition, read_produce_answer};
@@ -35,6 +36,7 @@ const ROUND_BYTES_MAX: usize = 16 << 20;
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
 const UNKNOWN_SERVER_ERROR: i16 = -1;
+const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
@@ -44,7 +46,7 @@ pub(super) struct Sender {
     topic: String,
     options: ProducerOptions,
     addresses: String,
-    connect: ConnectOptions,
+    connect: Connector,
     /// By partition.
     leaders: BTreeMap<i32, String>,
     /// By `HOST:PORT`.
@@ -109,7 +111,7 @@ impl Sender {
                 ..options
             },
             addresses: cluster.addresses()?,
-            connect: cluster.options().clone(),
+            connect: cluster.connector().clone(),
             leaders: leaders(topic),
             connections: BTreeMap::new(),
             under_way: VecDeque::new(),
@@ -181,8 +183,10 @@ impl Sender {
 
     /// The broker knows the last few batches of an idempotent producer, and so those that come again.
     fn requests_max(&self) -> usize {
+        // Requests behind a throttled one would only wait in the socket.
+        let is_throttled = |client: &Client| client.throttled_until().is_some();
         match self.options.acks {
-            -1 => PRODUCER_BATCHES_REMEMBERED,
+            -1 if !self.connections.values().any(is_throttled) => PRODUCER_BATCHES_REMEMBERED,
             _ => 1,
         }
     }
@@ -263,7 +267,7 @@ impl Sender {
         match self.connections.entry(leader.to_owned()) {
             Entry::Occupied(there) => Ok(there.into_mut()),
             Entry::Vacant(free) => {
-                let client = Client::connect(leader, &self.connect);
+                let client = self.connect.connect(leader);
                 Ok(free.insert(client.map_err(ClientError::of_advertised)?))
             }
         }
@@ -280,7 +284,7 @@ impl Sender {
         let topic = TopicProduceData::default()
             .with_name(topic_name(&self.topic))
             .with_partition_data(partitions.collect());
-        let timeout_ms = i32::try_from(self.connect.timeout.as_millis()).unwrap_or(i32::MAX);
+        let timeout_ms = i32::try_from(self.connect.options.timeout.as_millis()).unwrap_or(i32::MAX);
         let request = ProduceRequest::default()
             .with_transactional_id(None)
             .with_acks(acks)
@@ -333,6 +337,10 @@ impl Sender {
             };
             let place = place.and_then(|place| batch.places.get(place).copied());
             let message = message.or(answer.message.as_deref());
+            let what = match answer.error_code {
+                TOPIC_AUTHORIZATION_FAILED => format!("cannot write to {what}"),
+                _ => what,
+            };
             let error = ClientError::refused(what, answer.error_code, message);
             self.fail(vec![batch], error, place);
         }

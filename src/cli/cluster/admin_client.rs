@@ -1,0 +1,134 @@
+//! Requests to a broker's admin HTTP server, with the TLS and credentials of `--command-config`.
+
+use std::time::Duration;
+
+use ureq::tls::TlsConfig;
+
+use super::cores::AdminStatus;
+use crate::cli::Failure;
+use crate::cli::options::ConnectArgs;
+use crate::client::connector::Connector;
+use crate::security::tls::http_client_config;
+
+const BODY_BYTES_MAX: u64 = 64 << 20;
+
+pub(super) struct AdminClient {
+    /// As it was given.
+    pub address: String,
+    /// Scheme, host and port.
+    origin: String,
+    /// `None` for plain HTTP.
+    tls: Option<TlsConfig>,
+    connector: Connector,
+    may_send_credentials: bool,
+}
+
+impl AdminClient {
+    /// `address` is `HOST:PORT`, with or without a scheme.
+    pub fn new(address: &str, connect: &ConnectArgs) -> Result<Self, Failure> {
+        let connector = connect.connector();
+        let (has_tls, authority) = match address.split_once("://") {
+            None => (connector.has_tls(), address),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
+            Some(_) => (false, ""),
+        };
+        let authority = authority.trim_end_matches('/');
+        // Without the address in the message: it may hold a password.
+        if authority.is_empty() || authority.contains(['/', '@', '?', '#']) {
+            return Err(Failure::usage(
+                "give --admin as HOST:PORT, http://HOST:PORT or https://HOST:PORT, and credentials in --command-config",
+            ));
+        }
+        let settings = connect.config.properties().security_settings();
+        let tls = has_tls.then(|| http_client_config(&settings));
+        Ok(Self {
+            address: address.to_owned(),
+            origin: format!("{}://{authority}", if has_tls { "https" } else { "http" }),
+            tls: tls.transpose().map_err(Failure::usage)?,
+            may_send_credentials: has_tls || !connector.has_tls(),
+            connector,
+        })
+    }
+
+    /// For an address that the user did not name: it gets credentials only if its certificate is trusted.
+    pub fn guessed(address: &str, connect: &ConnectArgs) -> Result<Self, Failure> {
+        let mut client = Self::new(address, connect)?;
+        client.may_send_credentials = client.has_tls();
+        Ok(client)
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    pub fn status(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+        self.get_status("", timeout).map_err(Failure::run)
+    }
+
+    pub fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+        self.get_status("?stop_checks", timeout)
+            .map_err(Failure::run)
+    }
+
+    fn get_status(&self, query: &str, timeout: Duration) -> Result<AdminStatus, String> {
+        let admin = &self.address;
+        let sasl = self.connector.sasl().filter(|_| self.may_send_credentials);
+        let mut config = ureq::Agent::config_builder()
+            .timeout_global(Some(timeout))
+            .max_redirects(0);
+        match &self.tls {
+            Some(tls) => config = config.tls_config(tls.clone()),
+            // A proxy would see the credentials.
+            None if sasl.is_some() => config = config.proxy(None),
+            None => {}
+        }
+        let url = format!("{}/v1/status{query}", self.origin);
+        let mut request = config.build().new_agent().get(url);
+        if let Some(sasl) = sasl {
+            let authorization = sasl
+                .http_authorization()
+                .map_err(|error| format!("cannot log in to {admin}: {error}"))?;
+            request = request.header("Authorization", authorization);
+        }
+        let failed = |error| format!("no status from {admin}: {}", self.explain(&error));
+        let mut response = request.call().map_err(failed)?;
+        if response.status().is_redirection() {
+            return Err(format!(
+                "{admin} redirects elsewhere, which is not followed; give the broker's --admin address"
+            ));
+        }
+        let body = response
+            .body_mut()
+            .with_config()
+            .limit(BODY_BYTES_MAX)
+            .read_to_vec()
+            .map_err(failed)?;
+        serde_json::from_slice(&body).map_err(|error| {
+            format!("{admin} is not the admin address of a Ringmain broker of this version: {error}")
+        })
+    }
+
+    fn explain(&self, error: &ureq::Error) -> String {
+        let advice = match error {
+            ureq::Error::StatusCode(401) if self.connector.sasl().is_none() => {
+                "it requires a log-in; give --command-config FILE with SASL credentials"
+            }
+            ureq::Error::StatusCode(401) if !self.may_send_credentials => {
+                "it requires a log-in, and the credentials of a TLS configuration are not sent over plain HTTP; use https://"
+            }
+            ureq::Error::StatusCode(401) => {
+                "the log-in failed; check the credentials in --command-config"
+            }
+            ureq::Error::StatusCode(403) => "this user needs an ACL for Describe on the cluster",
+            ureq::Error::StatusCode(_) => "give the broker's --admin address",
+            _ if self.has_tls() => {
+                "give the broker's --admin address (as http://HOST:PORT if it has no TLS), and check ssl.* in --command-config"
+            }
+            _ => {
+                "give the broker's --admin address (as https://HOST:PORT with --command-config if it has TLS)"
+            }
+        };
+        format!("{error}; {advice}")
+    }
+}

@@ -1,0 +1,66 @@
+//! Quotas as a client sees them (KIP-219): the broker responds at once with a throttle time, and then reads
+//! nothing from the connection for that long. That silence does not count towards a timeout.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+
+use super::{Asked, Client};
+use crate::client::error::ClientError;
+use crate::client::produced::read_produce_answer_with_throttle;
+use crate::protocol::wire::Reader;
+
+/// More than any caller has in flight.
+const EARLY_RESPONSES_MAX: usize = 16;
+
+impl Client {
+    /// The end of the throttle time that the last Produce or Fetch response had. It may be in the past.
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        self.throttled_until
+    }
+
+    pub(crate) fn set_throttle(&mut self, throttle_ms: i32) {
+        let throttle_ms = u64::try_from(throttle_ms).ok().filter(|it| *it > 0);
+        self.throttled_until = throttle_ms.map(|it| Instant::now() + Duration::from_millis(it));
+    }
+
+    pub(super) fn wait_while_throttled(&self) {
+        if let Some(until) = self.throttled_until {
+            std::thread::sleep(until.saturating_duration_since(Instant::now()));
+        }
+    }
+
+    /// Only byte rates cause throttle times that come near a timeout.
+    pub(super) fn note_throttle(&mut self, asked: &Asked, body: &[u8]) {
+        let throttle_ms = match asked.api {
+            ApiKey::Produce => read_produce_answer_with_throttle(body, asked.version).map(|it| it.1),
+            ApiKey::Fetch => Reader::new(body).read_i32(),
+            _ => return,
+        };
+        self.set_throttle(throttle_ms.unwrap_or(0));
+    }
+
+    /// Keeps a response that was read before [`Self::answer`] asks for it.
+    pub(super) fn keep_early(&mut self, frame: Bytes) -> Result<(), ClientError> {
+        let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
+        let (Some(correlation_id), Some((api, version)), true) = (
+            correlation_id,
+            self.last_asked,
+            self.early.len() < EARLY_RESPONSES_MAX,
+        ) else {
+            let address = self.address.clone();
+            return Err(ClientError::Correlation { address });
+        };
+        // Requests that are in flight together are of one kind.
+        let asked = Asked {
+            api,
+            version,
+            correlation_id,
+        };
+        let body = self.body_of(&frame, &asked)?;
+        self.note_throttle(&asked, &body);
+        self.early.push_back(frame);
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+//! Everything that opening a connection takes: the options, TLS and the SASL credentials.
+
+use std::fmt;
+use std::io;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::connection::{Client, ConnectOptions, host_of};
+use super::error::ClientError;
+use super::stream::Stream;
+use crate::config::client::ClientProperties;
+use crate::security::SecurityError;
+use crate::security::sasl::SaslClient;
+use crate::security::tls::ClientTls;
+
+#[derive(Clone, Default)]
+pub(crate) struct Connector {
+    pub options: ConnectOptions,
+    tls: Option<Arc<ClientTls>>,
+    sasl: Option<Arc<SaslClient>>,
+}
+
+impl Connector {
+    pub fn plaintext(options: &ConnectOptions) -> Self {
+        Self::default().with_options(options.clone())
+    }
+
+    /// Reads the stores that the properties name. The options are the defaults.
+    pub fn load(properties: &ClientProperties) -> Result<Self, SecurityError> {
+        let (protocol, settings) = (properties.protocol, properties.security_settings());
+        let tls = protocol.has_tls().then(|| ClientTls::load(&settings));
+        let sasl = protocol
+            .has_sasl()
+            .then(|| SaslClient::load(&settings, "sasl.mechanism"));
+        Ok(Self {
+            options: ConnectOptions::default(),
+            tls: tls.transpose()?.map(Arc::new),
+            sasl: sasl.transpose()?.map(Arc::new),
+        })
+    }
+
+    pub fn with_options(&self, options: ConnectOptions) -> Self {
+        Self {
+            options,
+            ..self.clone()
+        }
+    }
+
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        self.with_options(ConnectOptions {
+            timeout,
+            ..self.options.clone()
+        })
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    pub fn sasl(&self) -> Option<&SaslClient> {
+        self.sasl.as_deref()
+    }
+
+    /// Connects to `HOST:PORT`, agrees on versions and logs in.
+    pub fn connect(&self, address: &str) -> Result<Client, ClientError> {
+        let mut client = Client::open(address, self)?;
+        client.log_in()?;
+        Ok(client)
+    }
+
+    pub(super) fn open_stream(&self, address: &str) -> Result<Stream, ClientError> {
+        let socket = open_socket(address, self.options.timeout)?;
+        let Some(tls) = &self.tls else {
+            return Ok(Stream::Plain(socket));
+        };
+        let host = host_of(address)?.trim_matches(['[', ']']);
+        let connection = tls
+            .connect(host)
+            .map_err(|error| ClientError::security(address, error))?;
+        Stream::handshake(socket, connection).map_err(|source| {
+            ClientError::of_tls(address, &source).unwrap_or_else(|| {
+                let hint = "if that listener has no TLS, correct security.protocol in --command-config";
+                ClientError::of_io(address, source, self.options.timeout).with_hint(hint)
+            })
+        })
+    }
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connector")
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}
+
+fn open_socket(address: &str, timeout: Duration) -> Result<TcpStream, ClientError> {
+    let host = host_of(address)?;
+    let resolved: Vec<SocketAddr> = address
+        .to_socket_addrs()
+        .map_err(|error| ClientError::Resolve {
+            address: host.to_owned(),
+            reason: error.to_string(),
+        })?
+        .collect();
+    let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    for candidate in resolved {
+        let opened = TcpStream::connect_timeout(&candidate, timeout).and_then(|stream| {
+            stream.set_nodelay(true)?;
+            stream.set_read_timeout(Some(timeout))?;
+            stream.set_write_timeout(Some(timeout))?;
+            Ok(stream)
+        });
+        match opened {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(ClientError::Connect {
+        address: address.to_owned(),
+        source: failure,
+    })
+}
+

@@ -1,0 +1,121 @@
+//! Kafka's client properties, as its tools take them with `--command-config`.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use super::layers::Entries;
+use super::security::{SecurityProtocol, SecuritySettings};
+use super::{encoding, properties, table};
+
+/// Keeps a wrong path, such as a device, from filling the memory.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+const SECURITY_PREFIXES: [&str; 3] = ["security.", "ssl.", "sasl."];
+/// The security keys that a broker does not have.
+const CLIENT_KEYS: [&str; 3] = [
+    "security.protocol",
+    "sasl.mechanism",
+    "sasl.oauthbearer.header.urlencode",
+];
+/// A key this close to a security key is a misspelling of it.
+const TYPOS_MAX: usize = 2;
+
+/// Holds secrets, so it has no `Debug`.
+#[derive(Clone, Default)]
+pub(crate) struct ClientProperties {
+    pub protocol: SecurityProtocol,
+    entries: Entries,
+}
+
+impl ClientProperties {
+    /// The error holds no value but that of `security.protocol`.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .map_err(|error| format!("cannot read the file: {error}"))?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20));
+        }
+        let decoded = encoding::decode(&bytes).map_err(|it| format!("the file {it}"))?;
+        Self::parse(&decoded.text)
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let properties = properties::parse(text).map_err(|line| {
+            format!("line {line} has a malformed \\uXXXX escape; write \\\\ for a backslash")
+        })?;
+        let mut entries = Entries::new();
+        for property in properties {
+            check_key(&property.key).map_err(|it| format!("line {}: {it}", property.line))?;
+            entries.insert(property.key, property.value);
+        }
+        let protocol = match entries.get("security.protocol") {
+            None => SecurityProtocol::Plaintext,
+            Some(name) => SecurityProtocol::from_name(name).ok_or_else(|| {
+                format!("security.protocol is `{name}`; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+            })?,
+        };
+        Ok(Self { protocol, entries })
+    }
+
+    /// `None` if it is not set or empty.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let value = self.entries.get(key).map(String::as_str);
+        value.filter(|it| !it.is_empty())
+    }
+
+    pub fn security_settings(&self) -> SecuritySettings {
+        SecuritySettings::of_client(self.entries.clone())
+    }
+}
+
+/// Unknown keys are ignored, but an ignored security key could leave a connection unprotected.
+fn check_key(key: &str) -> Result<(), String> {
+    let is_security = |key: &str| SECURITY_PREFIXES.iter().any(|it| key.starts_with(it));
+    let shared = table::broker_settings().map(|it| it.name);
+    let known = shared.filter(|it| is_security(it)).chain(CLIENT_KEYS);
+    let normalized = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    let nearest = known
+        .filter(|it| it.len().abs_diff(key.len()) <= TYPOS_MAX)
+        .map(|it| (strsim::damerau_levenshtein(&normalized, it), it))
+        .min();
+    match nearest {
+        Some((_, name)) if name == key => Ok(()),
+        Some((..=TYPOS_MAX, name)) => Err(format!("`{key}` is unknown; did you mean `{name}`?")),
+        _ if is_security(key) => Err(format!(
+            "`{key}` is unknown; use the keys of Kafka's Java client, such as ssl.truststore.location and sasl.jaas.config"
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_keys_are_ignored_and_the_last_value_wins() {
+        let text = "acks=all\nsecurity.protocol=SSL\nsecurity.protocol = sasl_ssl\nclient.id=app\n";
+        let properties = ClientProperties::parse(text).unwrap();
+        assert_eq!(properties.protocol, SecurityProtocol::SaslSsl);
+        assert_eq!(properties.get("client.id"), Some("app"));
+    }
+
+    #[test]
+    fn mistakes_in_security_keys_are_refused_without_their_values() {
+        for (text, expected) in [
+            ("secuirty.protocol=SSL", "did you mean `security.protocol`"),
+            ("SECURITY_PROTOCOL=SSL", "did you mean `security.protocol`"),
+            ("ssl.key.pasword=hunter2", "did you mean `ssl.key.password`"),
+            ("\nsasl.password=hunter2", "line 2: `sasl.password` is unknown"),
+            ("security.protocol=TLS", "use PLAINTEXT, SSL"),
+            ("security.protocol=", "use PLAINTEXT, SSL"),
+        ] {
+            let error = ClientProperties::parse(text).err().unwrap();
+            assert!(error.contains(expected), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+}
