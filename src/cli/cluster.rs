@@ -161,11 +161,17 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             let second = admin.status(args.connect.timeout)?;
             let offline = second.offline_partitions.clone();
             // Apart from the two samples, because the checks can take seconds.
-            let checked = admin.status_with_stop_checks(args.connect.timeout).or_else(|_| admin.status(args.connect.timeout))?;
+            let checked = admin
+                .status_with_stop_checks(args.connect.timeout)
+                .or_else(|_| admin.status(args.connect.timeout))?;
             let replication = checked
                 .cluster
                 .map(|it| Replication::new(it, checked.stop_checks));
-            (Some(Node::new(admin.address, &first, second)), offline, replication)
+            (
+                Some(Node::new(admin.address, &first, second)),
+                offline,
+                replication,
+            )
         }
         None if args.cores => {
             let reason = format!(

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{ApiKey, BrokerId, DescribeClusterRequest, Unregis
 use super::configs::{ConfigChange, Resource};
 use super::connection::Client;
 use super::error::ClientError;
-use super::reassignments::Status;
+use super::responses::Status;
 use crate::config::cluster::CORDONED;
 
 #[derive(Debug, Clone)]

@@ -62,7 +62,10 @@ impl Cluster {
     }
 
     /// The same with TLS and SASL. A failure of those is not tried on the other brokers.
-    pub(crate) fn connect_with(bootstrap: &str, connector: &Connector) -> Result<Self, ClientError> {
+    pub(crate) fn connect_with(
+        bootstrap: &str,
+        connector: &Connector,
+    ) -> Result<Self, ClientError> {
         let mut failure = None;
         for address in bootstrap.split(',') {
             match connector.connect(address.trim()) {
@@ -175,7 +178,8 @@ impl Cluster {
             addresses.extend(self.known.iter().map(String::as_str));
         }
         self.home =
-            Self::connect_avoiding(&addresses.join(","), self.home.address(), &self.connector)?.home;
+            Self::connect_avoiding(&addresses.join(","), self.home.address(), &self.connector)?
+                .home;
         self.others.clear();
         Ok(())
     }
@@ -360,15 +364,24 @@ impl Cluster {
         }
         self.await_brokers(|client| {
             let info = client.metadata(Some(&[name]))?;
-            Ok(is_expected(info.topics.first().map_or(0, |it| it.partitions.len())))
+            Ok(is_expected(
+                info.topics.first().map_or(0, |it| it.partitions.len()),
+            ))
         });
     }
 
     /// Gives each known broker a moment to show a committed change. One that fails is skipped.
-    pub(crate) fn await_brokers(&self, is_shown: impl Fn(&mut Client) -> Result<bool, ClientError>) {
+    pub(crate) fn await_brokers(
+        &self,
+        is_shown: impl Fn(&mut Client) -> Result<bool, ClientError>,
+    ) {
         let timeout = self.options().timeout.min(PROPAGATION_WAIT_MAX);
         let connector = self.connector.with_timeout(timeout);
-        for mut client in self.known.iter().filter_map(|it| connector.connect(it).ok()) {
+        for mut client in self
+            .known
+            .iter()
+            .filter_map(|it| connector.connect(it).ok())
+        {
             let end = Instant::now() + timeout;
             while matches!(is_shown(&mut client), Ok(false)) && Instant::now() < end {
                 std::thread::sleep(LOOK_AGAIN);

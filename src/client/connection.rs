@@ -99,10 +99,14 @@ impl Client {
             early: VecDeque::new(),
         };
         let hint = match connector.has_tls() {
-            true => "if that listener requires a client certificate, check ssl.keystore.* in --command-config",
+            true => {
+                "if that listener requires a client certificate, check ssl.keystore.* in --command-config"
+            }
             false => TLS_HINT,
         };
-        client.agree_on_versions().map_err(|error| error.with_hint(hint))?;
+        client
+            .agree_on_versions()
+            .map_err(|error| error.with_hint(hint))?;
         client.is_accepted = false;
         Ok(client)
     }
@@ -270,7 +274,9 @@ impl Client {
                 Ok(bytes) => frame = &frame[bytes..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 // A response that is waiting may say that the broker has stopped reading on purpose.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock && self.stream.has_input() => {
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && self.stream.has_input() =>
+                {
                     let response = self.read_frame()?;
                     self.keep_early(response)?;
                     self.wait_while_throttled();
@@ -341,7 +347,9 @@ impl Client {
 
     fn broken(&self, source: io::Error) -> ClientError {
         // With TLS 1.3, the broker's verdict on our certificate comes after the handshake.
-        if !self.is_accepted && let Some(error) = ClientError::of_tls(&self.address, &source) {
+        if !self.is_accepted
+            && let Some(error) = ClientError::of_tls(&self.address, &source)
+        {
             return error;
         }
         match ClientError::of_io(&self.address, source, self.connector.options.timeout) {

@@ -80,7 +80,8 @@ impl Connector {
             .map_err(|error| ClientError::security(address, error))?;
         Stream::handshake(socket, connection).map_err(|source| {
             ClientError::of_tls(address, &source).unwrap_or_else(|| {
-                let hint = "if that listener has no TLS, correct security.protocol in --command-config";
+                let hint =
+                    "if that listener has no TLS, correct security.protocol in --command-config";
                 ClientError::of_io(address, source, self.options.timeout).with_hint(hint)
             })
         })
@@ -122,4 +123,3 @@ fn open_socket(address: &str, timeout: Duration) -> Result<TcpStream, ClientErro
         source: failure,
     })
 }
-

@@ -309,8 +309,10 @@ impl Reader {
         outage: &mut Outage,
         events: &Events,
     ) -> Result<(), Stop> {
-        let mut client =
-            self.connect.connect(leader).map_err(ClientError::of_advertised)?;
+        let mut client = self
+            .connect
+            .connect(leader)
+            .map_err(ClientError::of_advertised)?;
         client.set_response_bytes_max(RESPONSE_BYTES_MAX);
         let version = client.version(ApiKey::Fetch, 4, 12)?;
         let mut empty_fetches = 0;

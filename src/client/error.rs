@@ -113,7 +113,10 @@ impl ClientError {
             }
             _ => "check that the listener has TLS, and security.protocol in --command-config",
         };
-        Some(Self::security(address, format!("TLS failed: {error}; {advice}")))
+        Some(Self::security(
+            address,
+            format!("TLS failed: {error}; {advice}"),
+        ))
     }
 
     /// A failed read or write on a socket with this timeout.
@@ -267,8 +270,14 @@ fn explain(code: i16) -> (&'static str, &'static str) {
         29 => (DENIED, "it needs an ACL on the topic, see `ringmain acl`"),
         30 => (DENIED, "it needs an ACL on the group, see `ringmain acl`"),
         31 => (DENIED, "it needs an ACL on the cluster, see `ringmain acl`"),
-        33 => ("the mechanism is not enabled", "change sasl.mechanism in --command-config"),
-        34 => ("the broker expects another kind of log-in", "check security.protocol in --command-config"),
+        33 => (
+            "the mechanism is not enabled",
+            "change sasl.mechanism in --command-config",
+        ),
+        34 => (
+            "the broker expects another kind of log-in",
+            "check security.protocol in --command-config",
+        ),
         36 => ("it exists already", "choose another name"),
         37 => ("the number of partitions is not possible", ""),
         38 => (
@@ -276,13 +285,22 @@ fn explain(code: i16) -> (&'static str, &'static str) {
             "ask for fewer replicas",
         ),
         41 => ("the controller has moved", "try again"),
-        53 => (DENIED, "it needs an ACL on the transactional id, see `ringmain acl`"),
-        54 => ("the broker has no authorizer", "set authorizer.class.name on all brokers"),
+        53 => (
+            DENIED,
+            "it needs an ACL on the transactional id, see `ringmain acl`",
+        ),
+        54 => (
+            "the broker has no authorizer",
+            "set authorizer.class.name on all brokers",
+        ),
         56 => (
             "the broker's disk failed or is full",
             "the broker's log says why",
         ),
-        58 => ("the credentials were refused", "check the credentials in --command-config"),
+        58 => (
+            "the credentials were refused",
+            "check the credentials in --command-config",
+        ),
         68 => ("the group has members", "stop its consumers first"),
         69 => (
             "there is no such group",

@@ -33,6 +33,7 @@ pub mod producer;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
+pub(crate) mod responses;
 pub(crate) mod stream;
 pub mod topics;
 pub mod transactions;

@@ -411,6 +411,14 @@ fn new_producer_id(client: &mut Client) -> Result<(ProducerId, ProducerEpoch), C
     let body = client.call(ApiKey::InitProducerId, version, &request)?;
     let (code, id, epoch) = read_producer_id(&body, version)
         .map_err(|source| client.unreadable(ApiKey::InitProducerId, source))?;
+    // Write on any topic is enough to get an id, so that is the ACL to add.
+    if code == kafka_protocol::ResponseError::ClusterAuthorizationFailed.code() {
+        return Err(ClientError::Refused {
+            what: "cannot write to any topic".to_owned(),
+            code,
+            reason: "this user needs an ACL for Write on the topic, see `ringmain acl`".to_owned(),
+        });
+    }
     if code != 0 {
         let what = "no producer id, which is needed to send each record once";
         return Err(ClientError::refused(what, code, None));

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::connection::Client;
 use super::error::ClientError;
-use super::reassignments::Status;
+use super::responses::Status;
 use crate::protocol::METADATA_TOPIC;
 use crate::protocol::wire::{Reader, WireError};
 

@@ -18,6 +18,7 @@ use kafka_protocol::messages::{
 use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::read_brokers;
+use super::responses::Status;
 use super::topics::topic_name;
 use crate::protocol::wire::{Reader, WireError};
 
@@ -39,25 +40,6 @@ impl Reassignment {
             .iter()
             .copied()
             .filter(|it| !self.original.contains(it))
-    }
-}
-
-/// An error code, which may be 0, and the broker's message.
-pub(super) struct Status(i16, Option<String>);
-
-impl Status {
-    pub fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
-        Ok(Self(
-            reader.read_i16()?,
-            reader.read_nullable_string(true)?.map(str::to_owned),
-        ))
-    }
-
-    pub fn check(&self, what: &str, harmless: &[ResponseError]) -> Result<(), ClientError> {
-        match self.0 == 0 || harmless.iter().any(|it| it.code() == self.0) {
-            true => Ok(()),
-            false => Err(ClientError::refused(what, self.0, self.1.as_deref())),
-        }
     }
 }
 

@@ -36,7 +36,10 @@ impl ClientProperties {
             .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
             .map_err(|error| format!("cannot read the file: {error}"))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20));
+            return Err(format!(
+                "the file is larger than {} MiB",
+                FILE_BYTES_MAX >> 20
+            ));
         }
         let decoded = encoding::decode(&bytes).map_err(|it| format!("the file {it}"))?;
         Self::parse(&decoded.text)
@@ -54,7 +57,9 @@ impl ClientProperties {
         let protocol = match entries.get("security.protocol") {
             None => SecurityProtocol::Plaintext,
             Some(name) => SecurityProtocol::from_name(name).ok_or_else(|| {
-                format!("security.protocol is `{name}`; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+                format!(
+                    "security.protocol is `{name}`; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
+                )
             })?,
         };
         Ok(Self { protocol, entries })
@@ -109,7 +114,10 @@ mod tests {
             ("secuirty.protocol=SSL", "did you mean `security.protocol`"),
             ("SECURITY_PROTOCOL=SSL", "did you mean `security.protocol`"),
             ("ssl.key.pasword=hunter2", "did you mean `ssl.key.password`"),
-            ("\nsasl.password=hunter2", "line 2: `sasl.password` is unknown"),
+            (
+                "\nsasl.password=hunter2",
+                "line 2: `sasl.password` is unknown",
+            ),
             ("security.protocol=TLS", "use PLAINTEXT, SSL"),
             ("security.protocol=", "use PLAINTEXT, SSL"),
         ] {

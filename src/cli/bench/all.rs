@@ -65,7 +65,9 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
     let measured = measure(args, &mut cluster);
     if is_new {
         // The connection may have been closed for its long silence.
-        let deleted = args.target.connect()
+        let deleted = args
+            .target
+            .connect()
             .and_then(|mut cluster| cluster.controller()?.delete_topic(topic, 30_000));
         if let (Ok(_), Err(error)) = (&measured, deleted) {
             tell(&format!("topic `{topic}` is left behind: {error}"));
@@ -131,7 +133,11 @@ fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Report, Failure> {
         latency("p50"),
         latency("p99"),
     ];
-    let title = format!("all: {}, {}", args.target.bootstrap(), show_bytes(args.bytes));
+    let title = format!(
+        "all: {}, {}",
+        args.target.bootstrap(),
+        show_bytes(args.bytes)
+    );
     let mut report = Report::new("all", title);
     report.show_cells(["", "found", "limit", "share", "bottleneck"].map(str::to_owned));
     for row in &rows {
@@ -184,7 +190,13 @@ fn on_target<T: Args + FromArgMatches>(args: &AllArgs, words: &[&str]) -> Result
     all.extend(["--connections", &connections]);
     all.extend(["--retry-seconds", &retry_seconds]);
     all.extend(pid.iter().flat_map(|pid| ["--broker-pid", pid]));
-    all.extend(target.config.path().iter().flat_map(|path| ["--command-config", path]));
+    all.extend(
+        target
+            .config
+            .path()
+            .iter()
+            .flat_map(|path| ["--command-config", path]),
+    );
     all.extend(words);
     typed(&all)
 }

@@ -149,7 +149,9 @@ impl Fetcher {
             );
             patch_length(&mut self.request, 0);
             let stream = self.client.stream_mut();
-            let written = stream.write_all(&self.request).and_then(|()| stream.flush());
+            let written = stream
+                .write_all(&self.request)
+                .and_then(|()| stream.flush());
             let since = Instant::now();
             self.in_flight.push_back(InFlight {
                 requested: lane.cursors.len(),
@@ -205,7 +207,9 @@ impl Fetcher {
         }
         let empty_responses = match fetched.records {
             // A throttled response is empty whatever there is to read.
-            0 if failed.is_empty() && fetched.throttle_ms <= 0 => lane.empty_responses.saturating_add(1),
+            0 if failed.is_empty() && fetched.throttle_ms <= 0 => {
+                lane.empty_responses.saturating_add(1)
+            }
             _ => 0,
         };
         lane.empty_responses = empty_responses;
@@ -235,7 +239,8 @@ impl Fetcher {
     fn read_frame(&mut self, frame: &mut Vec<u8>, bytes_max: usize) -> Result<usize, ClientError> {
         const GROWTH_BYTES: usize = 4 << 20;
         let mut length = [0; 4];
-        self.client.stream_mut()
+        self.client
+            .stream_mut()
             .read_exact(&mut length)
             .map_err(|error| self.lost(error))?;
         let length = u32::from_be_bytes(length) as usize;
@@ -253,7 +258,8 @@ impl Fetcher {
                 frame.resize(length.min(filled + GROWTH_BYTES), 0);
             }
             let end = length.min(frame.len());
-            self.client.stream_mut()
+            self.client
+                .stream_mut()
                 .read_exact(&mut frame[filled..end])
                 .map_err(|error| self.lost(error))?;
             filled = end;
@@ -263,7 +269,9 @@ impl Fetcher {
 
     fn set_read_timeout(&self, timeout: Duration) -> Result<(), ClientError> {
         let socket = self.client.stream().socket();
-        socket.set_read_timeout(Some(timeout)).map_err(|error| self.lost(error))
+        socket
+            .set_read_timeout(Some(timeout))
+            .map_err(|error| self.lost(error))
     }
 
     fn lost(&self, source: io::Error) -> ClientError {

@@ -114,7 +114,8 @@ impl Pipeline {
     /// Queues an attempt for [`Self::flush`].
     pub fn push(&mut self, attempt: Attempt, workload: &Workload) {
         let id = self.next_correlation_id;
-        let may_coalesce = workload.acks != 0 && !self.has_backlog() && !self.client.must_reauthenticate();
+        let may_coalesce =
+            workload.acks != 0 && !self.has_backlog() && !self.client.must_reauthenticate();
         if may_coalesce && self.small.take(self.encoder.encode(&attempt, id, workload)) {
             self.mark_sent(attempt);
         } else {
@@ -204,7 +205,9 @@ impl Pipeline {
         let Some(attempt) = self.unsent.front() else {
             return Ok(());
         };
-        let request = self.encoder.encode(attempt, self.next_correlation_id, workload);
+        let request = self
+            .encoder
+            .encode(attempt, self.next_correlation_id, workload);
         let stream = self.client.stream_mut();
         while self.sent_bytes < request.total_bytes() {
             self.sent_bytes = request.write_from(self.sent_bytes, stream)?;
@@ -218,7 +221,12 @@ impl Pipeline {
     }
 
     fn set_nonblocking(&self, is_nonblocking: bool) -> Result<(), ClientError> {
-        self.check(self.client.stream().socket().set_nonblocking(is_nonblocking))
+        self.check(
+            self.client
+                .stream()
+                .socket()
+                .set_nonblocking(is_nonblocking),
+        )
     }
 
     fn mark_sent(&mut self, attempt: Attempt) {

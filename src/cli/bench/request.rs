@@ -66,7 +66,13 @@ impl ProduceRequest {
         let mut own = BytesMut::new();
         let mut ends = Vec::with_capacity(partitions.len() + 1);
         own.put_i32(0);
-        put_header(&mut own, ApiKey::Produce, shape.version, flexible, shape.client_id);
+        put_header(
+            &mut own,
+            ApiKey::Produce,
+            shape.version,
+            flexible,
+            shape.client_id,
+        );
         own.put_nullable_string(None, flexible); // transactional id
         own.put_i16(shape.acks);
         own.put_i32(shape.timeout_ms);
@@ -132,7 +138,13 @@ impl ProduceRequest {
 }
 
 /// Request header version 1, or 2 where `flexible`; the correlation id is 0.
-pub fn put_header(buffer: &mut BytesMut, api: ApiKey, version: i16, flexible: bool, client_id: &str) {
+pub fn put_header(
+    buffer: &mut BytesMut,
+    api: ApiKey,
+    version: i16,
+    flexible: bool,
+    client_id: &str,
+) {
     buffer.put_i16(api as i16);
     buffer.put_i16(version);
     buffer.put_i32(0);
@@ -156,7 +168,8 @@ pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceAnswer
     let mut reader = Reader::new(frame);
     let correlation_id = reader.read_i32()?;
     reader.skip_tagged_fields(version >= 9)?;
-    let (partitions, throttle_ms) = read_produce_answer_with_throttle(reader.take(reader.remaining())?, version)?;
+    let (partitions, throttle_ms) =
+        read_produce_answer_with_throttle(reader.take(reader.remaining())?, version)?;
     let is_fatal = |code| code != 0 && !is_retriable(code);
     let refused = partitions.iter().find(|it| is_fatal(it.error_code));
     let refusal = refused.map(|refused| batch_error(refused).to_string());

@@ -248,7 +248,12 @@ impl<C: Connection> Router<C> {
             std::thread::sleep(RETRY_BACKOFF);
             let connector = target.connector.with_timeout(REFRESH_TIMEOUT);
             let (_, topic) = target.look_up(&connector)?;
-            Ok(Refresh::connect(&topic, &partitions, &connected, &connector))
+            Ok(Refresh::connect(
+                &topic,
+                &partitions,
+                &connected,
+                &connector,
+            ))
         });
         self.refresh = Some(thread.map_err(|error| format!("cannot start a thread: {error}"))?);
         Ok(())

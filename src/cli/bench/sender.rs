@@ -262,7 +262,10 @@ impl Run<'_> {
     /// Tells the consumers the offsets of the accepted batches, and retries the others.
     fn handle_response(&mut self, slot: usize, response: ProduceAnswer) -> Result<(), String> {
         if let Some(refusal) = response.refusal {
-            return Err(format!("cannot write to `{}`: {refusal}", self.sender.workload.topic));
+            return Err(format!(
+                "cannot write to `{}`: {refusal}",
+                self.sender.workload.topic
+            ));
         }
         let departure = self.slots[slot].departure;
         let mut failed = Vec::new();

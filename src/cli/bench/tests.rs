@@ -152,7 +152,15 @@ fn fetch_requests_of_every_version_are_what_the_broker_reads() {
     ];
     for version in 4..=12 {
         let mut frame = BytesMut::new();
-        put_fetch_request(&mut frame, version, 77, "ringmain-bench", "a-topic", 4_096, &cursors);
+        put_fetch_request(
+            &mut frame,
+            version,
+            77,
+            "ringmain-bench",
+            "a-topic",
+            4_096,
+            &cursors,
+        );
         let header = RequestHeader::parse(&frame).unwrap();
         assert_eq!((header.api_version, header.correlation_id), (version, 77));
         let read = fetch::FetchRequest::decode(&frame[header.body_start..], version).unwrap();

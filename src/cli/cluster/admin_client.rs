@@ -105,7 +105,9 @@ impl AdminClient {
             .read_to_vec()
             .map_err(failed)?;
         serde_json::from_slice(&body).map_err(|error| {
-            format!("{admin} is not the admin address of a Ringmain broker of this version: {error}")
+            format!(
+                "{admin} is not the admin address of a Ringmain broker of this version: {error}"
+            )
         })
     }
 

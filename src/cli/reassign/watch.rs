@@ -158,11 +158,7 @@ pub fn progress(cluster: &Cluster, brokers: &[BrokerInfo], moves: &Reassignments
         .filter_map(|it| {
             Some((
                 it.id,
-                connector.connect(&it.address)
-                    .ok()?
-                    .log_dirs()
-                    .ok()??
-                    .sizes,
+                connector.connect(&it.address).ok()?.log_dirs().ok()??.sizes,
             ))
         })
         .collect();

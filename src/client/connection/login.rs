@@ -32,7 +32,8 @@ impl Client {
         };
         let mechanism = sasl.mechanism().name();
         let address = self.address.clone();
-        let failed = |error| ClientError::security(&address, format!("{mechanism} failed: {error}"));
+        let failed =
+            |error| ClientError::security(&address, format!("{mechanism} failed: {error}"));
         let what = format!("cannot log in to {address} with {mechanism}");
         let (mut exchange, mut token) = sasl.start().map_err(failed)?;
 

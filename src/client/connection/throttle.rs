@@ -34,7 +34,9 @@ impl Client {
     /// Only byte rates cause throttle times that come near a timeout.
     pub(super) fn note_throttle(&mut self, asked: &Asked, body: &[u8]) {
         let throttle_ms = match asked.api {
-            ApiKey::Produce => read_produce_answer_with_throttle(body, asked.version).map(|it| it.1),
+            ApiKey::Produce => {
+                read_produce_answer_with_throttle(body, asked.version).map(|it| it.1)
+            }
             ApiKey::Fetch => Reader::new(body).read_i32(),
             _ => return,
         };

@@ -284,7 +284,8 @@ impl Sender {
         let topic = TopicProduceData::default()
             .with_name(topic_name(&self.topic))
             .with_partition_data(partitions.collect());
-        let timeout_ms = i32::try_from(self.connect.options.timeout.as_millis()).unwrap_or(i32::MAX);
+        let timeout_ms =
+            i32::try_from(self.connect.options.timeout.as_millis()).unwrap_or(i32::MAX);
         let request = ProduceRequest::default()
             .with_transactional_id(None)
             .with_acks(acks)

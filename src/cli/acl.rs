@@ -1,0 +1,245 @@
+//! `ringmain acl`: who may do what.
+
+use clap::{Args, Subcommand};
+
+use super::Failure;
+use super::options::ConnectArgs;
+use super::output::{Column, Listing, confirm, counted, print_json, print_lines};
+use crate::client::responses::Status;
+use crate::client::{Client, ClientError, Cluster};
+use crate::security::acl::Acl;
+use selection::{Selection, parse_principal};
+
+mod selection;
+
+/// Well below the number of changes that brokers take at once.
+const ACLS_PER_REQUEST: usize = 1000;
+
+/// List, add and remove access control lists (ACLs).
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain acl add --allow User:alice --producer --topic orders
+  ringmain acl add --allow User:bob --consumer --topic orders --group billing
+  ringmain acl list --topic orders
+  ringmain acl remove --principal User:bob
+
+The brokers need an authorizer.class.name.")]
+pub(super) struct AclArgs {
+    #[command(subcommand)]
+    command: AclCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum AclCommand {
+    /// List ACLs: all, or those that match the options.
+    #[command(after_help = "\
+Examples:
+  ringmain acl list
+  ringmain acl list --principal User:alice --json
+  ringmain acl list --topic orders      # with the wildcards and prefixes that cover it")]
+    List(FilterArgs),
+    /// Add an ACL for each combination of principal, host, operation and resource.
+    #[command(after_help = "\
+Examples:
+  ringmain acl add --allow User:alice --producer --topic orders --transactional-id checkout
+  ringmain acl add --allow User:bob --consumer --topic shop. --group shop. --prefix
+  ringmain acl add --allow User:monitor --operation describe,describe-configs --cluster --topic '*'
+  ringmain acl add --deny 'User:*' --host 192.0.2.7 --operation all --topic payments")]
+    Add(CommonArgs),
+    Remove(RemoveArgs),
+}
+
+#[derive(Debug, Args)]
+struct CommonArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+struct FilterArgs {
+    /// A principal, whether allowed or denied; may be repeated
+    #[arg(long, value_parser = parse_principal)]
+    principal: Vec<String>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Remove the ACLs that match the options, and show them.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain acl remove --allow User:alice --producer --topic orders
+  ringmain acl remove --principal User:bob --dry-run
+  ringmain acl remove --topic shop. --prefix --yes
+
+It takes at least a principal or a resource. Names match exactly: --topic orders leaves the ACLs
+of '*' and of prefixes.")]
+struct RemoveArgs {
+    #[command(flatten)]
+    filter: FilterArgs,
+    /// Only show what would be removed
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+pub(super) fn run(args: AclArgs) -> Result<(), Failure> {
+    match args.command {
+        AclCommand::List(args) => list(&args),
+        AclCommand::Add(args) => add(&args),
+        AclCommand::Remove(args) => remove(&args),
+    }
+}
+
+fn list(args: &FilterArgs) -> Result<(), Failure> {
+    let acls = find(&mut args.common.connect.connect()?, args, true)?;
+    match args.common.json {
+        true => print_json(&acls),
+        false => print_lines(&table(&acls)),
+    }
+}
+
+fn add(args: &CommonArgs) -> Result<(), Failure> {
+    let acls = Vec::from_iter(args.selection.to_add().map_err(Failure::usage)?);
+    let mut cluster = args.connect.connect()?;
+    let (added, outcome) = change(&mut cluster, &acls, "cannot add ACLs", Client::create_acls);
+    await_acls(&cluster, &added, true);
+    report(args, "added", &added, outcome)
+}
+
+fn remove(args: &RemoveArgs) -> Result<(), Failure> {
+    let common = &args.filter.common;
+    if args.filter.principal.is_empty() && !common.selection.names_principal_or_resource() {
+        return Err(Failure::usage(
+            "give a principal or a resource, such as --principal User:alice or --topic orders; `ringmain acl list` shows what there is",
+        ));
+    }
+    let mut cluster = common.connect.connect()?;
+    let acls = find(&mut cluster, &args.filter, false)?;
+    if acls.is_empty() {
+        return Err(Failure::run(
+            "no ACL matches; `ringmain acl list` shows what there is",
+        ));
+    }
+    if args.dry_run {
+        return report(common, "would remove", &acls, Ok(()));
+    }
+    let question = || {
+        eprintln!("{}", table(&acls));
+        format!("Remove {}?", counted(acls.len() as u64, "ACL"))
+    };
+    if !args.yes && !confirm(question)? {
+        return Err(Failure::run("nothing was removed"));
+    }
+    let (removed, outcome) = change(
+        &mut cluster,
+        &acls,
+        "cannot remove ACLs",
+        Client::delete_acls,
+    );
+    await_acls(&cluster, &removed, false);
+    report(common, "removed", &removed, outcome)
+}
+
+/// In order.
+fn find(cluster: &mut Cluster, args: &FilterArgs, is_broad: bool) -> Result<Vec<Acl>, Failure> {
+    let mut acls = cluster.patiently(|it| it.home().acls())?;
+    acls.retain(|acl| {
+        args.common
+            .selection
+            .matches(acl, &args.principal, is_broad)
+    });
+    acls.sort_unstable();
+    Ok(acls)
+}
+
+/// The ACLs that were changed, and the error that stopped the others.
+fn change(
+    cluster: &mut Cluster,
+    acls: &[Acl],
+    what: &str,
+    request: impl Fn(&mut Client, &[Acl]) -> Result<Vec<Status>, ClientError>,
+) -> (Vec<Acl>, Result<(), ClientError>) {
+    let mut changed = Vec::new();
+    let outcome = acls.chunks(ACLS_PER_REQUEST).try_for_each(|chunk| {
+        let mut pending = chunk.to_vec();
+        cluster.with_failover(|cluster| {
+            let mut results = request(cluster.home(), &pending)?.into_iter();
+            let mut outcome = Ok(());
+            for acl in std::mem::take(&mut pending) {
+                let result = Status::first(&mut results).check(what, &[]);
+                match result {
+                    Ok(()) => changed.push(acl),
+                    Err(_) => pending.push(acl),
+                }
+                outcome = outcome.and(result);
+            }
+            outcome
+        })
+    });
+    changed.sort_unstable();
+    (changed, outcome)
+}
+
+fn await_acls(cluster: &Cluster, acls: &[Acl], should_exist: bool) {
+    if acls.is_empty() {
+        return;
+    }
+    cluster.await_brokers(|client| {
+        let mut shown = client.acls()?;
+        shown.sort_unstable();
+        Ok(acls
+            .iter()
+            .all(|it| shown.binary_search(it).is_ok() == should_exist))
+    });
+}
+
+/// Shows what was changed even if the rest failed.
+fn report(
+    args: &CommonArgs,
+    verb: &str,
+    acls: &[Acl],
+    outcome: Result<(), ClientError>,
+) -> Result<(), Failure> {
+    let count = counted(acls.len() as u64, "ACL");
+    let printed = match args.json {
+        _ if acls.is_empty() => Ok(()),
+        true => print_json(&acls),
+        false => print_lines(&format!("{verb} {count}:\n{}", table(acls))),
+    };
+    outcome?;
+    printed
+}
+
+fn table(acls: &[Acl]) -> String {
+    let titles = [
+        "RESOURCE",
+        "PATTERN",
+        "NAME",
+        "PRINCIPAL",
+        "HOST",
+        "OPERATION",
+        "PERMISSION",
+    ];
+    let mut listing = Listing::new(&titles.map(Column::Text));
+    for acl in acls {
+        listing.row([
+            acl.resource.name(),
+            acl.pattern.name(),
+            &acl.name,
+            &acl.principal,
+            &acl.host,
+            acl.operation.name(),
+            acl.permission.name(),
+        ]);
+    }
+    listing.text()
+}

@@ -1,0 +1,303 @@
+//! `ringmain user`: SCRAM users and their passwords.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use super::Failure;
+use super::options::ConnectArgs;
+use super::output::{Column, Listing, confirm, print_json, print_line, print_lines, tell};
+use crate::client::Cluster;
+use crate::client::users::Credentials;
+use crate::security::sasl::credential::{ITERATIONS, ScramMechanism};
+use password::PasswordArgs;
+
+mod password;
+
+/// List, create and delete SCRAM users, and change their passwords.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain user create alice --command-config admin.properties
+  ringmain user list
+  ringmain user update alice --password-file alice.txt
+  ringmain user delete alice
+
+These users log in with SCRAM-SHA-256 or SCRAM-SHA-512. Those of PLAIN are in the broker's
+sasl.jaas.config. For what a user may do, see `ringmain acl`.")]
+pub(super) struct UserArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// List users and their mechanisms.
+    #[command(after_help = "Examples:\n  ringmain user list\n  ringmain user list --json")]
+    List(CommonArgs),
+    /// Create a user.
+    #[command(after_help = "\
+Examples:
+  ringmain user create alice                       # asks for the password
+  ringmain user create app --password-stdin < app.txt
+  ringmain user create app --password-file app.txt --mechanism SCRAM-SHA-512")]
+    Create(SetArgs),
+    /// Change a user's password, or add a mechanism.
+    #[command(after_help = "\
+Examples:
+  ringmain user update alice                       # asks for the password
+  ringmain user update app --password-file app.txt --iterations 8192
+
+Open connections stay logged in until they have to re-authenticate.")]
+    Update(SetArgs),
+    Delete(DeleteArgs),
+}
+
+#[derive(Debug, Args)]
+struct CommonArgs {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+struct SetArgs {
+    /// The user's name, without `User:`
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: both for a new user, else those that the user has]
+    #[arg(long, value_parser = parse_mechanism)]
+    mechanism: Option<ScramMechanism>,
+    /// Iterations of the password hash, 4096 to 16384 [default: as before, or 4096]
+    #[arg(long, value_name = "COUNT", value_parser = parse_iterations)]
+    iterations: Option<u32>,
+    #[command(flatten)]
+    password: PasswordArgs,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Delete a user, or one of its mechanisms.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain user delete alice
+  ringmain user delete app --mechanism SCRAM-SHA-256 --yes
+
+The user's ACLs and quotas stay. Open connections stay logged in until they have to re-authenticate.")]
+struct DeleteArgs {
+    /// The user's name, without `User:`
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    /// Delete only the password for SCRAM-SHA-256 or SCRAM-SHA-512
+    #[arg(long, value_parser = parse_mechanism)]
+    mechanism: Option<ScramMechanism>,
+    /// Do not ask for confirmation
+    #[arg(long, short = 'y')]
+    yes: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct UserRow<'a> {
+    name: &'a str,
+    credentials: Vec<CredentialRow>,
+}
+
+#[derive(Debug, Serialize)]
+struct CredentialRow {
+    mechanism: ScramMechanism,
+    iterations: u32,
+}
+
+impl<'a> UserRow<'a> {
+    fn new(name: &'a str, credentials: &Credentials) -> Self {
+        let row = |(&mechanism, &iterations)| CredentialRow {
+            mechanism,
+            iterations,
+        };
+        Self {
+            name,
+            credentials: credentials.iter().map(row).collect(),
+        }
+    }
+}
+
+pub(super) fn run(args: UserArgs) -> Result<(), Failure> {
+    match args.command {
+        UserCommand::List(args) => list(&args),
+        UserCommand::Create(args) => create(&args),
+        UserCommand::Update(args) => update(&args),
+        UserCommand::Delete(args) => delete(&args),
+    }
+}
+
+fn list(args: &CommonArgs) -> Result<(), Failure> {
+    let users = args
+        .connect
+        .connect()?
+        .patiently(|it| it.home().users(None))?;
+    let rows: Vec<UserRow<'_>> = users
+        .iter()
+        .map(|(name, it)| UserRow::new(name, it))
+        .collect();
+    if args.json {
+        return print_json(&rows);
+    }
+    let mut listing = Listing::new(&[
+        Column::Text("USER"),
+        Column::Text("MECHANISM"),
+        Column::Number("ITERATIONS"),
+    ]);
+    for user in &rows {
+        for it in &user.credentials {
+            listing.row([user.name, it.mechanism.name(), &it.iterations.to_string()]);
+        }
+    }
+    print_lines(&listing.text())
+}
+
+fn create(args: &SetArgs) -> Result<(), Failure> {
+    let name = &args.name;
+    if let Some(bare) = name.strip_prefix("User:") {
+        return Err(Failure::usage(format!(
+            "`{name}` is a principal; the user's name is `{bare}`"
+        )));
+    }
+    let mut cluster = args.common.connect.connect()?;
+    if find(&mut cluster, name)?.is_some() {
+        return Err(Failure::run(format!(
+            "user `{name}` exists already; change its password with `ringmain user update`"
+        )));
+    }
+    let wanted = ScramMechanism::ALL
+        .into_iter()
+        .filter(|it| args.mechanism.is_none_or(|only| only == *it))
+        .map(|it| (it, args.iterations.unwrap_or(*ITERATIONS.start())))
+        .collect();
+    set_password(&mut cluster, args, &wanted)?;
+    report(&args.common, "created", name, &wanted)
+}
+
+fn update(args: &SetArgs) -> Result<(), Failure> {
+    let name = &args.name;
+    let mut cluster = args.common.connect.connect()?;
+    let mut stored = require(&mut cluster, name)?;
+    let mechanisms = match args.mechanism {
+        Some(only) => vec![only],
+        None => stored.keys().copied().collect(),
+    };
+    let mut wanted = Credentials::new();
+    for mechanism in mechanisms {
+        let before = stored.remove(&mechanism).unwrap_or(*ITERATIONS.start());
+        wanted.insert(mechanism, args.iterations.unwrap_or(before));
+    }
+    set_password(&mut cluster, args, &wanted)?;
+    if !stored.is_empty() {
+        tell(&format!("the password for {} is unchanged", names(&stored)));
+    }
+    report(&args.common, "updated", name, &wanted)
+}
+
+fn set_password(
+    cluster: &mut Cluster,
+    args: &SetArgs,
+    wanted: &Credentials,
+) -> Result<(), Failure> {
+    let (name, password) = (&args.name, args.password.read()?);
+    let mut done = Credentials::new();
+    for (&mechanism, &iterations) in wanted {
+        cluster
+            .with_failover(|it| {
+                it.home()
+                    .set_credential(name, mechanism, &password, iterations)
+            })
+            .map_err(|error| partly(error, "set", &done))?;
+        done.insert(mechanism, iterations);
+    }
+    cluster.await_brokers(|client| {
+        let shown = client.users(Some(name))?.remove(name).unwrap_or_default();
+        Ok(wanted.iter().all(|(key, it)| shown.get(key) == Some(it)))
+    });
+    Ok(())
+}
+
+fn delete(args: &DeleteArgs) -> Result<(), Failure> {
+    let name = &args.name;
+    let mut cluster = args.common.connect.connect()?;
+    let mut doomed = require(&mut cluster, name)?;
+    let count = doomed.len();
+    doomed.retain(|it, _| args.mechanism.is_none_or(|only| only == *it));
+    if doomed.is_empty() {
+        return Err(Failure::run(format!(
+            "user `{name}` has no password for that mechanism; `ringmain user list` shows what there is"
+        )));
+    }
+    if !args.yes && !confirm(|| format!("Delete user `{name}` for {}?", names(&doomed)))? {
+        return Err(Failure::run("nothing was deleted"));
+    }
+    let mut done = Credentials::new();
+    for (&mechanism, &iterations) in &doomed {
+        cluster
+            .with_failover(|it| it.home().delete_credential(name, mechanism))
+            .map_err(|error| partly(error, "deleted", &done))?;
+        done.insert(mechanism, iterations);
+    }
+    cluster.await_brokers(|client| {
+        let shown = client.users(Some(name))?.remove(name).unwrap_or_default();
+        Ok(doomed.keys().all(|it| !shown.contains_key(it)))
+    });
+    let verb = match doomed.len() == count {
+        true => "deleted",
+        false => "deleted a password of",
+    };
+    report(&args.common, verb, name, &doomed)
+}
+
+fn find(cluster: &mut Cluster, name: &str) -> Result<Option<Credentials>, Failure> {
+    let mut users = cluster.patiently(|it| it.home().users(Some(name)))?;
+    Ok(users.remove(name))
+}
+
+fn require(cluster: &mut Cluster, name: &str) -> Result<Credentials, Failure> {
+    find(cluster, name)?.ok_or_else(|| {
+        Failure::run(format!(
+            "there is no user `{name}`; `ringmain user list` shows what there is"
+        ))
+    })
+}
+
+/// Each mechanism takes a request of its own, so a failure may follow a success.
+fn partly(error: impl std::fmt::Display, verb: &str, done: &Credentials) -> Failure {
+    match done.is_empty() {
+        true => Failure::run(error),
+        false => Failure::run(format!("{error}; that for {} was {verb}", names(done))),
+    }
+}
+
+fn report(args: &CommonArgs, verb: &str, name: &str, changed: &Credentials) -> Result<(), Failure> {
+    match args.json {
+        true => print_json(&UserRow::new(name, changed)),
+        false => print_line(&format!("{verb} user `{name}` ({})", names(changed))),
+    }
+}
+
+fn names(credentials: &Credentials) -> String {
+    let names: Vec<&str> = credentials.keys().map(|it| it.name()).collect();
+    names.join(" and ")
+}
+
+fn parse_mechanism(text: &str) -> Result<ScramMechanism, &'static str> {
+    let mut all = ScramMechanism::ALL.into_iter();
+    all.find(|it| it.name().eq_ignore_ascii_case(text))
+        .ok_or("use SCRAM-SHA-256 or SCRAM-SHA-512")
+}
+
+fn parse_iterations(text: &str) -> Result<u32, String> {
+    let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
+    let count = text.parse().ok().filter(|it| ITERATIONS.contains(it));
+    count.ok_or_else(|| format!("give a number from {min} to {max}"))
+}

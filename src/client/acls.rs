@@ -1,0 +1,130 @@
+//! DescribeAcls, CreateAcls and DeleteAcls, versions 2 and 3.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::{ApiKey, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+
+use super::connection::Client;
+use super::error::ClientError;
+use super::responses::{Status, read_structs, text};
+use crate::protocol::wire::{Reader, WireError};
+use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+
+/// In a filter, for each of the enums.
+const ANY: i8 = 1;
+
+/// How many times its own size a response may take in copies of resource names.
+const NAME_EXPANSION_MAX: usize = 64;
+
+impl Client {
+    /// All ACLs, in no order.
+    pub(crate) fn acls(&mut self) -> Result<Vec<Acl>, ClientError> {
+        const WHAT: &str = "cannot list ACLs";
+        let api = ApiKey::DescribeAcls;
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(ANY)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        let (status, resources) =
+            self.call_and_read(api, self.version(api, 2, 3)?, &request, |reader| {
+                Ok((Status::read(reader)?, read_structs(reader, read_resource)?))
+            })?;
+        status.check(WHAT, &[])?;
+        let acls: Option<Vec<Acl>> = resources.into_iter().flatten().collect();
+        acls.ok_or_else(|| {
+            let reason = "one is of a kind that this version does not know; use kafka-acls";
+            ClientError::refused(WHAT, ResponseError::UnsupportedVersion.code(), Some(reason))
+        })
+    }
+
+    /// A result for each ACL. One that exists already is no error.
+    pub(crate) fn create_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
+        let api = ApiKey::CreateAcls;
+        let creations = acls.iter().map(|acl| {
+            AclCreation::default()
+                .with_resource_type(acl.resource as i8)
+                .with_resource_name(text(&acl.name))
+                .with_resource_pattern_type(acl.pattern as i8)
+                .with_principal(text(&acl.principal))
+                .with_host(text(&acl.host))
+                .with_operation(acl.operation as i8)
+                .with_permission_type(acl.permission as i8)
+        });
+        let request = CreateAclsRequest::default().with_creations(creations.collect());
+        self.call_and_read(api, self.version(api, 2, 3)?, &request, |reader| {
+            read_structs(reader, Status::read)
+        })
+    }
+
+    /// Deletes exactly these, with a result for each. One that does not exist is no error.
+    pub(crate) fn delete_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
+        let api = ApiKey::DeleteAcls;
+        let filters = acls.iter().map(|acl| {
+            DeleteAclsFilter::default()
+                .with_resource_type_filter(acl.resource as i8)
+                .with_resource_name_filter(Some(text(&acl.name)))
+                .with_pattern_type_filter(acl.pattern as i8)
+                .with_principal_filter(Some(text(&acl.principal)))
+                .with_host_filter(Some(text(&acl.host)))
+                .with_operation(acl.operation as i8)
+                .with_permission_type(acl.permission as i8)
+        });
+        let request = DeleteAclsRequest::default().with_filters(filters.collect());
+        self.call_and_read(api, self.version(api, 2, 3)?, &request, |reader| {
+            read_structs(reader, read_deletion)
+        })
+    }
+}
+
+/// `None` for an ACL with an unknown code.
+fn read_resource(reader: &mut Reader<'_>) -> Result<Vec<Option<Acl>>, WireError> {
+    let start = reader.position();
+    let resource = ResourceType::from_code(reader.read_i8()?);
+    let name = reader.read_string(true)?;
+    let pattern = PatternType::from_code(reader.read_i8()?);
+    let mut name_bytes = 0;
+    read_structs(reader, |reader| {
+        // Each ACL gets a copy of the name, which the response holds only once.
+        name_bytes += name.len();
+        if name_bytes > (reader.position() - start) * NAME_EXPANSION_MAX {
+            let value = name.len() as i64;
+            return Err(WireError::Length { at: start, value });
+        }
+        let (principal, host) = (reader.read_string(true)?, reader.read_string(true)?);
+        let operation = Operation::from_code(reader.read_i8()?);
+        let permission = Permission::from_code(reader.read_i8()?);
+        let codes = resource.zip(pattern).zip(operation.zip(permission));
+        Ok(
+            codes.map(|((resource, pattern), (operation, permission))| Acl {
+                resource,
+                principal: principal.to_owned(),
+                pattern,
+                name: name.to_owned(),
+                host: host.to_owned(),
+                operation,
+                permission,
+            }),
+        )
+    })
+}
+
+/// The first error of a filter and its matches.
+fn read_deletion(reader: &mut Reader<'_>) -> Result<Status, WireError> {
+    let status = Status::read(reader)?;
+    let matches = read_structs(reader, |reader| {
+        let status = Status::read(reader)?;
+        reader.read_i8()?; // resource type
+        reader.read_string(true)?; // resource name
+        reader.read_i8()?; // pattern type
+        reader.read_string(true)?; // principal
+        reader.read_string(true)?; // host
+        reader.take(2)?; // operation, permission
+        Ok(status)
+    })?;
+    Ok(matches.into_iter().find(Status::is_error).unwrap_or(status))
+}

@@ -1,0 +1,74 @@
+//! DescribeClientQuotas and AlterClientQuotas, version 1.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::{AlterClientQuotasRequest, ApiKey, DescribeClientQuotasRequest};
+
+use super::connection::Client;
+use super::error::ClientError;
+use super::responses::{Status, read_structs, text};
+
+/// Names by entity type, such as `user`; `None` is the default of the type.
+pub(crate) type Entity = BTreeMap<String, Option<String>>;
+
+/// Limits by key, such as `producer_byte_rate`.
+pub(crate) type Limits = BTreeMap<String, f64>;
+
+impl Client {
+    pub(crate) fn quotas(&mut self) -> Result<BTreeMap<Entity, Limits>, ClientError> {
+        let request = DescribeClientQuotasRequest::default().with_strict(false);
+        let (status, entries) =
+            self.call_and_read(ApiKey::DescribeClientQuotas, 1, &request, |reader| {
+                let status = Status::read(reader)?;
+                let entries = read_structs(reader, |reader| {
+                    let entity = read_structs(reader, |reader| {
+                        let kind = reader.read_string(true)?.to_owned();
+                        Ok((kind, reader.read_nullable_string(true)?.map(str::to_owned)))
+                    })?;
+                    let limits = read_structs(reader, |reader| {
+                        let key = reader.read_string(true)?.to_owned();
+                        Ok((key, f64::from_bits(reader.read_u64()?)))
+                    })?;
+                    Ok((Entity::from_iter(entity), Limits::from_iter(limits)))
+                })?;
+                Ok((status, entries))
+            })?;
+        status.check("cannot list quotas", &[])?;
+        Ok(entries.into_iter().collect())
+    }
+
+    /// Applies all changes or none. `None` removes a quota.
+    pub(crate) fn alter_quotas(
+        &mut self,
+        entity: &Entity,
+        changes: &[(&str, Option<f64>)],
+    ) -> Result<(), ClientError> {
+        let entity = entity.iter().map(|(kind, name)| {
+            EntityData::default()
+                .with_entity_type(text(kind))
+                .with_entity_name(name.as_deref().map(text))
+        });
+        let operations = changes.iter().map(|(key, limit)| {
+            OpData::default()
+                .with_key(text(key))
+                .with_value(limit.unwrap_or_default())
+                .with_remove(limit.is_none())
+        });
+        let entry = EntryData::default()
+            .with_entity(entity.collect())
+            .with_ops(operations.collect());
+        let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+        let results = self.call_and_read(ApiKey::AlterClientQuotas, 1, &request, |reader| {
+            read_structs(reader, |reader| {
+                let status = Status::read(reader)?;
+                read_structs(reader, |reader| {
+                    reader.read_string(true)?;
+                    reader.read_nullable_string(true).map(drop)
+                })?;
+                Ok(status)
+            })
+        })?;
+        Status::first(results).check("cannot change quotas", &[])
+    }
+}

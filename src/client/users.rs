@@ -1,0 +1,112 @@
+//! DescribeUserScramCredentials and AlterUserScramCredentials.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, ApiKey, DescribeUserScramCredentialsRequest,
+};
+
+use super::connection::Client;
+use super::error::ClientError;
+use super::responses::{Status, read_structs, text};
+use crate::security::sasl::credential::ScramMechanism;
+
+const SALT_BYTES: usize = 32;
+
+/// The iterations of each of a user's credentials.
+pub(crate) type Credentials = BTreeMap<ScramMechanism, u32>;
+
+impl Client {
+    /// All users, or the one with this name if it exists.
+    pub(crate) fn users(
+        &mut self,
+        name: Option<&str>,
+    ) -> Result<BTreeMap<String, Credentials>, ClientError> {
+        const WHAT: &str = "cannot list users";
+        let api = ApiKey::DescribeUserScramCredentials;
+        let wanted = name.map(|name| vec![UserName::default().with_name(text(name))]);
+        let request = DescribeUserScramCredentialsRequest::default().with_users(wanted);
+        let (status, results) = self.call_and_read(api, 0, &request, |reader| {
+            let status = Status::read(reader)?;
+            let results = read_structs(reader, |reader| {
+                let name = reader.read_string(true)?.to_owned();
+                let status = Status::read(reader)?;
+                let credentials = read_structs(reader, |reader| {
+                    let mechanism = ScramMechanism::from_code(reader.read_i8()?);
+                    Ok(mechanism.zip(Some(reader.read_u32()?)))
+                })?;
+                Ok((name, status, credentials))
+            })?;
+            Ok((status, results))
+        })?;
+        status.check(WHAT, &[])?;
+        let mut users = BTreeMap::new();
+        for (name, status, credentials) in results {
+            status.check(WHAT, &[ResponseError::ResourceNotFound])?;
+            if !status.is_error() {
+                users.insert(name, credentials.into_iter().flatten().collect());
+            }
+        }
+        Ok(users)
+    }
+
+    /// Sends the salted password, never the password.
+    pub(crate) fn set_credential(
+        &mut self,
+        user: &str,
+        mechanism: ScramMechanism,
+        password: &str,
+        iterations: u32,
+    ) -> Result<(), ClientError> {
+        let salt: [u8; SALT_BYTES] = rand::random();
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name(text(user))
+            .with_mechanism(mechanism as i8)
+            .with_iterations(i32::try_from(iterations).unwrap_or(i32::MAX))
+            .with_salt(salt.to_vec().into())
+            .with_salted_password(mechanism.salt_password(password, &salt, iterations).into());
+        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+        let what = format!(
+            "cannot set the {} password of user `{user}`",
+            mechanism.name()
+        );
+        self.alter_credential(&request)?.check(&what, &[])
+    }
+
+    /// A credential that does not exist is no error, so that the call can be repeated.
+    pub(crate) fn delete_credential(
+        &mut self,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Result<(), ClientError> {
+        let deletion = ScramCredentialDeletion::default()
+            .with_name(text(user))
+            .with_mechanism(mechanism as i8);
+        let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+        let what = format!(
+            "cannot delete the {} password of user `{user}`",
+            mechanism.name()
+        );
+        self.alter_credential(&request)?
+            .check(&what, &[ResponseError::ResourceNotFound])
+    }
+
+    /// Brokers take only one change of a user per request.
+    fn alter_credential(
+        &mut self,
+        request: &AlterUserScramCredentialsRequest,
+    ) -> Result<Status, ClientError> {
+        self.call_and_read(ApiKey::AlterUserScramCredentials, 0, request, |reader| {
+            let results = read_structs(reader, |reader| {
+                reader.read_string(true)?;
+                Status::read(reader)
+            });
+            results.map(Status::first)
+        })
+    }
+}
