@@ -14,8 +14,8 @@ use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType
 /// In a filter, for each of the enums.
 const ANY: i8 = 1;
 
-/// How many times its own size a response may take in copies of resource names.
-const NAME_EXPANSION_MAX: usize = 64;
+/// Each ACL gets a copy of its resource's name, which a response holds only once.
+const NAME_COPIES_BYTES_MAX: usize = 256 << 20;
 
 impl Client {
     /// All ACLs, in no order.
@@ -32,7 +32,11 @@ impl Client {
             .with_permission_type(ANY);
         let (status, resources) =
             self.call_and_read(api, self.version(api, 2, 3)?, &request, |reader| {
-                Ok((Status::read(reader)?, read_structs(reader, read_resource)?))
+                let (status, mut name_bytes) = (Status::read(reader)?, 0);
+                Ok((
+                    status,
+                    read_structs(reader, |it| read_resource(it, &mut name_bytes))?,
+                ))
             })?;
         status.check(WHAT, &[])?;
         let acls: Option<Vec<Acl>> = resources.into_iter().flatten().collect();
@@ -82,16 +86,17 @@ impl Client {
 }
 
 /// `None` for an ACL with an unknown code.
-fn read_resource(reader: &mut Reader<'_>) -> Result<Vec<Option<Acl>>, WireError> {
+fn read_resource(
+    reader: &mut Reader<'_>,
+    name_bytes: &mut usize,
+) -> Result<Vec<Option<Acl>>, WireError> {
     let start = reader.position();
     let resource = ResourceType::from_code(reader.read_i8()?);
     let name = reader.read_string(true)?;
     let pattern = PatternType::from_code(reader.read_i8()?);
-    let mut name_bytes = 0;
     read_structs(reader, |reader| {
-        // Each ACL gets a copy of the name, which the response holds only once.
-        name_bytes += name.len();
-        if name_bytes > (reader.position() - start) * NAME_EXPANSION_MAX {
+        *name_bytes += name.len();
+        if *name_bytes > NAME_COPIES_BYTES_MAX {
             let value = name.len() as i64;
             return Err(WireError::Length { at: start, value });
         }

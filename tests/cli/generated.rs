@@ -12,6 +12,7 @@ fn bash_completes_subcommands_and_options() {
     fs::write(&file, script.stdout).unwrap();
     let table = [
         ("topic delete-r", "delete-records"),
+        ("acl add --command-c", "--command-config"),
         ("config get --bootstrap-s", "--bootstrap-server"),
         ("bench produce --bootstrap-s", "--bootstrap-server"),
     ];
@@ -48,6 +49,7 @@ fn each_command_has_a_man_page_with_its_examples() {
     run("", &["man", dir.to_str().unwrap()], b"").ok();
     for (page, expected) in [
         ("ringmain.1", r"ringmain\-topic(1)"),
+        ("ringmain-user-create.1", r"\-\-password\-stdin"),
         ("ringmain-serve.1", r"\-\-data\-dir"),
         (
             "ringmain-topic-create.1",

@@ -20,5 +20,6 @@ mod groups;
 mod kafka_config;
 mod produce_input;
 mod runner;
+mod security;
 mod serve;
 mod topics;

@@ -41,6 +41,7 @@ pub fn command(bootstrap: &str, words: &[&str]) -> Command {
     command
         .args(words)
         .env("RINGMAIN_BOOTSTRAP", bootstrap)
+        .env_remove("RINGMAIN_COMMAND_CONFIG")
         .env("TZ", "UTC")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -105,7 +105,7 @@ impl Client {
             true => "SASL_SSL",
             false => "SASL_PLAINTEXT",
         };
-        (code == ResponseError::UnsupportedSaslMechanism.code()).then(|| {
+        (code == ResponseError::UnsupportedSaslMechanism.code() && !enabled.is_empty()).then(|| {
             let reason = format!(
                 "it requires a log-in with {enabled}; give --command-config FILE with security.protocol={protocol}, sasl.mechanism and sasl.jaas.config"
             );

@@ -156,3 +156,26 @@ proptest! {
         let _ = read_api_versions(&body, version);
     }
 }
+
+#[test]
+fn a_throttle_time_does_not_count_towards_the_timeout() {
+    const THROTTLE_MS: u16 = 600;
+    let mut client = connect(vec![|mut stream| {
+        read_request(&mut stream);
+        answer(&mut stream, 0, &[0, 35, 0, 0, 0, 0]);
+        read_request(&mut stream);
+        answer(&mut stream, 1, &OLD_VERSIONS);
+        read_request(&mut stream);
+        answer(&mut stream, 2, &i32::from(THROTTLE_MS).to_be_bytes());
+        std::thread::sleep(Duration::from_millis(THROTTLE_MS.into()));
+        read_request(&mut stream);
+        answer(&mut stream, 3, &[0; 4]);
+    }])
+    .unwrap();
+    let request = kafka_protocol::messages::FetchRequest::default();
+    client.call(ApiKey::Fetch, 4, &request).unwrap();
+    assert!(client.throttled_until().is_some());
+    client.set_read_timeout(Duration::from_millis(500)).unwrap();
+    client.call(ApiKey::Fetch, 4, &request).unwrap();
+    assert_eq!(client.throttled_until(), None);
+}

@@ -1,0 +1,287 @@
+//! Client commands against a broker with TLS, SASL and ACLs, and the commands that manage those.
+
+use std::fs;
+use std::io::Write;
+
+use serde_json::json;
+
+use crate::runner::{self, Ended, PATIENCE};
+use crate::support::certificates::Authority;
+use crate::support::{Broker, Settings, eventually};
+
+const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+
+/// A broker with one SASL_SSL listener, whose super user is `admin`.
+struct Secured {
+    broker: Broker,
+    authority: Authority,
+    admin: String,
+}
+
+impl Secured {
+    fn start(extra: &str) -> Self {
+        let authority = Authority::create();
+        let keystore = authority.keystore("broker", &[]);
+        let (keystore, truststore) = (keystore.display(), authority.truststore());
+        let truststore = truststore.display();
+        let jaas = format!(r#"{SCRAM_MODULE} username="admin" password="admin-secret";"#);
+        let config = format!(
+            r#"
+listeners = "SASL_SSL://127.0.0.1:0"
+inter.broker.listener.name = "SASL_SSL"
+ssl.keystore.type = "PEM"
+ssl.keystore.location = "{keystore}"
+ssl.truststore.type = "PEM"
+ssl.truststore.location = "{truststore}"
+sasl.enabled.mechanisms = "SCRAM-SHA-256,SCRAM-SHA-512"
+sasl.mechanism.inter.broker.protocol = "SCRAM-SHA-256"
+"listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config" = '{jaas}'
+"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config" = '{jaas}'
+authorizer.class.name = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+super.users = "User:admin"
+ringmain.scram.initial.users = "SCRAM-SHA-256=[name=admin,password=admin-secret]"
+ringmain.admin.security.listener = "SASL_SSL"
+{extra}
+"#
+        );
+        let mut this = Self {
+            broker: Settings::default().config(&config).start(),
+            authority,
+            admin: String::new(),
+        };
+        this.admin = this.login("admin", "admin-secret", "");
+        this
+    }
+
+    /// Writes client properties and returns their path. `extra` overrides the rest.
+    fn login(&self, user: &str, password: &str, extra: &str) -> String {
+        let text = format!(
+            "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n\
+             sasl.jaas.config={SCRAM_MODULE} \\\n  username=\"{user}\" password=\"{password}\";\n\
+             ssl.truststore.type=PEM\nssl.truststore.location={}\nlinger.ms=5\n{extra}\n",
+            self.authority.truststore().display()
+        );
+        let file = tempfile::NamedTempFile::new_in(self.authority.directory()).unwrap();
+        let (mut file, path) = file.keep().unwrap();
+        file.write_all(text.as_bytes()).unwrap();
+        path.to_str().unwrap().to_owned()
+    }
+
+    fn run(&self, login: &str, line: &str, input: &str) -> Ended {
+        let words: Vec<&str> = line.split(' ').chain(["--command-config", login]).collect();
+        runner::run(&self.broker.bootstrap(), &words, input.as_bytes())
+    }
+
+    #[track_caller]
+    fn as_admin(&self, line: &str, input: &str) -> Ended {
+        succeeded(self.run(&self.admin, line, input))
+    }
+}
+
+#[track_caller]
+fn succeeded(ended: Ended) -> Ended {
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    ended
+}
+
+#[track_caller]
+fn assert_fails(ended: Ended, code: i32, expected: &str) {
+    assert_eq!(ended.code, Some(code), "{}", ended.stderr);
+    assert!(ended.stderr.contains(expected), "{}", ended.stderr);
+    assert!(!ended.stderr.contains("-secret"), "{}", ended.stderr);
+}
+
+#[test]
+fn users_acls_and_quotas_are_managed_and_take_effect() {
+    let secured = Secured::start("");
+    secured.as_admin("topic create orders", "");
+    secured.as_admin("user create alice --password-stdin", "old-secret\n");
+    let again = secured.run(&secured.admin, "user create alice --password-stdin", "x");
+    assert_fails(again, 1, "exists already");
+    secured.as_admin(
+        "user update alice --password-stdin --iterations 4097",
+        "new-secret",
+    );
+    assert_eq!(
+        secured.as_admin("user list --json", "").json()[1],
+        json!({"name": "alice", "credentials": [
+            {"mechanism": "SCRAM-SHA-256", "iterations": 4097},
+            {"mechanism": "SCRAM-SHA-512", "iterations": 4097},
+        ]})
+    );
+    let stale = secured.login("alice", "old-secret", "");
+    assert_fails(
+        secured.run(&stale, "topic list", ""),
+        1,
+        "SASL_AUTHENTICATION_FAILED",
+    );
+
+    let alice = secured.login("alice", "new-secret", "sasl.mechanism=SCRAM-SHA-512");
+    assert_fails(
+        secured.run(&alice, "produce orders", "a\n"),
+        1,
+        "ACL on the topic",
+    );
+    assert_fails(secured.run(&alice, "acl list", ""), 1, "ACL on the cluster");
+    let added = secured.as_admin(
+        "acl add --allow User:alice --producer --topic ord --prefix",
+        "",
+    );
+    assert!(added.text().starts_with("added 3 ACLs"), "{}", added.text());
+    succeeded(secured.run(&alice, "produce orders", "a\n"));
+    assert_fails(
+        secured.run(&alice, "consume orders", ""),
+        1,
+        "cannot read partition 0 of `orders`",
+    );
+    secured.as_admin(
+        "acl add --allow User:alice --consumer --topic orders --group g",
+        "",
+    );
+    assert_eq!(
+        succeeded(secured.run(&alice, "consume orders", "")).text(),
+        "a\n"
+    );
+    assert_eq!(
+        secured
+            .as_admin("acl list --topic orders --operation write --json", "")
+            .json(),
+        json!([{"resource": "topic", "pattern": "prefixed", "name": "ord", "principal": "User:alice",
+            "host": "*", "operation": "write", "permission": "allow"}])
+    );
+
+    let status = format!(
+        "cluster status --can-stop 99 --admin {}",
+        secured.broker.ready().admin
+    );
+    assert_fails(
+        secured.run(&secured.admin, &status, ""),
+        2,
+        "knows no node 99",
+    );
+    assert_fails(
+        secured.run(&alice, &status, ""),
+        1,
+        "Describe on the cluster",
+    );
+    assert_fails(secured.run(&stale, &status, ""), 1, "the log-in failed");
+
+    let count = |line| secured.as_admin(line, "").json().as_array().unwrap().len();
+    assert_eq!(
+        count("acl remove --principal User:alice --dry-run --json"),
+        6
+    );
+    assert_eq!(count("acl remove --topic orders --json"), 2);
+    assert_eq!(count("acl list --json"), 4);
+
+    secured.as_admin("quota set --user alice --default-client-id --producer-byte-rate 2MiB --request-percentage 50", "");
+    secured.as_admin("quota set --ip 192.0.2.7 --connection-creation-rate 5", "");
+    secured.as_admin(
+        "quota delete --user alice --default-client-id request-percentage",
+        "",
+    );
+    assert_eq!(
+        secured
+            .as_admin("quota list --user alice --json", "")
+            .json(),
+        json!([{"entity": {"user": "alice", "client-id": null}, "quotas": {"producer_byte_rate": 2097152.0}}])
+    );
+    assert_eq!(count("quota list --json"), 2);
+    assert_fails(
+        secured.run(&secured.admin, "quota delete --user alice", ""),
+        1,
+        "no quota matches",
+    );
+
+    secured.as_admin("user delete alice", "");
+    assert_fails(
+        secured.run(&alice, "topic list", ""),
+        1,
+        "SASL_AUTHENTICATION_FAILED",
+    );
+
+    let stranger = Authority::create();
+    for (extra, expected) in [
+        (
+            format!(
+                "ssl.truststore.location={}",
+                stranger.truststore().display()
+            ),
+            "ssl.truststore",
+        ),
+        (
+            "security.protocol=PLAINTEXT".to_owned(),
+            "security.protocol=SSL or SASL_SSL",
+        ),
+        ("security.protocol=SSL".to_owned(), "it requires a log-in"),
+    ] {
+        let login = secured.login("admin", "admin-secret", &extra);
+        assert_fails(secured.run(&login, "topic list", ""), 1, expected);
+    }
+}
+
+#[test]
+fn long_running_commands_reauthenticate() {
+    let secured = Secured::start("connections.max.reauth.ms = 2000");
+    secured.as_admin("topic create slow", "");
+    // Without acknowledgements, a record that is sent on an expired session is lost.
+    let mut producer = runner::command(
+        &secured.broker.bootstrap(),
+        &["produce", "slow", "--acks", "0"],
+    )
+    .env("RINGMAIN_COMMAND_CONFIG", &secured.admin)
+    .spawn()
+    .unwrap();
+    let mut input = producer.stdin.take().unwrap();
+    input.write_all(b"before\n").unwrap();
+
+    let bench =
+        "bench end-to-end --rate 200 --partitions 2 --seconds 2.5 --warm-up-seconds 0 --json";
+    let report = secured.as_admin(bench, "").json();
+    assert_eq!(report["lost_connections"], 0, "{report}");
+
+    input.write_all(b"after\n").unwrap();
+    drop(input);
+    assert_eq!(runner::wait(&mut producer, "produce"), Some(0));
+    eventually("both records arrive", PATIENCE, || {
+        secured.as_admin("consume slow", "").text() == "before\nafter\n"
+    });
+
+    // Requests and responses that are larger than the buffers of TLS.
+    let produced = secured
+        .as_admin("bench produce --topic large --bytes 8MiB --json", "")
+        .json();
+    let consumed = secured
+        .as_admin("bench consume --topic large --json", "")
+        .json();
+    assert!(produced["records"].as_u64() > Some(0), "{produced}");
+    assert_eq!(consumed["records"], produced["records"]);
+}
+
+#[test]
+fn mistakes_are_refused_before_connecting() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "security.protcol=SSL\n").unwrap();
+    let misspelt = format!("bench produce --command-config {}", file.path().display());
+    for (line, expected) in [
+        (misspelt.as_str(), "did you mean `security.protocol`"),
+        (
+            "acl remove --operation read",
+            "give a principal or a resource",
+        ),
+        ("acl add --allow alice --producer --topic t", "User:NAME"),
+        ("quota set --producer-byte-rate 1MiB", "give --user"),
+        (
+            "quota set --default-ip --producer-byte-rate 1MiB",
+            "is for --ip",
+        ),
+        ("user create alice --password=my-secret", "--password"),
+        (
+            "cluster status --can-stop 1 --admin https://a:my-secret@127.0.0.1:1",
+            "give --admin as",
+        ),
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        assert_fails(runner::run("no-address", &words, b""), 2, expected);
+    }
+}
