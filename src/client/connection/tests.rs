@@ -160,7 +160,7 @@ proptest! {
 #[test]
 fn a_throttle_time_does_not_count_towards_the_timeout() {
     const THROTTLE_MS: u16 = 600;
-    let mut client = connect(vec![|mut stream| {
+    let (address, server) = serve(vec![|mut stream| {
         read_request(&mut stream);
         answer(&mut stream, 0, &[0, 35, 0, 0, 0, 0]);
         read_request(&mut stream);
@@ -170,12 +170,13 @@ fn a_throttle_time_does_not_count_towards_the_timeout() {
         std::thread::sleep(Duration::from_millis(THROTTLE_MS.into()));
         read_request(&mut stream);
         answer(&mut stream, 3, &[0; 4]);
-    }])
-    .unwrap();
+    }]);
+    let mut client = Client::connect(&address, &ConnectOptions::default()).unwrap();
     let request = kafka_protocol::messages::FetchRequest::default();
     client.call(ApiKey::Fetch, 4, &request).unwrap();
     assert!(client.throttled_until().is_some());
     client.set_read_timeout(Duration::from_millis(500)).unwrap();
     client.call(ApiKey::Fetch, 4, &request).unwrap();
     assert_eq!(client.throttled_until(), None);
+    server.join().unwrap();
 }
