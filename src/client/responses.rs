@@ -7,7 +7,7 @@ use super::error::ClientError;
 use crate::protocol::wire::{Reader, WireError};
 
 /// An error code, which may be 0, and the broker's message.
-pub(crate) struct Status(i16, Option<String>);
+pub(crate) struct Status(pub i16, pub Option<String>);
 
 impl Status {
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
