@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError::{
-    self, ElectionNotNeeded, NoReassignmentInProgress, PreferredLeaderNotAvailable,
+    ElectionNotNeeded, NoReassignmentInProgress, PreferredLeaderNotAvailable,
     UnknownTopicOrPartition,
 };
 use kafka_protocol::messages::alter_partition_reassignments_request::{
