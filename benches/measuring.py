@@ -134,6 +134,7 @@ class Server:
 
     process: subprocess.Popen
     log: Path
+    address: str
 
     @property
     def pid(self) -> int:

@@ -34,6 +34,7 @@ class Load:
         server = system.server
         command = [*self.pinned, str(system.tools.ringmain), "bench", kind, "--json"]
         command += ["--bootstrap", server.address, "--broker-pid", str(server.pid)]
+        command += system.client_options
         result = run_json([*command, "--topic", topic, *words], f"{system.name}: bench {kind}")[
             "result"
         ]

@@ -95,10 +95,10 @@ def run_or_fail(step: Callable[[], None]) -> None:
 class Kafka(Server):
     """Apache Kafka, one node that is broker and controller."""
 
-    def __init__(self, tools: Tools, core: str, jvm: list[str]):
+    def __init__(self, tools: Tools, core: str, jvm: list[str], settings: dict | None = None):
         java = ["taskset", "-c", core, tools.java[0], *jvm, *tools.java[1:]]
         kafka = SimpleNamespace(jars=str(tools.target / "java"), java=java)
-        self.kafka = ApacheKafka(kafka, KAFKA_SETTINGS)
+        self.kafka = ApacheKafka(kafka, KAFKA_SETTINGS | (settings or {}))
         self.directory = Path(self.kafka.data)
         self.log = Path(self.kafka.home) / "log"
         self.address = self.kafka.bootstrap
@@ -184,6 +184,7 @@ class System:
     server: Server
     tools: Tools
     topic_settings: tuple[str, ...] = ()
+    client_options: tuple[str, ...] = ()
 
     numbers = itertools.count(1)
 
@@ -219,6 +220,7 @@ class System:
 
     def ringmain(self, *words: str) -> None:
         command = [str(self.tools.ringmain), *words, "--bootstrap", self.server.address]
+        command += self.client_options
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise Failed(f"{self.name}: {' '.join(words[:2])}: {done.stderr.strip()}")
