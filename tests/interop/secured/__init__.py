@@ -1,0 +1,1 @@
+"""What `run-security` sets up and checks."""
