@@ -70,6 +70,12 @@ CLIENTS = [
     ),
 ]
 
+# The gate leaves out most variants of a library, and rskafka, which takes minutes to build.
+QUICK = {
+    "confluent-kafka", "confluent-kafka-migrating", "java-cooperative", "java-848", "kcat", "kafka-python",
+    "aiokafka", "franz-go", "sarama", "kafka-go", "kafkajs", "platformatic",
+}
+
 
 class Python:
     """Packages in a folder of their own, found by PYTHONPATH."""
@@ -157,9 +163,13 @@ class Rust:
 LANGUAGES = {"go": Go, "java": Java, "node": Node, "python": Python, "rust": Rust}
 
 
-def install_all(target):
-    for language in LANGUAGES.values():
-        language(target)
+def chosen(names):
+    return [client for client in CLIENTS if not names or {client.name, client.language} & names]
+
+
+def install_all(target, names=frozenset()):
+    for language in sorted({client.language for client in chosen(names)}):
+        LANGUAGES[language](target)
 
 
 def prepare_topic(bootstrap, python, omitted):
@@ -176,7 +186,7 @@ def run_all(bootstrap, target, names, records, sabotage=None, at_once=4):
     """Runs the clients' scenarios, some at a time; returns how many passed and how many failed.
 
     With a sabotage a client passes if what it does is found to be wrong."""
-    clients = [client for client in CLIENTS if not names or {client.name, client.language} & names]
+    clients = chosen(names)
     if sabotage == "commit":
         clients = [client for client in clients if client.groups]
     languages = {name: LANGUAGES[name](target) for name in sorted({client.language for client in clients})}
