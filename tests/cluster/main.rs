@@ -24,6 +24,7 @@ mod reassignments;
 mod repair;
 mod replication;
 mod scaling;
+mod security;
 mod startup;
 mod versions;
 mod voters;

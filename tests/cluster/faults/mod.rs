@@ -2,6 +2,7 @@
 //!
 //! - `RINGMAIN_FAULTS`: how many faults; by default each kind once.
 //! - `RINGMAIN_FAULT_NODES`: 3 by default.
+//! - `RINGMAIN_FAULT_SECURED`: with 1, peers and clients authenticate, and clients work under ACLs.
 //! - `RINGMAIN_FAULT_SEED`: repeats the order of faults, but not their timing; random by default.
 //! - `RINGMAIN_FAULT_CLIENT_DEBUG`: librdkafka's `debug` setting, such as `cgrp,eos`.
 
@@ -24,6 +25,7 @@ use serde_json::json;
 use crate::harness::network::Network;
 use crate::harness::node::Node;
 use crate::harness::replicas::latest_values;
+use crate::harness::security::{APP, Operation, Peers, Resource};
 use crate::harness::{Cluster, wait_equal, wait_for};
 use crate::power::filesystem::is_unavailable;
 use crate::support::skip;
@@ -51,11 +53,17 @@ fn variable(name: &str, default: u64) -> u64 {
 fn clients_lose_nothing_while_nodes_fail() {
     let seed = variable("RINGMAIN_FAULT_SEED", rand::random::<u32>().into());
     let nodes = variable("RINGMAIN_FAULT_NODES", 3) as i32;
-    eprintln!("RINGMAIN_FAULT_SEED={seed} RINGMAIN_FAULT_NODES={nodes}");
+    let secured = variable("RINGMAIN_FAULT_SECURED", 0);
+    eprintln!(
+        "RINGMAIN_FAULT_SEED={seed} RINGMAIN_FAULT_NODES={nodes} RINGMAIN_FAULT_SECURED={secured}"
+    );
     let unsupported = |reason: &String| skip::unsupported("the fault run's network faults", reason);
     let network = Network::enter(nodes).inspect_err(unsupported).ok();
     let mut cluster = Cluster::configure(nodes, network.as_ref(), SETTINGS);
     cluster.set_racks();
+    if secured != 0 {
+        cluster.secure(Peers::TlsAndScram);
+    }
     if !is_unavailable("the fault run's full disk", false) {
         cluster[nodes].mount_disk(4 << 30);
     }
@@ -84,9 +92,12 @@ fn start_clients(cluster: &Cluster, seed: u64) -> (Workers, Workers) {
         "topic create {COMPACTED} -p 1 -c cleanup.policy=compact -c segment.ms=1000 \
          -c delete.retention.ms=100 -c min.cleanable.dirty.ratio=0.01"
     ));
+    if cluster.security.is_some() {
+        grant_access(cluster);
+    }
     let state = Arc::default();
-    let mut writers = Workers::new(cluster.bootstrap(), Arc::clone(&state));
-    let mut readers = Workers::new(cluster.bootstrap(), state);
+    let mut writers = Workers::new(cluster, Arc::clone(&state));
+    let mut readers = Workers::new(cluster, state);
     let mut client = readers.shared.connect().unwrap();
     for group in ["classic", "consumer"] {
         let offsets = readers::first_offsets();
@@ -110,6 +121,19 @@ fn start_clients(cluster: &Cluster, seed: u64) -> (Workers, Workers) {
         });
     }
     (writers, readers)
+}
+
+fn grant_access(cluster: &Cluster) {
+    for (operation, resource, name) in [
+        (Operation::Read, Resource::Group, "*"),
+        (Operation::Write, Resource::TransactionalId, "*"),
+        (Operation::Read, Resource::Topic, EVENTS),
+        (Operation::Write, Resource::Topic, EVENTS),
+        (Operation::Write, Resource::Topic, COMPACTED),
+    ] {
+        cluster[1].allow(APP, operation, resource, name);
+    }
+    cluster.wait_visible(APP, COMPACTED);
 }
 
 fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Worker, seed: u64) {

@@ -69,11 +69,15 @@ pub fn member(worker: &Worker, rack: &str) {
 }
 
 fn is_violation(error: &KafkaError) -> bool {
-    use RDKafkaErrorCode::{AutoOffsetReset, BadMessage, LogTruncation};
+    use RDKafkaErrorCode::{
+        AutoOffsetReset, BadMessage, GroupAuthorizationFailed, LogTruncation,
+        TopicAuthorizationFailed,
+    };
     matches!(
         error,
         KafkaError::MessageConsumptionFatal(_)
             | KafkaError::MessageConsumption(AutoOffsetReset | BadMessage | LogTruncation)
+            | KafkaError::MessageConsumption(GroupAuthorizationFailed | TopicAuthorizationFailed)
     )
 }
 

@@ -1,6 +1,7 @@
 //! What the client threads share.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
@@ -16,7 +17,8 @@ use ringmain::client::{self, ConnectOptions};
 
 use super::history::{History, Located};
 use crate::clients;
-use crate::harness::wait_for;
+use crate::harness::security::log_in;
+use crate::harness::{Cluster, wait_for};
 
 /// Idempotent and transactional producers share its partitions.
 pub const EVENTS: &str = "events";
@@ -38,6 +40,8 @@ pub struct State {
 pub struct Worker {
     pub name: String,
     bootstrap: String,
+    /// Only in a secured cluster.
+    admin_config: Option<PathBuf>,
     state: Arc<Mutex<State>>,
     is_stopping: Arc<AtomicBool>,
 }
@@ -74,6 +78,9 @@ impl Worker {
             .set("retry.backoff.ms", "50")
             .set("retry.backoff.max.ms", "200")
             .set("topic.metadata.refresh.interval.ms", "1000");
+        if self.admin_config.is_some() {
+            log_in(&mut config);
+        }
         if let Ok(contexts) = std::env::var("RINGMAIN_FAULT_CLIENT_DEBUG") {
             config
                 .set("debug", contexts)
@@ -83,7 +90,11 @@ impl Worker {
     }
 
     pub fn connect(&self) -> Result<client::Cluster, client::ClientError> {
-        client::Cluster::connect(&self.bootstrap, &ConnectOptions::default())
+        let options = ConnectOptions::default();
+        match &self.admin_config {
+            Some(path) => client::Cluster::connect_with_properties(&self.bootstrap, &options, path),
+            None => client::Cluster::connect(&self.bootstrap, &options),
+        }
     }
 }
 
@@ -108,10 +119,11 @@ pub struct Workers {
 }
 
 impl Workers {
-    pub fn new(bootstrap: String, state: Arc<Mutex<State>>) -> Self {
+    pub fn new(cluster: &Cluster, state: Arc<Mutex<State>>) -> Self {
         let shared = Worker {
             name: "checker".to_owned(),
-            bootstrap,
+            bootstrap: cluster.bootstrap(),
+            admin_config: cluster.security.as_ref().map(|it| it.admin_config.clone()),
             state,
             is_stopping: Arc::default(),
         };

@@ -7,6 +7,7 @@ pub mod node;
 pub mod reassigning;
 pub mod replicas;
 pub mod requests;
+pub mod security;
 
 use std::net::TcpListener;
 use std::ops::{Index, IndexMut};
@@ -20,6 +21,7 @@ use tempfile::TempDir;
 use crate::support::{broker_binary, temp_dir};
 use network::Network;
 use node::{CLIENT_PORT, CONTROLLER_PORT, Node};
+use security::Security;
 
 /// Longer than anything takes on a loaded machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -47,6 +49,7 @@ const SETTINGS: &[(&str, &str)] = &[
 
 pub struct Cluster {
     pub nodes: Vec<Node>,
+    pub security: Option<Security>,
     home: TempDir,
     subnet: String,
     /// Keeps other tests out of the subnet.
@@ -75,6 +78,7 @@ impl Cluster {
         let (subnet, reservation) = (0..=255).find_map(reserve).expect("a free subnet");
         let mut cluster = Self {
             nodes: Vec::new(),
+            security: None,
             home: temp_dir(),
             subnet,
             _reservation: reservation,
@@ -188,6 +192,9 @@ impl Cluster {
         command
             .args(line.split(' '))
             .env("RINGMAIN_BOOTSTRAP", self.bootstrap());
+        if let Some(security) = &self.security {
+            command.env("RINGMAIN_COMMAND_CONFIG", &security.admin_config);
+        }
         command
     }
 

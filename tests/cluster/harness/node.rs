@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
+use super::security::ADMIN;
 use super::{PATIENCE, wait_until};
 use crate::power::filesystem::Mounted;
 use crate::support::batch::{Received, read_batches};
@@ -27,6 +28,7 @@ pub struct Node {
     stem: PathBuf,
     pub(super) disk: Option<Mounted>,
     pub(super) namespace: Option<String>,
+    pub(super) is_secured: bool,
     settings: BTreeMap<String, String>,
     process: Option<Child>,
     is_paused: bool,
@@ -41,6 +43,7 @@ impl Node {
             stem: home.join(format!("node-{id}")),
             disk: None,
             namespace: None,
+            is_secured: false,
             settings: BTreeMap::new(),
             process: None,
             is_paused: false,
@@ -71,7 +74,10 @@ impl Node {
     }
 
     pub fn wire(&self) -> Wire {
-        Wire::connect(self.address(CLIENT_PORT))
+        match self.is_secured {
+            true => self.wire_as(ADMIN),
+            false => Wire::connect(self.address(CLIENT_PORT)),
+        }
     }
 
     /// Starts the process without waiting for it. Node 1 has two cores, the others one.
