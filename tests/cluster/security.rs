@@ -139,7 +139,7 @@ fn a_replica_needs_cluster_action(cluster: &mut Cluster) {
 fn refusals(cluster: &Cluster) -> usize {
     let log = cluster[1].log() + &cluster[2].log();
     let is_refusal = |line: &&str| {
-        ["audit", "ClusterAction", APP]
+        ["audit", "ClusterAction", "User:app"]
             .iter()
             .all(|it| line.contains(it))
     };

@@ -75,6 +75,7 @@ public final class Secured {
     int count = request.path("count").asInt();
     try {
       switch (request.get("do").asText()) {
+        case "log_in" -> logIn();
         case "create" -> create();
         case "exchange" -> exchange();
         case "produce" -> produce(Collections.nCopies(count, "x".repeat(number("bytes"))));
@@ -99,6 +100,13 @@ public final class Secured {
 
   private List<String> strings(String field) {
     return JSON.convertValue(request.get(field), new TypeReference<>() {});
+  }
+
+  /** A producer would retry for minutes if only its second connection were refused. */
+  private void logIn() throws Exception {
+    try (var admin = Admin.create(settings)) {
+      admin.describeCluster().nodes().get();
+    }
   }
 
   private void create() throws Exception {

@@ -59,33 +59,32 @@ def reauthentication(session: Session, mechanism: str) -> None:
 
 def scram_users(java: JavaSession) -> None:
     """kafka-configs adds a user, changes its password and deletes it."""
-    entity, request = "--entity-type users --entity-name carol", {"topic": "app-java", "count": 1, "bytes": 1}
-    java.tool("kafka-acls", "--add --allow-principal User:carol --producer --topic app-java")
+    entity = "--entity-type users --entity-name carol"
     for mechanism in SCRAM:
         first = Login(mechanism=mechanism, user="carol")
         second = Login(mechanism=mechanism, user="carol", password=password("changed"))
         add = f"--alter {entity} --add-config {mechanism}"
         java.tool("kafka-configs", f"{add}=[iterations=8192,password={password('carol')}]")
-        java.wait_outcome(None, "produce", first, **request)
+        java.wait_outcome(None, "log_in", first)
         java.wait_tool("kafka-configs", f"--describe {entity}", (f"{mechanism}=iterations=8192",), (SECRET,))
         java.tool("kafka-configs", f"{add}=[password={second.password}]")
-        java.wait_outcome(None, "produce", second, **request)
-        java.wait_outcome(REFUSED["java"], "produce", first, **request)
+        java.wait_outcome(None, "log_in", second)
+        java.wait_outcome(REFUSED["java"], "log_in", first)
         java.tool("kafka-configs", f"--alter {entity} --delete-config {mechanism}")
-        java.wait_outcome(REFUSED["java"], "produce", second, **request)
+        java.wait_outcome(REFUSED["java"], "log_in", second)
 
 
 def key_rotation(java: JavaSession) -> None:
     """The issuer publishes a second key, then withdraws the first."""
-    issuer, request = java.servers.issuer, {"topic": "app-java", "count": 1, "bytes": 1}
+    issuer = java.servers.issuer
     key = Key(java.servers.home, "second")
     issuer.tokens["rotated"] = key.sign()
     old, new = (Login(mechanism="OAUTHBEARER", user=token) for token in ("app", "rotated"))
-    answer = java.attempt("produce", new, **request)
+    answer = java.attempt("log_in", new)
     assert REFUSED["java"] in answer.get("error", ""), f"a token of an unpublished key: {answer}"
     issuer.keys.append(key)
-    java.wait_outcome(None, "produce", new, **request)
-    java.ask("produce", old, **request)
+    java.wait_outcome(None, "log_in", new)
+    java.ask("log_in", old)
     del issuer.keys[0]
-    java.wait_outcome(REFUSED["java"], "produce", old, **request)
-    java.wait_outcome(None, "produce", new, **request)
+    java.wait_outcome(REFUSED["java"], "log_in", old)
+    java.wait_outcome(None, "log_in", new)
