@@ -1,6 +1,26 @@
 //! The audit log: denials, failed log-ins and administrative changes, under the log target `audit`.
+//!
+//! Anybody can cause denials and failed log-ins, so each kind is limited to [`EVENTS_PER_SECOND_MAX`] for the process.
+//! The next event of the kind says in `suppressed` how many were left out. Changes are always logged.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use tracing::{info, warn};
 
 use super::acl::{Caller, Operation, ResourceType};
+use crate::base::text::printable;
+
+const EVENTS_PER_SECOND_MAX: u32 = 100;
+/// Enough for any topic name.
+const NAME_BYTES_MAX: usize = 256;
+const TEXT_BYTES_MAX: usize = 8192;
+
+/// One each, so that a flood of denials does not hide an attack on passwords.
+static DENIALS: RateLimit = RateLimit::new();
+static FAILED_LOGINS: RateLimit = RateLimit::new();
 
 /// `via` is the API's name, or what else the caller has used.
 pub(crate) fn denied(
@@ -10,20 +30,124 @@ pub(crate) fn denied(
     resource: ResourceType,
     name: &str,
 ) {
-    unimplemented!()
+    if let Some(suppressed) = DENIALS.admit(Instant::now()) {
+        warn!(
+            target: "audit",
+            principal = shorten(caller.principal),
+            address = %caller.address,
+            api = via,
+            ?operation,
+            resource_type = ?resource,
+            resource = shorten(name),
+            suppressed = (suppressed > 0).then_some(suppressed),
+            "denied"
+        );
+    }
 }
 
 pub(crate) fn login_failed(
-    address: std::net::IpAddr,
+    address: IpAddr,
     listener: &str,
     mechanism: &str,
     user: Option<&str>,
     reason: &str,
 ) {
-    unimplemented!()
+    if let Some(suppressed) = FAILED_LOGINS.admit(Instant::now()) {
+        warn!(
+            target: "audit",
+            user = user.map(shorten),
+            %address,
+            listener,
+            mechanism = shorten(mechanism),
+            reason = cut(reason, 2 * NAME_BYTES_MAX),
+            suppressed = (suppressed > 0).then_some(suppressed),
+            "log-in failed"
+        );
+    }
 }
 
 /// A change that has been made. `what` must hold no secret.
-pub(crate) fn changed(caller: Caller<'_>, via: &str, what: std::fmt::Arguments<'_>) {
-    unimplemented!()
+pub(crate) fn changed(caller: Caller<'_>, via: &str, what: fmt::Arguments<'_>) {
+    info!(
+        target: "audit",
+        principal = shorten(caller.principal),
+        address = %caller.address,
+        api = via,
+        change = cut(&what.to_string(), TEXT_BYTES_MAX),
+        "changed"
+    );
+}
+
+/// A client's name for something, escaped and short enough for a log line.
+pub(crate) fn shorten(name: &str) -> String {
+    cut(name, NAME_BYTES_MAX)
+}
+
+fn cut(text: &str, bytes_max: usize) -> String {
+    let kept = &text[..text.floor_char_boundary(bytes_max)];
+    match kept.len() == text.len() {
+        true => printable(text),
+        false => format!("{}... ({} bytes)", printable(kept), text.len()),
+    }
+}
+
+struct RateLimit(Mutex<Window>);
+
+struct Window {
+    started: Option<Instant>,
+    admitted: u32,
+    suppressed: u64,
+}
+
+impl RateLimit {
+    const fn new() -> Self {
+        Self(Mutex::new(Window {
+            started: None,
+            admitted: 0,
+            suppressed: 0,
+        }))
+    }
+
+    /// If the event may be logged, the number suppressed since the last one that was.
+    fn admit(&self, now: Instant) -> Option<u64> {
+        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_over = |started| now.duration_since(started) >= Duration::from_secs(1);
+        if window.started.is_none_or(is_over) {
+            window.started = Some(now);
+            window.admitted = 0;
+        }
+        if window.admitted == EVENTS_PER_SECOND_MAX {
+            window.suppressed += 1;
+            return None;
+        }
+        window.admitted += 1;
+        Some(std::mem::take(&mut window.suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_over_the_limit_are_counted_and_reported_once() {
+        let (limit, start) = (RateLimit::new(), Instant::now());
+        for _ in 0..EVENTS_PER_SECOND_MAX {
+            assert_eq!(limit.admit(start), Some(0));
+        }
+        for ms in [0, 500, 999] {
+            assert_eq!(limit.admit(start + Duration::from_millis(ms)), None);
+        }
+        let later = start + Duration::from_secs(1);
+        assert_eq!(limit.admit(later), Some(3));
+        assert_eq!(limit.admit(later), Some(0));
+    }
+
+    #[test]
+    fn names_are_escaped_and_cut_between_characters() {
+        assert_eq!(shorten("a\nb"), r"a\nb");
+        assert_eq!(shorten(&"t".repeat(249)), "t".repeat(249));
+        let expected = format!("{}... (3000 bytes)", "注".repeat(85));
+        assert_eq!(shorten(&"注".repeat(1000)), expected);
+    }
 }
