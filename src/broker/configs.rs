@@ -30,11 +30,13 @@ use crate::config::{AlterError, BrokerConfig, Entries, group_overrides};
 use crate::io::executor;
 
 /// Resource types of the protocol.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const BROKER_LOGGER: i8 = 8;
-const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
+pub(super) const BROKER_LOGGER: i8 = 8;
+pub(super) const CLIENT_METRICS: i8 = 16;
+pub(super) const GROUP: i8 = 32;
+
+pub(super) const NAMED_TWICE: &str = "Each resource must appear at most once.";
 
 type Refusal = (ResponseError, String);
 
@@ -291,8 +293,7 @@ fn refuse_repeated(alterations: &mut [Alteration]) {
     let repeated = repeated(named);
     for one in alterations {
         if repeated.contains(&(one.kind, one.name.clone())) {
-            let message = "Each resource must appear at most once.";
-            one.change = invalid_request(message.to_owned());
+            one.change = invalid_request(NAMED_TWICE.to_owned());
         }
     }
 }

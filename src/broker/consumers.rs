@@ -1,6 +1,7 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups of the newer protocol (KIP-848).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kafka_protocol::messages::consumer_group_describe_response as describe;
 use kafka_protocol::messages::consumer_group_heartbeat_response as heartbeat;
@@ -24,6 +25,7 @@ use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::net::ConnectionContext;
 use crate::protocol::frame::RequestHeader;
 use crate::protocol::pattern::{Pattern, PatternError, Subject};
+use crate::shard::coordinators::Sender;
 
 /// The epochs of a member that joins, leaves, and leaves for a while.
 const JOINS: i32 = 0;
@@ -31,8 +33,19 @@ const LEAVES: i32 = -1;
 const IS_AWAY: i32 = -2;
 
 /// Whether the cluster has groups of this kind (`group.version`), and this broker coordinates them.
-fn is_served(broker: &Broker) -> bool {
+pub(super) fn is_served(broker: &Broker) -> bool {
     broker.image().feature_level("group.version") > 0 && broker.config().groups.serves_consumers
+}
+
+fn refuse(error: ResponseError, message: &str) -> ConsumerGroupHeartbeatResponse {
+    ConsumerGroupHeartbeatResponse::default()
+        .with_error_code(error.code())
+        .with_error_message(Some(text(message)))
+}
+
+pub(super) fn heartbeat_not_served() -> ConsumerGroupHeartbeatResponse {
+    let message = "group.version is 0, or the settings leave out the protocol `consumer`";
+    refuse(ResponseError::UnsupportedVersion, message)
 }
 
 pub async fn consumer_group_heartbeat(
@@ -41,20 +54,30 @@ pub async fn consumer_group_heartbeat(
     header: &RequestHeader,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    let refuse = |error: ResponseError, message: &str| {
-        ConsumerGroupHeartbeatResponse::default()
-            .with_error_code(error.code())
-            .with_error_message(Some(text(message)))
-    };
     if !is_served(broker) {
-        let message = "group.version is 0, or the settings leave out the protocol `consumer`";
-        return refuse(ResponseError::UnsupportedVersion, message);
+        return heartbeat_not_served();
     }
     if let Err(message) = check(header.api_version, &request) {
         return refuse(ResponseError::InvalidRequest, message);
     }
     let beat = heartbeat_request(context, header, &request);
-    let reply = broker.shard().coordinate(beat).await.await;
+    let reply = match &broker.authorizer {
+        None => {
+            broker
+                .shard()
+                .coordinate(Request::ConsumerHeartbeat(beat))
+                .await
+                .await
+        }
+        Some(authorizer) => {
+            let sender = Sender {
+                authorizer: Arc::clone(authorizer),
+                principal: Text::from(&*context.principal),
+                address: context.peer.ip(),
+            };
+            broker.shard.coordinate_heartbeat(beat, sender).await
+        }
+    };
     let beat = match reply {
         Reply::ConsumerHeartbeat(Ok(beat)) => beat,
         Reply::ConsumerHeartbeat(Err(error @ GroupError::InvalidPattern)) => {
@@ -129,7 +152,7 @@ fn heartbeat_request(
     context: &ConnectionContext,
     header: &RequestHeader,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Request {
+) -> Box<ConsumerHeartbeat> {
     let topics = request.subscribed_topic_names.as_ref().map(|topics| {
         let topics: BTreeSet<Text> = topics.iter().map(|topic| owned(topic)).collect();
         topics.into_iter().collect()
@@ -146,7 +169,7 @@ fn heartbeat_request(
         true => TopicId::random().to_string().into(),
         false => owned(&request.member_id),
     };
-    Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
+    Box::new(ConsumerHeartbeat {
         membership: Membership {
             group: owned(&request.group_id),
             generation: request.member_epoch,
@@ -161,7 +184,22 @@ fn heartbeat_request(
         pattern: request.subscribed_topic_regex.as_ref().map(owned),
         assignor: request.server_assignor.as_ref().map(owned),
         owned: partitions,
-    }))
+    })
+}
+
+fn refused_group(id: GroupId, error: ResponseError, message: &str) -> describe::DescribedGroup {
+    describe::DescribedGroup::default()
+        .with_group_id(id)
+        .with_error_code(error.code())
+        .with_error_message(Some(text(message)))
+}
+
+pub(super) fn describe_not_served(
+    request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
+    let refuse = |id| refused_group(id, ResponseError::UnsupportedVersion, "group.version is 0");
+    let groups = request.group_ids.into_iter().map(refuse);
+    ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
 }
 
 pub async fn consumer_group_describe(
@@ -173,19 +211,10 @@ pub async fn consumer_group_describe(
         true => GROUP_OPERATIONS,
         false => i32::MIN,
     };
-    let refuse = |id: GroupId, error: ResponseError, message: &str| {
-        describe::DescribedGroup::default()
-            .with_group_id(id)
-            .with_error_code(error.code())
-            .with_error_message(Some(text(message)))
-    };
-    let mut groups = Vec::with_capacity(request.group_ids.len());
     if !is_served(broker) {
-        let refused = request.group_ids.into_iter();
-        let error = ResponseError::UnsupportedVersion;
-        groups.extend(refused.map(|id| refuse(id, error, "group.version is 0")));
-        return ConsumerGroupDescribeResponse::default().with_groups(groups);
+        return describe_not_served(request);
     }
+    let mut groups = Vec::with_capacity(request.group_ids.len());
     let mut waiting = Vec::with_capacity(request.group_ids.len());
     for id in request.group_ids {
         let describe = Request::DescribeConsumers { group: owned(&id) };
@@ -201,7 +230,7 @@ pub async fn consumer_group_describe(
             Ok(group) => described(&image, version, group)
                 .with_group_id(id)
                 .with_authorized_operations(operations),
-            Err(error) => refuse(id, group_code(error), &error.to_string()),
+            Err(error) => refused_group(id, group_code(error), &error.to_string()),
         });
     }
     ConsumerGroupDescribeResponse::default().with_groups(groups)

@@ -1,15 +1,16 @@
 //! Who has sent a request, and what that caller may do.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::messages::ApiKey;
 
 use super::Broker;
+use super::errors::ResponseError;
 use crate::net::ConnectionContext;
 use crate::security::acl::{AclSet, Authorizer, Caller, Operation, ResourceType};
-use crate::security::audit;
+use crate::security::{ANONYMOUS, audit};
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -18,15 +19,29 @@ pub(crate) struct RequestContext {
     address: IpAddr,
     api: ApiKey,
     /// With the ACLs at the start of the request. `None` on a node without an authorizer.
-    rules: Option<(Rc<Authorizer>, Arc<AclSet>)>,
+    rules: Option<(Arc<Authorizer>, Arc<AclSet>)>,
 }
 
 impl RequestContext {
     pub fn new(broker: &Broker, connection: &ConnectionContext, api: ApiKey) -> Self {
+        Self::of(
+            broker,
+            Rc::clone(&connection.principal),
+            connection.peer.ip(),
+            api,
+        )
+    }
+
+    /// For the public handlers that are not told their caller.
+    pub fn anonymous(broker: &Broker, api: ApiKey) -> Self {
+        Self::of(broker, ANONYMOUS.into(), Ipv4Addr::UNSPECIFIED.into(), api)
+    }
+
+    fn of(broker: &Broker, principal: Rc<str>, address: IpAddr, api: ApiKey) -> Self {
         let rules = broker.authorizer.clone();
         Self {
-            principal: Rc::clone(&connection.principal),
-            address: connection.peer.ip(),
+            principal,
+            address,
             api,
             rules: rules.map(|it| (it, Arc::clone(&broker.image().security().acls))),
         }
@@ -63,6 +78,67 @@ impl RequestContext {
         self.rules.as_ref().is_none_or(|(authorizer, acls)| {
             authorizer.allows(acls, self.caller(), operation, resource, name)
         })
+    }
+
+    /// [`Self::authorize`], with the error code for the type of resource.
+    pub fn require(
+        &self,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> Result<(), ResponseError> {
+        if self.authorize(operation, resource, name) {
+            return Ok(());
+        }
+        Err(match resource {
+            ResourceType::Topic => ResponseError::TopicAuthorizationFailed,
+            ResourceType::Group => ResponseError::GroupAuthorizationFailed,
+            ResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
+            ResourceType::DelegationToken => ResponseError::DelegationTokenAuthorizationFailed,
+            ResourceType::Cluster | ResourceType::User => ResponseError::ClusterAuthorizationFailed,
+        })
+    }
+
+    /// Takes the items that [`Self::authorize`] denies out of a request's list.
+    pub fn take_denied<T>(
+        &self,
+        operation: Operation,
+        resource: ResourceType,
+        items: &mut Vec<T>,
+        name_of: impl Fn(&T) -> &str,
+    ) -> Vec<T> {
+        let is_denied = |item: &mut T| !self.authorize(operation, resource, name_of(item));
+        items.extract_if(.., is_denied).collect()
+    }
+
+    /// Whether the operation is allowed on any resource of the type. Logs nothing.
+    pub fn allows_any(&self, operation: Operation, resource: ResourceType) -> bool {
+        self.rules.as_ref().is_none_or(|(authorizer, acls)| {
+            authorizer.allows_any(acls, self.caller(), operation, resource)
+        })
+    }
+
+    /// Clears the bits of an authorized-operations field (KIP-430) that the caller lacks.
+    pub fn restrict_operations(&self, resource: ResourceType, name: &str, bits: &mut i32) {
+        use Operation as Op;
+        let operations = [
+            Op::Read,
+            Op::Write,
+            Op::Create,
+            Op::Delete,
+            Op::Alter,
+            Op::Describe,
+            Op::ClusterAction,
+            Op::DescribeConfigs,
+            Op::AlterConfigs,
+            Op::IdempotentWrite,
+        ];
+        for operation in operations {
+            let bit = 1 << operation as i32;
+            if *bits & bit != 0 && !self.allows(operation, resource, name) {
+                *bits &= !bit;
+            }
+        }
     }
 
     /// Notes a successful administrative change in the audit log.

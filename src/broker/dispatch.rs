@@ -6,18 +6,14 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use bytes::{Buf, Bytes};
-use kafka_protocol::messages::{
-    ApiKey, ConsumerGroupDescribeRequest, DescribeConfigsRequest, DescribeGroupsRequest,
-    DescribeProducersRequest, DescribeTransactionsRequest, MetadataRequest, OffsetFetchRequest,
-};
+use kafka_protocol::messages::{self as api, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use tracing::{error, warn};
 
-use super::{
-    Broker, committed, configs, consumers, features, fetch, groups, log_dirs, markers, members,
-    metadata, offsets, produce, producer_ids, quorum, quotas, reassignments, replicas, topics,
-    transactional_offsets, transactions,
-};
+use super::authorization::members::{refuse_join, refuse_sync};
+use super::authorization::{Call, Rule};
+use super::context::RequestContext;
+use super::{Broker, features, fetch, members, produce};
 use crate::base::limits::NAMED_TIMES_MAX;
 use crate::io::disk::Disk;
 use crate::io::executor::{self, TaskName};
@@ -96,7 +92,7 @@ fn done(bytes: Bytes) -> BrokerStarted {
 impl BrokerService {
     async fn start_parsed(
         &self,
-        context: &ConnectionContext,
+        connection: &ConnectionContext,
         header: RequestHeader,
         frame: Frame,
         charge: &Rc<ReplyCharge>,
@@ -121,22 +117,29 @@ impl BrokerService {
                 header.api_version, api.key, api.served_min, api.max
             ));
         }
+        let context = RequestContext::new(&self.0, connection, api.key);
         match api.key {
-            ApiKey::Produce => produce::produce(&self.0, header, frame).await,
-            ApiKey::Fetch => self.start_fetch(header, frame, charge),
-            ApiKey::JoinGroup => self.start_join(context, header, frame).await,
-            ApiKey::SyncGroup => self.start_sync(header, frame).await,
+            ApiKey::Produce => produce::handle(&self.0, &context, header, frame).await,
+            ApiKey::Fetch => self.start_fetch(context, header, frame, charge),
+            ApiKey::JoinGroup => self.start_join(&context, connection, header, frame).await,
+            ApiKey::SyncGroup => self.start_sync(&context, header, frame).await,
             // The rest is rare and short: one at a time on a connection, as in Kafka.
-            _ => match self.answer(api.key, context, &header, frame).await {
-                Ok(bytes) => done(bytes),
-                Err(reason) => close(reason),
-            },
+            _ => {
+                let call = Call {
+                    broker: &self.0,
+                    context: &context,
+                    connection,
+                    header: &header,
+                };
+                answer(api.key, call, frame).await.map_or_else(close, done)
+            }
         }
     }
 
     /// A fetch may wait: it goes on in a task while the connection's next requests start.
     fn start_fetch(
         &self,
+        context: RequestContext,
         header: RequestHeader,
         frame: Frame,
         charge: &Rc<ReplyCharge>,
@@ -148,7 +151,7 @@ impl BrokerService {
                 let bytes_max = fetch::response_bytes_max(&broker, &request, charge.is_core_over());
                 charge.expect(bytes_max);
                 let task = executor::spawn_local(async move {
-                    let outcome = fetch::fetch(broker, header, request, bytes_max).await;
+                    let outcome = fetch::handle(broker, &context, header, request, bytes_max).await;
                     if let Outcome::Reply(reply) = &outcome {
                         // From now on, not only when its turn to be sent has come.
                         charge.settle(reply.memory_bytes());
@@ -163,208 +166,152 @@ impl BrokerService {
 
     async fn start_join(
         &self,
-        context: &ConnectionContext,
+        context: &RequestContext,
+        connection: &ConnectionContext,
         header: RequestHeader,
         frame: Frame,
     ) -> BrokerStarted {
         let joining = match Request::new(&header, frame).decode() {
-            Ok(request) => members::join_request(context, &header, &request),
+            Ok(request) => match refuse_join(context, header.api_version, &request) {
+                Some(refusal) => return at_once(&header, &refusal),
+                None => members::join_request(connection, &header, &request),
+            },
             Err(reason) => return close(reason),
         };
         let response = members::join_group(&self.0, header.api_version, joining).await;
         alone(header, response)
     }
 
-    async fn start_sync(&self, header: RequestHeader, frame: Frame) -> BrokerStarted {
+    async fn start_sync(
+        &self,
+        context: &RequestContext,
+        header: RequestHeader,
+        frame: Frame,
+    ) -> BrokerStarted {
         let syncing = match Request::new(&header, frame).decode() {
-            Ok(request) => members::sync_request(&request),
+            Ok(request) => match refuse_sync(context, header.api_version, &request) {
+                Some(refusal) => return at_once(&header, &refusal),
+                None => members::sync_request(&request),
+            },
             Err(reason) => return close(reason),
         };
         let response = members::sync_group(&self.0, header.api_version, syncing).await;
         alone(header, response)
     }
+}
 
-    async fn answer(
-        &self,
-        key: ApiKey,
-        context: &ConnectionContext,
-        header: &RequestHeader,
-        frame: Frame,
-    ) -> Result<Bytes, String> {
-        let broker = &*self.0;
-        let version = header.api_version;
-        let request = Request::new(header, frame);
-        match key {
-            ApiKey::Heartbeat => {
-                request.encode(&members::heartbeat(broker, request.decode()?).await)
-            }
-            ApiKey::ConsumerGroupHeartbeat => {
-                let asked = request.decode()?;
-                let beat = consumers::consumer_group_heartbeat(broker, context, header, asked);
-                request.encode(&beat.await)
-            }
-            ApiKey::ConsumerGroupDescribe => {
-                let asked: ConsumerGroupDescribeRequest = request.decode()?;
-                check_repetition(&asked.group_ids)?;
-                request.encode(&consumers::consumer_group_describe(broker, version, asked).await)
-            }
-            ApiKey::LeaveGroup => {
-                request.encode(&members::leave_group(broker, version, request.decode()?).await)
-            }
-            ApiKey::OffsetCommit => {
-                let asked = request.decode()?;
-                request.encode(&committed::offset_commit(broker, version, asked).await)
-            }
-            ApiKey::TxnOffsetCommit => {
-                let asked = request.decode()?;
-                request
-                    .encode(&transactional_offsets::txn_offset_commit(broker, version, asked).await)
-            }
-            ApiKey::OffsetFetch => {
-                let asked: OffsetFetchRequest = request.decode()?;
-                check_repetition(asked.groups.iter().map(|it| &it.group_id))?;
-                request.encode(&committed::offset_fetch(broker, version, asked).await)
-            }
-            ApiKey::OffsetDelete => {
-                request.encode(&committed::offset_delete(broker, request.decode()?).await)
-            }
-            ApiKey::FindCoordinator => {
-                let asked = request.decode()?;
-                request.encode(&groups::find_coordinator(broker, version, asked).await)
-            }
-            ApiKey::ListGroups => {
-                request.encode(&groups::list_groups(broker, request.decode()?).await)
-            }
-            ApiKey::DescribeGroups => {
-                let asked: DescribeGroupsRequest = request.decode()?;
-                check_repetition(&asked.groups)?;
-                request.encode(&groups::describe_groups(broker, version, asked).await)
-            }
-            ApiKey::DeleteGroups => {
-                request.encode(&groups::delete_groups(broker, request.decode()?).await)
-            }
-            ApiKey::Metadata => {
-                let asked: MetadataRequest = request.decode()?;
-                let _turn = match asked.topics {
-                    None => Some(broker.describing.acquire(1).await),
-                    Some(_) => None,
-                };
-                request.encode(&metadata::metadata(broker, version, asked).await)
-            }
-            ApiKey::DescribeCluster => {
-                request.encode(&metadata::describe_cluster(broker, request.decode()?))
-            }
-            ApiKey::DescribeTopicPartitions => request.encode(
-                &metadata::describe_topic_partitions(broker, request.decode()?),
-            ),
-            ApiKey::CreateTopics => {
-                request.encode(&topics::create_topics(broker, request.decode()?).await)
-            }
-            ApiKey::DeleteTopics => {
-                request.encode(&topics::delete_topics(broker, version, request.decode()?).await)
-            }
-            ApiKey::CreatePartitions => {
-                request.encode(&topics::create_partitions(broker, request.decode()?).await)
-            }
-            ApiKey::DescribeConfigs => {
-                let asked: DescribeConfigsRequest = request.decode()?;
-                let resources = asked.resources.iter();
-                check_repetition(resources.map(|it| (it.resource_type, &it.resource_name)))?;
-                let _turn = broker.describing.acquire(1).await;
-                request.encode(&configs::describe_configs(broker, asked).await)
-            }
-            ApiKey::AlterConfigs => {
-                request.encode(&configs::alter_configs(broker, request.decode()?).await)
-            }
-            ApiKey::IncrementalAlterConfigs => {
-                request.encode(&configs::incremental_alter_configs(broker, request.decode()?).await)
-            }
-            ApiKey::ListOffsets => {
-                request.encode(&offsets::list_offsets(broker, version, request.decode()?).await)
-            }
-            ApiKey::OffsetForLeaderEpoch => {
-                request.encode(&offsets::offset_for_leader_epoch(broker, request.decode()?).await)
-            }
-            ApiKey::DeleteRecords => {
-                request.encode(&offsets::delete_records(broker, request.decode()?).await)
-            }
-            ApiKey::InitProducerId => {
-                let asked = request.decode()?;
-                request.encode(&producer_ids::init_producer_id(broker, version, asked).await)
-            }
-            ApiKey::AddPartitionsToTxn => {
-                let asked = request.decode()?;
-                request.encode(&transactions::add_partitions_to_txn(broker, version, asked).await)
-            }
-            ApiKey::AddOffsetsToTxn => {
-                let asked = request.decode()?;
-                request.encode(&transactions::add_offsets_to_txn(broker, version, asked).await)
-            }
-            ApiKey::EndTxn => {
-                let asked = request.decode()?;
-                request.encode(&transactions::end_txn(broker, version, asked).await)
-            }
-            ApiKey::DescribeTransactions => {
-                let asked: DescribeTransactionsRequest = request.decode()?;
-                check_repetition(&asked.transactional_ids)?;
-                request.encode(&transactions::describe_transactions(broker, asked).await)
-            }
-            ApiKey::ListTransactions => {
-                request.encode(&transactions::list_transactions(broker, request.decode()?).await)
-            }
-            ApiKey::WriteTxnMarkers => {
-                request.encode(&markers::write_txn_markers(broker, request.decode()?).await)
-            }
-            ApiKey::DescribeProducers => {
-                let asked: DescribeProducersRequest = request.decode()?;
-                let partitions = asked.topics.iter().flat_map(|topic| {
-                    let partitions = topic.partition_indexes.iter();
-                    partitions.map(|partition| (&topic.name, *partition))
-                });
-                check_repetition(partitions)?;
-                request.encode(&producer_ids::describe_producers(broker, asked).await)
-            }
-            ApiKey::DescribeLogDirs => {
-                request.encode(&log_dirs::describe_log_dirs(broker, request.decode()?).await)
-            }
-            ApiKey::AlterReplicaLogDirs => {
-                request.encode(&log_dirs::alter_replica_log_dirs(broker, request.decode()?))
-            }
-            ApiKey::ElectLeaders => {
-                request.encode(&replicas::hold_elections(broker, request.decode()?).await)
-            }
-            ApiKey::AlterPartitionReassignments => {
-                request.encode(&reassignments::alter(broker, request.decode()?).await)
-            }
-            ApiKey::ListPartitionReassignments => {
-                request.encode(&reassignments::list(broker, request.decode()?).await)
-            }
-            ApiKey::UnregisterBroker => {
-                request.encode(&reassignments::unregister_broker(broker, request.decode()?).await)
-            }
-            ApiKey::DescribeClientQuotas => {
-                request.encode(&quotas::describe_client_quotas(request.decode()?))
-            }
-            ApiKey::UpdateFeatures => {
-                let asked = request.decode()?;
-                request.encode(&features::update_features(broker, version, asked).await)
-            }
-            ApiKey::DescribeQuorum => {
-                request.encode(&quorum::describe_quorum(broker, version, request.decode()?).await)
-            }
-            ApiKey::AddRaftVoter => {
-                request.encode(&quorum::add_voter(broker, request.decode()?).await)
-            }
-            ApiKey::RemoveRaftVoter => {
-                request.encode(&quorum::remove_voter(broker, request.decode()?).await)
-            }
-            ApiKey::ListConfigResources => {
-                let asked = request.decode()?;
-                request.encode(&configs::list_config_resources(broker, version, asked))
-            }
-            other => Err(format!("{other:?} is advertised but has no handler")),
+async fn answer(key: ApiKey, call: Call<'_>, frame: Frame) -> Result<Bytes, String> {
+    let request = Request::new(call.header, frame);
+    match key {
+        ApiKey::Heartbeat => request.serve::<api::HeartbeatRequest>(call).await,
+        ApiKey::ConsumerGroupHeartbeat => {
+            request
+                .serve::<api::ConsumerGroupHeartbeatRequest>(call)
+                .await
         }
+        ApiKey::ConsumerGroupDescribe => {
+            let asked: api::ConsumerGroupDescribeRequest = request.decode()?;
+            check_repetition(&asked.group_ids)?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::LeaveGroup => request.serve::<api::LeaveGroupRequest>(call).await,
+        ApiKey::OffsetCommit => request.serve::<api::OffsetCommitRequest>(call).await,
+        ApiKey::TxnOffsetCommit => request.serve::<api::TxnOffsetCommitRequest>(call).await,
+        ApiKey::OffsetFetch => {
+            let asked: api::OffsetFetchRequest = request.decode()?;
+            check_repetition(asked.groups.iter().map(|it| &it.group_id))?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::OffsetDelete => request.serve::<api::OffsetDeleteRequest>(call).await,
+        ApiKey::FindCoordinator => request.serve::<api::FindCoordinatorRequest>(call).await,
+        ApiKey::ListGroups => request.serve::<api::ListGroupsRequest>(call).await,
+        ApiKey::DescribeGroups => {
+            let asked: api::DescribeGroupsRequest = request.decode()?;
+            check_repetition(&asked.groups)?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::DeleteGroups => request.serve::<api::DeleteGroupsRequest>(call).await,
+        ApiKey::Metadata => request.serve::<api::MetadataRequest>(call).await,
+        ApiKey::DescribeCluster => request.serve::<api::DescribeClusterRequest>(call).await,
+        ApiKey::DescribeTopicPartitions => {
+            request
+                .serve::<api::DescribeTopicPartitionsRequest>(call)
+                .await
+        }
+        ApiKey::CreateTopics => request.serve::<api::CreateTopicsRequest>(call).await,
+        ApiKey::DeleteTopics => request.serve::<api::DeleteTopicsRequest>(call).await,
+        ApiKey::CreatePartitions => request.serve::<api::CreatePartitionsRequest>(call).await,
+        ApiKey::DescribeConfigs => {
+            let asked: api::DescribeConfigsRequest = request.decode()?;
+            let resources = asked.resources.iter();
+            check_repetition(resources.map(|it| (it.resource_type, &it.resource_name)))?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::AlterConfigs => request.serve::<api::AlterConfigsRequest>(call).await,
+        ApiKey::IncrementalAlterConfigs => {
+            request
+                .serve::<api::IncrementalAlterConfigsRequest>(call)
+                .await
+        }
+        ApiKey::ListOffsets => request.serve::<api::ListOffsetsRequest>(call).await,
+        ApiKey::OffsetForLeaderEpoch => {
+            request
+                .serve::<api::OffsetForLeaderEpochRequest>(call)
+                .await
+        }
+        ApiKey::DeleteRecords => request.serve::<api::DeleteRecordsRequest>(call).await,
+        ApiKey::InitProducerId => request.serve::<api::InitProducerIdRequest>(call).await,
+        ApiKey::AddPartitionsToTxn => request.serve::<api::AddPartitionsToTxnRequest>(call).await,
+        ApiKey::AddOffsetsToTxn => request.serve::<api::AddOffsetsToTxnRequest>(call).await,
+        ApiKey::EndTxn => request.serve::<api::EndTxnRequest>(call).await,
+        ApiKey::DescribeTransactions => {
+            let asked: api::DescribeTransactionsRequest = request.decode()?;
+            check_repetition(&asked.transactional_ids)?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::ListTransactions => request.serve::<api::ListTransactionsRequest>(call).await,
+        ApiKey::WriteTxnMarkers => request.serve::<api::WriteTxnMarkersRequest>(call).await,
+        ApiKey::DescribeProducers => {
+            let asked: api::DescribeProducersRequest = request.decode()?;
+            let partitions = asked.topics.iter().flat_map(|topic| {
+                let partitions = topic.partition_indexes.iter();
+                partitions.map(|partition| (&topic.name, *partition))
+            });
+            check_repetition(partitions)?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::DescribeLogDirs => request.serve::<api::DescribeLogDirsRequest>(call).await,
+        ApiKey::AlterReplicaLogDirs => request.serve::<api::AlterReplicaLogDirsRequest>(call).await,
+        ApiKey::ElectLeaders => request.serve::<api::ElectLeadersRequest>(call).await,
+        ApiKey::AlterPartitionReassignments => {
+            request
+                .serve::<api::AlterPartitionReassignmentsRequest>(call)
+                .await
+        }
+        ApiKey::ListPartitionReassignments => {
+            request
+                .serve::<api::ListPartitionReassignmentsRequest>(call)
+                .await
+        }
+        ApiKey::UnregisterBroker => request.serve::<api::UnregisterBrokerRequest>(call).await,
+        ApiKey::DescribeClientQuotas => {
+            request
+                .serve::<api::DescribeClientQuotasRequest>(call)
+                .await
+        }
+        ApiKey::UpdateFeatures => request.serve::<api::UpdateFeaturesRequest>(call).await,
+        ApiKey::DescribeQuorum => request.serve::<api::DescribeQuorumRequest>(call).await,
+        ApiKey::AddRaftVoter => request.serve::<api::AddRaftVoterRequest>(call).await,
+        ApiKey::RemoveRaftVoter => request.serve::<api::RemoveRaftVoterRequest>(call).await,
+        ApiKey::ListConfigResources => request.serve::<api::ListConfigResourcesRequest>(call).await,
+        ApiKey::SaslHandshake => request.serve::<api::SaslHandshakeRequest>(call).await,
+        ApiKey::SaslAuthenticate => request.serve::<api::SaslAuthenticateRequest>(call).await,
+        other => Err(format!("{other:?} is advertised but has no handler")),
     }
+}
+
+fn at_once(header: &RequestHeader, response: &impl Encodable) -> BrokerStarted {
+    encode(header, response).map_or_else(close, done)
 }
 
 /// A response that may take a whole rebalance.
@@ -426,6 +373,10 @@ impl<'a> Request<'a> {
                 self.header.api_key, self.header.api_version
             )
         })
+    }
+
+    async fn serve<R: Rule>(&self, call: Call<'_>) -> Result<Bytes, String> {
+        self.encode(&self.decode::<R>()?.serve(call).await)
     }
 
     fn encode(&self, response: &impl Encodable) -> Result<Bytes, String> {

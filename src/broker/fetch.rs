@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use kafka_protocol::messages::ApiKey;
+
+use super::authorization::records::{FetchCheck, Fetcher};
+use super::context::RequestContext;
 use super::dispatch::BrokerOutcome;
 use super::errors::{ResponseError, partition_code, session_code};
 use super::fetch_session::{
@@ -75,6 +79,18 @@ pub async fn fetch(
     request: FetchRequest,
     bytes_max: usize,
 ) -> BrokerOutcome {
+    let caller = RequestContext::anonymous(&broker, ApiKey::Fetch);
+    handle(broker, &caller, header, request, bytes_max).await
+}
+
+pub(super) async fn handle(
+    broker: Rc<Broker>,
+    caller: &RequestContext,
+    header: RequestHeader,
+    request: FetchRequest,
+    bytes_max: usize,
+) -> BrokerOutcome {
+    let fetcher = Fetcher::of(caller, &request);
     let rack = replica_selector::client_rack(&broker, &request, header.api_version);
     let terms = Terms {
         allows_followers: rack.is_some(),
@@ -90,7 +106,7 @@ pub async fn fetch(
             Isolation::HighWatermark
         },
     };
-    let view = session_view(&broker.image(), request, header.api_version);
+    let view = session_view(&broker.image(), request, header.api_version, fetcher);
     let begun = broker
         .fetch_sessions
         .borrow_mut()
@@ -99,7 +115,7 @@ pub async fn fetch(
         Ok(context) => context,
         Err(error) => return refused(&header, error),
     };
-    let places = resolve(&broker.image(), &context.partitions, terms);
+    let places = resolve(&broker.image(), &context.partitions, terms, caller, fetcher);
     let preferred = replica_selector::select(&broker, &rack.unwrap_or_default(), &places).await;
     let found = match preferred.is_empty() {
         true => find_records(&broker, &places, terms).await,
@@ -121,7 +137,12 @@ fn refused(header: &RequestHeader, error: SessionError) -> BrokerOutcome {
     outcome_of(header, response, &LeaderHints::default())
 }
 
-fn session_view(image: &MetadataImage, request: FetchRequest, version: i16) -> FetchRequestView {
+fn session_view(
+    image: &MetadataImage,
+    request: FetchRequest,
+    version: i16,
+    fetcher: Fetcher,
+) -> FetchRequestView {
     let naming = |topic: &TopicRef| match topic {
         TopicRef::Name(name) => {
             let known = image.topic(name);
@@ -164,7 +185,7 @@ fn session_view(image: &MetadataImage, request: FetchRequest, version: i16) -> F
         version,
         session_id: request.session_id,
         session_epoch: request.session_epoch,
-        from_follower: request.replica_id >= 0,
+        from_follower: fetcher == Fetcher::Replica,
         partitions,
         forgotten: request.forgotten.into_iter().flat_map(forget).collect(),
     }
@@ -179,18 +200,22 @@ fn topic_ref(partition: &FetchPartition, version: i16) -> TopicRef {
 }
 
 /// The partitions' places in the cluster, or why they have none.
-fn resolve(
-    image: &MetadataImage,
-    partitions: &[FetchPartition],
+fn resolve<'a>(
+    image: &'a MetadataImage,
+    partitions: &'a [FetchPartition],
     terms: Terms,
+    caller: &'a RequestContext,
+    fetcher: Fetcher,
 ) -> Vec<Result<ReadItem, ResponseError>> {
-    let place = |partition: &FetchPartition| {
+    let mut rights = FetchCheck::new(caller, fetcher);
+    let place = |partition: &'a FetchPartition| {
         let by_id = partition.topic_id != TopicId::ZERO;
         let topic = match (&partition.topic, by_id) {
             (_, true) => find_topic(image, &TopicRef::Id(partition.topic_id)),
             (Some(name), false) => image.topic(name),
             (None, false) => None,
         };
+        rights.check(topic.map(|it| &*it.name).or(partition.topic.as_deref()))?;
         let unnamed = if partition.topic.is_none() || by_id {
             ResponseError::UnknownTopicId
         } else {
@@ -507,8 +532,8 @@ fn partition_response(
             high_watermark: Offset::UNKNOWN,
             last_stable_offset: Offset::UNKNOWN,
             log_start_offset: Offset::UNKNOWN,
-            // Kafka's two kinds of nothing: who was not found has an empty list.
-            aborted: is_unknown(code).then(Vec::new),
+            // Kafka's two kinds of nothing: a partition that was not read has an empty list.
+            aborted: is_refused_unread(code).then(Vec::new),
             record_bytes: 0,
             records: Vec::new(),
         },
@@ -523,9 +548,12 @@ fn code_for(version: i16, code: ResponseError) -> ResponseError {
     }
 }
 
-fn is_unknown(code: ResponseError) -> bool {
+fn is_refused_unread(code: ResponseError) -> bool {
     use ResponseError as Code;
-    matches!(code, Code::UnknownTopicOrPartition | Code::UnknownTopicId)
+    matches!(
+        code,
+        Code::UnknownTopicOrPartition | Code::UnknownTopicId | Code::TopicAuthorizationFailed
+    )
 }
 
 fn outcome_of(

@@ -12,18 +12,23 @@ use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse, TopicName,
+    ApiKey, BrokerId, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
+    MetadataResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
+use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::view::ClusterView;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::controller::validate_topic_name;
 use crate::cluster::image::NO_LEADER;
 use crate::cluster::{PartitionImage, TopicImage};
+use crate::security::acl::CLUSTER;
+use crate::security::acl::Operation::{Create, Describe};
+use crate::security::acl::ResourceType::{Cluster, Topic};
 use crate::shard::messages::PartitionKey;
 
 /// The bits of operations on a topic that the anonymous principal may do without an authorizer:
@@ -34,15 +39,26 @@ const TOPIC_OPERATIONS: i32 =
 /// ALTER_CONFIGS, IDEMPOTENT_WRITE.
 const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 /// "Not asked for."
-const OPERATIONS_OMITTED: i32 = i32::MIN;
+pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -> MetadataResponse {
+    let context = RequestContext::anonymous(broker, ApiKey::Metadata);
+    handle_metadata(broker, &context, version, request).await
+}
+
+pub(super) async fn handle_metadata(
+    broker: &Broker,
+    context: &RequestContext,
+    version: i16,
+    request: MetadataRequest,
+) -> MetadataResponse {
     let view = broker.view();
     let asked_operations = request.include_topic_authorized_operations;
     let topics = match wanted_topics(version, request.topics) {
         None => view
             .image
             .topics()
+            .filter(|topic| context.allows(Describe, Topic, &topic.name))
             .map(|topic| known_topic(&view, version, topic))
             .collect(),
         Some(wanted) => {
@@ -50,7 +66,7 @@ pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -
             let create = version < 4 || request.allow_auto_topic_creation;
             let mut topics = Vec::with_capacity(wanted.len());
             for topic in wanted {
-                topics.push(describe_wanted(broker, version, topic, create).await);
+                topics.push(describe_wanted(broker, context, version, topic, create).await);
             }
             topics
         }
@@ -112,6 +128,7 @@ fn wanted_topics(
 
 async fn describe_wanted(
     broker: &Broker,
+    context: &RequestContext,
     version: i16,
     wanted: MetadataRequestTopic,
     create: bool,
@@ -133,6 +150,9 @@ async fn describe_wanted(
             );
         }
         return match view.image.topic_by_id(id) {
+            Some(topic) if !context.authorize(Describe, Topic, &topic.name) => {
+                failed(ResponseError::TopicAuthorizationFailed, None)
+            }
             Some(topic) => known_topic(&broker.view(), version, topic),
             None => failed(ResponseError::UnknownTopicId, None),
         };
@@ -140,17 +160,35 @@ async fn describe_wanted(
     let Some(name) = wanted.name else {
         return failed(ResponseError::InvalidRequest, Some(TopicName::default()));
     };
+    if let Err(error) = context.require(Describe, Topic, &name) {
+        return failed(error, Some(name));
+    }
     if let Some(topic) = view.image.topic(&name) {
         return known_topic(&broker.view(), version, topic);
+    }
+    let create = create && broker.config().auto_create_topics_enable;
+    if create
+        && !context.allows(Create, Cluster, CLUSTER)
+        && let Err(error) = context.require(Create, Topic, &name)
+    {
+        let is_internal = is_internal(&name);
+        return failed(error, Some(name)).with_is_internal(is_internal);
     }
     if validate_topic_name(&name).is_err() {
         return failed(ResponseError::InvalidTopicException, Some(name));
     }
-    if !(create && broker.config().auto_create_topics_enable) {
+    if !create {
         return failed(ResponseError::UnknownTopicOrPartition, Some(name));
     }
-    match broker.auto_create(&name).await {
-        Ok(()) => match broker.image().topic(&name) {
+    let created = broker.auto_create(&name).await;
+    if created == Ok(true) {
+        context.audit_change(format_args!(
+            "created topic {} automatically",
+            name.as_str()
+        ));
+    }
+    match created {
+        Ok(_) => match broker.image().topic(&name) {
             Some(topic) => known_topic(&broker.view(), version, topic),
             None => failed(ResponseError::LeaderNotAvailable, Some(name)),
         },
@@ -264,6 +302,15 @@ pub fn describe_topic_partitions(
     broker: &Broker,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
+    let context = RequestContext::anonymous(broker, ApiKey::DescribeTopicPartitions);
+    handle_describe_topic_partitions(broker, &context, request)
+}
+
+pub(super) fn handle_describe_topic_partitions(
+    broker: &Broker,
+    context: &RequestContext,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
     let view = broker.view();
     let mut names: Vec<TopicName> = request.topics.into_iter().map(|topic| topic.name).collect();
     let asked_for_all = names.is_empty();
@@ -271,6 +318,7 @@ pub fn describe_topic_partitions(
         names = view
             .image
             .topics()
+            .filter(|topic| context.allows(Describe, Topic, &topic.name))
             .map(|topic| TopicName(text(&topic.name)))
             .collect();
     }
@@ -298,6 +346,14 @@ pub fn describe_topic_partitions(
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names {
         let skipped = std::mem::take(&mut skip_partitions);
+        if !asked_for_all && let Err(error) = context.require(Describe, Topic, &name) {
+            response.topics.push(
+                DescribeTopicPartitionsResponseTopic::default()
+                    .with_error_code(error.code())
+                    .with_name(Some(name)),
+            );
+            continue;
+        }
         if room == 0 {
             response.next_cursor = Some(
                 Cursor::default()

@@ -1,6 +1,6 @@
 //! The broker's semantics: requests of Kafka's protocol carried out by the shards.
 //!
-//! Reading order: [`dispatch`] (from a frame to a handler), the handlers by API family
+//! Reading order: [`dispatch`] (from a frame to a handler), `authorization` (what each API requires), the handlers by API family
 //! ([`produce`], [`fetch`] with its [`fetch_session`]s, [`offsets`], [`producer_ids`], [`markers`]; [`metadata`],
 //! [`topics`], [`replicas`], [`log_dirs`], [`configs`], [`quotas`], [`features`]; for groups [`groups`], [`members`],
 //! [`consumers`], [`committed`], [`transactional_offsets`]; [`transactions`]), and [`errors`] (the one table of
@@ -8,6 +8,7 @@
 //!
 //! Deliberately absent: sockets, files, and state beyond what a connection's shard needs.
 
+mod authorization;
 pub mod committed;
 pub mod configs;
 pub mod consumers;
@@ -61,7 +62,7 @@ pub struct Broker {
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
     has_rack_selector: bool,
-    authorizer: Option<Rc<Authorizer>>,
+    authorizer: Option<Arc<Authorizer>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: early_batches::EarlyBatches,

@@ -1,5 +1,9 @@
 //! Produce: batches go to their owners at once, the response when they are committed.
 
+use kafka_protocol::messages::ApiKey;
+
+use super::authorization::records::{may_produce, may_produce_transaction};
+use super::context::RequestContext;
 use super::dispatch::{BrokerOutcome, BrokerStarted};
 use super::errors::{ResponseError, commit_code};
 use super::metadata::is_internal;
@@ -12,7 +16,6 @@ use crate::io::local::oneshot;
 use crate::net::{Frame, Outcome, Reply, Started};
 use crate::partition::replica::commit::CommitError;
 use crate::partition::{PartitionError, Produced};
-use crate::protocol::batch::is_transactional;
 use crate::protocol::frame::RequestHeader;
 use crate::protocol::leader_hints::PRODUCE_HINTS_FROM;
 use crate::protocol::produce::{
@@ -25,6 +28,16 @@ use crate::shard::messages::ProduceItem;
 
 /// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
 pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> BrokerStarted {
+    let context = RequestContext::anonymous(broker, ApiKey::Produce);
+    handle(broker, &context, header, frame).await
+}
+
+pub(super) async fn handle(
+    broker: &Broker,
+    context: &RequestContext,
+    header: RequestHeader,
+    frame: Frame,
+) -> BrokerStarted {
     // The connection yields by bytes read, but a few bytes of a compressed batch can take milliseconds.
     executor::yield_if_needed().await;
     let Frame { bytes, permits } = frame;
@@ -36,7 +49,7 @@ pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> Br
             )));
         }
     };
-    let refusal = refusal_of(&request);
+    let is_transaction_allowed = may_produce_transaction(context, &request);
     let wants_reply = request.acks != 0;
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut items = Vec::new();
@@ -45,12 +58,19 @@ pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> Br
     for topic in request.topics {
         let known = find_topic(&image, &topic.topic);
         let is_internal = known.is_some_and(|known| is_internal(&known.name));
+        let refusal = if !is_transaction_allowed {
+            Some(ResponseError::TransactionalIdAuthorizationFailed)
+        } else if !may_produce(context, &topic.topic, known.map(|it| &**it)) {
+            Some(ResponseError::TopicAuthorizationFailed)
+        } else {
+            (!(-1..=1).contains(&request.acks)).then_some(ResponseError::InvalidRequiredAcks)
+        };
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.index;
             let key = known.and_then(|known| key_of(known, index));
-            partitions.push(match (&refusal, key) {
-                (Some((code, message)), _) => failed(index, *code, Vec::new(), message.clone()),
+            partitions.push(match (refusal, key) {
+                (Some(code), _) => failed(index, code, Vec::new(), None),
                 // Only coordinators write there: nobody else's records would be known to them.
                 (None, Some(_)) if is_internal => {
                     let message = "clients may not write to an internal topic".to_owned();
@@ -114,19 +134,6 @@ pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> Br
     Started::Pending(Box::pin(
         async move { receiver.await.unwrap_or_else(abandoned) },
     ))
-}
-
-/// What is wrong with the request as a whole.
-fn refusal_of(request: &ProduceRequest) -> Option<(ResponseError, Option<String>)> {
-    if !(-1..=1).contains(&request.acks) {
-        return Some((ResponseError::InvalidRequiredAcks, None));
-    }
-    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let is_anonymous = request.transactional_id.is_none()
-        && partitions
-            .into_iter()
-            .any(|it| is_transactional(&it.records));
-    is_anonymous.then_some((ResponseError::TransactionalIdAuthorizationFailed, None))
 }
 
 fn unknown_code(topic: &TopicRef, is_topic_known: bool) -> ResponseError {

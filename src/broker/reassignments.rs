@@ -23,7 +23,7 @@ use crate::cluster::controller::reassign::{self, ReassignError, ReassignErrors, 
 use crate::cluster::{ControllerError, ControllerErrorKind, MetadataImage};
 
 /// Resolves when this node has all metadata that was committed before.
-async fn catch_up(broker: &Broker) -> Result<(), ControllerError> {
+pub(super) async fn catch_up(broker: &Broker) -> Result<(), ControllerError> {
     broker
         .control
         .reassign(Reassignments::default())

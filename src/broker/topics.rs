@@ -33,8 +33,8 @@ impl Broker {
         self.image().topic(name).cloned()
     }
 
-    /// Makes a topic because somebody asked for it.
-    pub(super) async fn auto_create(&self, name: &str) -> Result<(), ResponseError> {
+    /// Makes a topic because somebody asked for it. False if it was there already.
+    pub(super) async fn auto_create(&self, name: &str) -> Result<bool, ResponseError> {
         let topics = vec![match name {
             OFFSETS_TOPIC => self.offsets_topic(),
             TRANSACTIONS_TOPIC => self.transactions_topic(),
@@ -52,14 +52,14 @@ impl Broker {
         match created {
             // Somebody else was faster: the topic is there.
             Some(Err(error)) if controller_code(&error) == ResponseError::TopicAlreadyExists => {
-                Ok(())
+                Ok(false)
             }
             // Clients retry this code in Metadata.
             Some(Err(error)) if controller_code(&error) == ResponseError::NotController => {
                 Err(ResponseError::LeaderNotAvailable)
             }
             Some(Err(error)) => Err(controller_code(&error)),
-            Some(Ok(_)) => Ok(()),
+            Some(Ok(_)) => Ok(true),
             None => Err(ResponseError::UnknownServerError),
         }
     }

@@ -43,7 +43,7 @@ const FENCED_FROM: i16 = 2;
 const END_BUMPS_FROM: i16 = 5;
 
 /// From here on AddPartitionsToTxn comes from brokers, for many transactions at a time.
-const ADD_MANY_FROM: i16 = 4;
+pub(super) const ADD_MANY_FROM: i16 = 4;
 
 /// What Kafka knows and never tells of a transaction.
 const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -176,7 +176,7 @@ pub async fn add_partitions_to_txn(
 }
 
 /// Each partition once, in their order.
-fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {
+pub(super) fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {
     let partitions = topics.iter().flat_map(|topic| {
         let name = Text::from(topic.name.as_str());
         let partitions = topic.partitions.iter();
@@ -217,6 +217,13 @@ async fn add_partitions(
         };
         partitions.iter().map(code).collect()
     };
+    topic_results(partitions, codes)
+}
+
+pub(super) fn topic_results(
+    partitions: Vec<TopicPartition>,
+    codes: Vec<i16>,
+) -> Vec<AddPartitionsToTxnTopicResult> {
     let results: Vec<(TopicPartition, i16)> = partitions.into_iter().zip(codes).collect();
     let topics = results.chunk_by(|(one, _), (other, _)| one.topic == other.topic);
     let topics = topics.map(|results| {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::consumer::records::Matches;
-use super::consumer::{Assignor, ConsumerGroup, ConsumerRecord, NoTopics, Topics};
+use super::consumer::{Assignor, ConsumerGroup, ConsumerRecord, NoTopics, TopicRights, Topics};
 use super::group::members::protocols_bytes;
 use super::group::views::CONSUMER;
 use super::group::{ClassicGroup, Turn};
@@ -73,6 +73,8 @@ pub struct GroupCoordinator {
     transactions: Transactions,
     /// The topics of the next heartbeat's new pattern; its group may not exist yet.
     new_matches: Option<Matches>,
+    /// Those of the next heartbeat's sender.
+    sender_rights: Option<TopicRights>,
 }
 
 /// One group: what the log says of it, and what its members are doing.
@@ -132,6 +134,7 @@ impl GroupCoordinator {
             groups: BTreeMap::new(),
             transactions: Transactions::default(),
             new_matches: None,
+            sender_rights: None,
         }
     }
 

@@ -53,6 +53,7 @@ use crate::protocol::marker::EndMarker;
 use outbox::Outbox;
 
 pub use groups::{GroupCoordinators, OFFSETS_TOPIC};
+pub(crate) use subscriptions::{Sender, TakeHeartbeat};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinators};
 
 /// What sets one kind of coordinators apart from the others.

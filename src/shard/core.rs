@@ -11,8 +11,8 @@ use super::appends::AppendQueues;
 use super::calls::{Calls, PartitionCall};
 use super::commits::{Produce, deadline_after};
 use super::coordinators::{
-    GroupCoordinators, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TransactionCoordinators,
-    partition_of_group,
+    GroupCoordinators, OFFSETS_TOPIC, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat,
+    TransactionCoordinators, partition_of_group,
 };
 use super::mailbox::{Router, Stopping};
 use super::markers::key_of;
@@ -25,6 +25,7 @@ use super::partitions::{Found, Partitions};
 use super::replication::Peers;
 use crate::base::{LeaderEpoch, Offset, ShardId};
 use crate::cluster::MetadataImage;
+use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::transaction::{self, TransactionError};
 use crate::coordinator::{GroupError, MemoryBudget, Reply, Request, Text};
 use crate::io::executor;
@@ -214,12 +215,8 @@ impl Shard {
     /// order of the requests; the future returned with its reply, which may take a whole rebalance.
     pub async fn coordinate(&self, request: Request) -> impl Future<Output = Reply> + use<> {
         let refusal = request.refuse(GroupError::NotCoordinator);
-        let key = self.image().topic(OFFSETS_TOPIC).map(|topic| PartitionKey {
-            topic_id: topic.id,
-            partition: partition_of_group(request.group(), topic.partitions.len()),
-        });
         let mut expected = None;
-        if let Some(key) = key {
+        if let Some(key) = self.partition_of(request.group()) {
             let (from, reply) = self.router.expect_reply();
             let call = Call::Coordinate { key, from, request };
             let started = self.call(self.owner_of(key), call).await;
@@ -235,6 +232,34 @@ impl Shard {
                 Err(Stopping) => refusal,
             }
         }
+    }
+
+    /// [`Self::coordinate`] for a heartbeat whose pattern may yield only what its sender may describe.
+    pub(crate) async fn coordinate_heartbeat(
+        self: &Rc<Self>,
+        heartbeat: Box<ConsumerHeartbeat>,
+        sender: Sender,
+    ) -> Reply {
+        let refusal = Reply::ConsumerHeartbeat(Err(GroupError::NotCoordinator));
+        let Some(key) = self.partition_of(&heartbeat.membership.group) else {
+            return refusal;
+        };
+        let (from, reply) = self.router.expect_reply();
+        match self
+            .call_one(TakeHeartbeat { from, sender }, (key, heartbeat))
+            .await
+        {
+            true => reply.await.unwrap_or(refusal),
+            false => refusal,
+        }
+    }
+
+    /// The partition of the offsets topic that a group belongs to.
+    fn partition_of(&self, group: &str) -> Option<PartitionKey> {
+        self.image().topic(OFFSETS_TOPIC).map(|topic| PartitionKey {
+            topic_id: topic.id,
+            partition: partition_of_group(group, topic.partitions.len()),
+        })
     }
 
     /// [`Self::coordinate`] within `offsets.commit.timeout.ms`. A commit that times out gets a

@@ -303,10 +303,22 @@ impl ConsumerGroup {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
             }
         };
-        for name in self.subscribed_topics() {
+        let subscribed = self.subscribed_topics();
+        for name in &subscribed {
             if let Some(topic) = topics.find(name) {
                 add(topic.id.0.as_bytes());
                 add(&topic.partition_count.to_be_bytes());
+            }
+        }
+        if self.rights.is_restricting() {
+            // Topics that some members may have and others not.
+            for (id, member) in &self.members {
+                for name in self.matches_of(&member.subscription) {
+                    if subscribed.contains(&**name) && !self.rights.allows(id, name) {
+                        add(id.as_bytes());
+                        add(name.as_bytes());
+                    }
+                }
             }
         }
         hash.cast_signed()
@@ -335,7 +347,7 @@ impl ConsumerGroup {
             }
         }
         let subscribers = self.members.iter().map(|(id, member)| {
-            let topics = self.topics_of(&member.subscription);
+            let topics = self.topics_of(id, &member.subscription);
             let topics: BTreeSet<usize> = topics
                 .filter_map(|name| places.get(&**name).copied())
                 .collect();

@@ -19,6 +19,7 @@ pub mod partitions;
 mod patterns;
 pub mod reconcile;
 pub mod records;
+mod rights;
 pub mod state;
 pub mod views;
 
@@ -29,6 +30,7 @@ use crate::base::TopicId;
 pub use assignors::{Assignor, Topic};
 pub use partitions::Partitions;
 pub use records::ConsumerRecord;
+pub(crate) use rights::TopicRights;
 pub use state::ConsumerGroup;
 
 /// The cluster's topics, as the host knows them.

@@ -7,6 +7,7 @@ use super::partitions::Partitions;
 use super::patterns::Resolution;
 use super::reconcile::Current;
 use super::records::{ConsumerRecord, GroupEpoch, Matches, Subscription};
+use super::rights::MemberRights;
 use crate::base::{PartitionIndex, TopicId};
 use crate::coordinator::Text;
 use crate::coordinator::group::Turn;
@@ -44,6 +45,8 @@ pub struct ConsumerGroup {
     pub(super) called: BTreeSet<Text>,
     /// How current the matches of its patterns are; not in the log.
     pub(super) resolution: Resolution,
+    /// Not in the log: each heartbeat brings them.
+    pub(super) rights: MemberRights,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -177,6 +180,7 @@ impl ConsumerGroup {
     }
 
     fn remove(&mut self, id: &Text) {
+        self.rights.forget(id);
         self.disown(id);
         let Some(member) = self.members.remove(id) else {
             return;

@@ -29,17 +29,24 @@ impl ConsumerGroup {
     /// The topics that a member reads, by name and by pattern; some may come twice.
     pub(super) fn topics_of<'a>(
         &'a self,
+        id: &'a Text,
         subscription: &'a Subscription,
     ) -> impl Iterator<Item = &'a Text> {
+        let matched = self.matches_of(subscription);
+        let allowed = matched.filter(|topic| self.rights.allows(id, topic));
+        subscription.topics.iter().chain(allowed)
+    }
+
+    /// The topics that match a member's pattern, whatever its rights.
+    pub(super) fn matches_of(&self, subscription: &Subscription) -> std::slice::Iter<'_, Text> {
         let matches = wanted(subscription).and_then(|pattern| self.patterns.get(pattern));
-        let matched = matches.into_iter().flat_map(|matches| &matches.topics);
-        subscription.topics.iter().chain(matched)
+        matches.map(|it| it.topics.iter()).unwrap_or_default()
     }
 
     /// The topics that any member reads.
     pub fn subscribed_topics(&self) -> BTreeSet<&str> {
-        let members = self.members.values();
-        let topics = members.flat_map(|member| self.topics_of(&member.subscription));
+        let members = self.members.iter();
+        let topics = members.flat_map(|(id, member)| self.topics_of(id, &member.subscription));
         topics.map(|topic| &**topic).collect()
     }
 

@@ -7,7 +7,7 @@ use crate::base::TimestampMs;
 use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use crate::coordinator::consumer::records::Matches;
 use crate::coordinator::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
-use crate::coordinator::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
+use crate::coordinator::consumer::{Assignor, ConsumerGroup, ConsumerRecord, TopicRights, Topics};
 use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, Decision};
 use crate::coordinator::records::Record;
 use crate::coordinator::{GroupError, Text};
@@ -27,6 +27,11 @@ impl GroupCoordinator {
         self.new_matches = matches;
     }
 
+    /// A host calls this before each heartbeat; `None` allows all topics.
+    pub(crate) fn set_sender_rights(&mut self, rights: Option<TopicRights>) {
+        self.sender_rights = rights;
+    }
+
     pub(super) fn consumer_heartbeat(
         &mut self,
         now: TimestampMs,
@@ -34,6 +39,7 @@ impl GroupCoordinator {
         out: &mut Decision,
     ) -> Result<ConsumerBeat, GroupError> {
         let new_matches = self.new_matches.take();
+        let rights = self.sender_rights.take();
         self.check_heartbeat(request)?;
         let id = &request.membership.group;
         let joins = request.membership.generation == 0;
@@ -51,6 +57,9 @@ impl GroupCoordinator {
             self.become_consumer(now, &request.membership, out)?;
         }
         let beat = self.consumer_turn(now, id, out, |group, turn, topics| {
+            if let Some(rights) = rights {
+                group.set_rights(&request.membership.member, rights);
+            }
             let Some((pattern, matches)) = request.new_pattern(Some(group)).zip(new_matches) else {
                 return group.heartbeat(turn, topics, request);
             };
@@ -60,6 +69,9 @@ impl GroupCoordinator {
         });
         // A refused member leaves no group behind.
         self.on_group(id, |group| {
+            if let Some(consumer) = &mut group.consumer {
+                consumer.forget_rights_of_stranger(&request.membership.member);
+            }
             let is_void = group.consumer.as_ref().is_some_and(ConsumerGroup::is_void);
             group.consumer.take_if(|_| is_void);
         });

@@ -212,7 +212,10 @@ impl Coordinators<Groups> {
         }
         let gone = former.topics_gone_in(image);
         let gone: Vec<Text> = gone.map(|topic| topic.name.clone()).collect();
-        if !gone.is_empty() || image.topics_changed_since(&former).next().is_some() {
+        // ACLs decide which topics a pattern yields.
+        let has_new_acls = !Arc::ptr_eq(&former.security().acls, &image.security().acls);
+        if has_new_acls || !gone.is_empty() || image.topics_changed_since(&former).next().is_some()
+        {
             let topics: Arc<dyn Topics> = Arc::new(KnownTopics(Arc::clone(image)));
             for hosted in self.0.hosted.borrow().values() {
                 let mut machine = hosted.machine.borrow_mut();
@@ -286,7 +289,7 @@ impl Coordinators<Groups> {
     pub fn take(&self, key: PartitionKey, from: Caller, request: Request) {
         match (request, self.hosted(key).filter(|it| it.is_active())) {
             (Request::ConsumerHeartbeat(heartbeat), Some(hosted)) => {
-                self.take_heartbeat(hosted, from, heartbeat)
+                self.take_heartbeat(hosted, from, heartbeat, None)
             }
             (request, _) => self.take_resolved(key, from, request),
         }

@@ -4,7 +4,9 @@
 //! so a member's heartbeats stay in order.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::warn;
@@ -12,25 +14,104 @@ use tracing::warn;
 use super::groups::Groups;
 use super::{Coordinators, Hosted};
 use crate::base::TimestampMs;
+use crate::coordinator::consumer::TopicRights;
 use crate::coordinator::consumer::records::Matches;
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::{Caller, GroupError, Request, Text};
 use crate::io::executor;
 use crate::protocol::pattern::{PatternError, Subject};
-use crate::shard::patterns;
+use crate::security::acl::{self, Authorizer, Operation, ResourceType};
+use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::messages::PartitionKey;
+use crate::shard::{Shard, patterns};
 
 /// How long a heartbeat waits for the refresh that it started. A later one takes up what is late.
 const REFRESH_WAIT_MAX: Duration = Duration::from_millis(100);
 
+/// Who has sent a heartbeat, on a node with an authorizer.
+#[derive(Clone)]
+pub(crate) struct Sender {
+    pub authorizer: Arc<Authorizer>,
+    pub principal: Text,
+    pub address: IpAddr,
+}
+
+/// Hands a heartbeat to its coordinator, together with its sender. The reply goes to `from`.
+#[derive(Clone)]
+pub(crate) struct TakeHeartbeat {
+    pub from: Caller,
+    pub sender: Sender,
+}
+
+impl PartitionCall for TakeHeartbeat {
+    /// It waits for nothing, and must not queue behind produces.
+    const LANE: Lane = Lane::Marker;
+    type Item = (PartitionKey, Box<ConsumerHeartbeat>);
+    /// Whether the coordinator will reply.
+    type Reply = bool;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.0
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<bool> {
+        let (host, taken) = (shard.coordinators(), vec![true; items.len()]);
+        for (key, heartbeat) in items {
+            let rights = Some(host.rights_of(self.sender.clone()));
+            match host.hosted(key).filter(|it| it.is_active()) {
+                Some(hosted) => host.take_heartbeat(hosted, self.from, heartbeat, rights),
+                None => host.take_resolved(key, self.from, Request::ConsumerHeartbeat(heartbeat)),
+            }
+        }
+        Box::pin(async { taken })
+    }
+
+    fn stopping() -> bool {
+        false
+    }
+}
+
 impl Coordinators<Groups> {
+    /// By the ACLs in force whenever they are asked.
+    fn rights_of(&self, sender: Sender) -> TopicRights {
+        let host = Rc::downgrade(&self.0);
+        let holder = format!("{} {}", sender.address, sender.principal).into();
+        let may_describe = move |topic: &str| {
+            let Some(host) = host.upgrade() else {
+                return false;
+            };
+            let caller = acl::Caller {
+                principal: &sender.principal,
+                address: sender.address,
+            };
+            let image = host.image.borrow();
+            image.as_ref().is_some_and(|image| {
+                let (authorizer, acls) = (&sender.authorizer, &image.security().acls);
+                authorizer.allows(
+                    acls,
+                    caller,
+                    Operation::Describe,
+                    ResourceType::Topic,
+                    topic,
+                )
+            })
+        };
+        TopicRights {
+            holder,
+            may_describe: Rc::new(may_describe),
+        }
+    }
+
     pub(super) fn take_heartbeat(
         &self,
         hosted: Rc<Hosted<Groups>>,
         from: Caller,
         heartbeat: Box<ConsumerHeartbeat>,
+        rights: Option<TopicRights>,
     ) {
         let stale = hosted.begin_refresh(&heartbeat.membership.group);
         if stale.is_none() && hosted.new_pattern(&heartbeat).is_none() {
+            hosted.machine.borrow_mut().set_sender_rights(rights);
             return self.take_resolved(hosted.key, from, Request::ConsumerHeartbeat(heartbeat));
         }
         let this = self.clone();
@@ -51,6 +132,7 @@ impl Coordinators<Groups> {
             }
             let request = Request::ConsumerHeartbeat(heartbeat);
             if hosted.is_active() {
+                hosted.machine.borrow_mut().set_sender_rights(rights);
                 this.take_resolved(hosted.key, from, request);
             } else {
                 this.0

@@ -389,6 +389,36 @@ fn topics_by_name_and_by_pattern_are_followed() {
 }
 
 #[test]
+fn a_pattern_yields_each_member_only_what_it_may_describe() {
+    use crate::coordinator::consumer::TopicRights;
+    let mut scene = scene(&[("open", 2), ("secret", 2)]);
+    let nothing = Partitions::default();
+    let is_granted = std::rc::Rc::new(std::cell::Cell::new(true));
+    let mut told = |member: &str, epoch, owned: &Partitions, version| {
+        let mut known = Known::of(&[("open", 2), ("secret", 2)]);
+        known.version = version;
+        scene.machine.set_topics(Arc::new(known));
+        let (is_trusted, is_granted) = (member == "trusted", is_granted.clone());
+        scene.machine.set_sender_rights(Some(TopicRights {
+            holder: member.into(),
+            may_describe: std::rc::Rc::new(move |topic| {
+                (topic == "open") != is_trusted && is_granted.get()
+            }),
+        }));
+        scene.told(ConsumerHeartbeat {
+            pattern: Some(".*".into()),
+            ..full(member, epoch, &[], owned)
+        })
+    };
+    let (open, secret) = (partitions("open", 0..2), partitions("secret", 0..2));
+    assert_eq!(told("plain", 0, &nothing, 1), (1, Some(open.clone())));
+    assert_eq!(told("trusted", 0, &nothing, 1), (2, Some(secret)));
+    assert_eq!(told("plain", 1, &open, 1), (2, Some(open.clone())));
+    is_granted.set(false);
+    assert_eq!(told("plain", 2, &open, 2).1, Some(nothing));
+}
+
+#[test]
 fn a_stored_pattern_outside_of_the_dialect_keeps_its_topics() {
     use crate::coordinator::consumer::records::Matches;
     let mut scene = scene(&[("logs", 1), ("other", 1)]);

@@ -1,0 +1,78 @@
+//! What each API requires of its caller, and what it writes to the audit log.
+//!
+//! Dispatch reaches a handler only through the request's [`Rule`], so an API without one does not compile. A rule
+//! refuses the request as a whole, or takes out the denied items, has the handler serve the rest and adds the refusals.
+//! Denial comes before any lookup by name, so it does not reveal whether a resource exists.
+//!
+//! The four requests that may outlive their dispatch have functions instead: Produce and Fetch in [`records`], JoinGroup
+//! and SyncGroup in [`members`].
+
+mod cluster;
+mod configs;
+mod groups;
+pub(super) mod members;
+mod metadata;
+mod offsets;
+pub(super) mod records;
+mod security;
+mod topics;
+mod transactions;
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::protocol::{Request, StrBytes};
+
+use super::context::RequestContext;
+use super::errors::ResponseError;
+use super::{Broker, repeated};
+use crate::net::ConnectionContext;
+use crate::protocol::frame::RequestHeader;
+
+const TOPIC_DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
+const GROUP_DENIED: ResponseError = ResponseError::GroupAuthorizationFailed;
+const CLUSTER_DENIED: ResponseError = ResponseError::ClusterAuthorizationFailed;
+
+/// All that belongs to a request beside its body.
+#[derive(Clone, Copy)]
+pub(super) struct Call<'a> {
+    pub broker: &'a Broker,
+    pub context: &'a RequestContext,
+    pub connection: &'a ConnectionContext,
+    pub header: &'a RequestHeader,
+}
+
+impl Call<'_> {
+    fn version(&self) -> i16 {
+        self.header.api_version
+    }
+}
+
+pub(super) trait Rule: Request {
+    /// Serves as much of the request as the caller is allowed.
+    async fn serve(self, call: Call<'_>) -> Self::Response;
+}
+
+/// Kafka's text for a refusal.
+fn message(error: ResponseError) -> Option<StrBytes> {
+    Some(StrBytes::from_static_str(match error {
+        TOPIC_DENIED => "Topic authorization failed.",
+        GROUP_DENIED => "Group authorization failed.",
+        CLUSTER_DENIED => "Cluster authorization failed.",
+        ResponseError::TransactionalIdAuthorizationFailed => {
+            "Transactional Id authorization failed."
+        }
+        ResponseError::UnknownTopicOrPartition => "This server does not host this topic-partition.",
+        ResponseError::UnknownTopicId => "This server does not host this topic ID.",
+        _ => return None,
+    }))
+}
+
+/// Each item once, and whether it came more often.
+fn distinct<T: Ord + Clone>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = (T, bool)> {
+    let items: Vec<T> = items.into_iter().collect();
+    let repeated = repeated(items.iter().cloned());
+    BTreeSet::from_iter(items).into_iter().map(move |item| {
+        let is_repeated = repeated.contains(&item);
+        (item, is_repeated)
+    })
+}

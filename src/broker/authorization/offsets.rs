@@ -1,0 +1,206 @@
+//! Committing, fetching and deleting the offsets of groups.
+
+use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetFetchResponse,
+    TxnOffsetCommitRequest,
+};
+
+use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct};
+use crate::base::Offset;
+use crate::broker::errors::ResponseError;
+use crate::broker::{committed, transactional_offsets};
+use crate::security::acl::Operation::{Delete, Describe, Read, Write};
+use crate::security::acl::ResourceType::{Group, Topic, TransactionalId};
+use crate::security::audit::shorten;
+
+impl Rule for OffsetCommitRequest {
+    async fn serve(mut self, call: Call<'_>) -> Self::Response {
+        let refuse = |topics: Vec<OffsetCommitRequestTopic>, error: ResponseError| {
+            topics.into_iter().map(move |topic| {
+                let partitions = topic.partitions.iter().map(|it| {
+                    OffsetCommitResponsePartition::default()
+                        .with_partition_index(it.partition_index)
+                        .with_error_code(error.code())
+                });
+                OffsetCommitResponseTopic::default()
+                    .with_partitions(partitions.collect())
+                    .with_name(topic.name)
+            })
+        };
+        let context = call.context;
+        if let Err(error) = context.require(Read, Group, &self.group_id) {
+            return Self::Response::default().with_topics(refuse(self.topics, error).collect());
+        }
+        let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
+        let mut response = committed::offset_commit(call.broker, call.version(), self).await;
+        response.topics.extend(refuse(denied, TOPIC_DENIED));
+        response
+    }
+}
+
+impl Rule for TxnOffsetCommitRequest {
+    async fn serve(mut self, call: Call<'_>) -> Self::Response {
+        let refuse = |topics: Vec<TxnOffsetCommitRequestTopic>, error: ResponseError| {
+            topics.into_iter().map(move |topic| {
+                let partitions = topic.partitions.iter().map(|it| {
+                    TxnOffsetCommitResponsePartition::default()
+                        .with_partition_index(it.partition_index)
+                        .with_error_code(error.code())
+                });
+                TxnOffsetCommitResponseTopic::default()
+                    .with_partitions(partitions.collect())
+                    .with_name(topic.name)
+            })
+        };
+        let context = call.context;
+        let checked = context.require(Write, TransactionalId, &self.transactional_id);
+        if let Err(error) = checked.and_then(|()| context.require(Read, Group, &self.group_id)) {
+            return Self::Response::default().with_topics(refuse(self.topics, error).collect());
+        }
+        let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
+        let mut response =
+            transactional_offsets::txn_offset_commit(call.broker, call.version(), self).await;
+        response.topics.extend(refuse(denied, TOPIC_DENIED));
+        response
+    }
+}
+
+impl Rule for OffsetFetchRequest {
+    async fn serve(self, call: Call<'_>) -> Self::Response {
+        match call.version() {
+            ..8 => fetch_of_one_group(self, call).await,
+            _ => fetch_of_groups(self, call).await,
+        }
+    }
+}
+
+async fn fetch_of_one_group(
+    mut request: OffsetFetchRequest,
+    call: Call<'_>,
+) -> OffsetFetchResponse {
+    let refuse = |topics: Vec<OffsetFetchRequestTopic>, error: ResponseError| {
+        topics.into_iter().map(move |topic| {
+            let partitions = topic.partition_indexes.iter().map(|it| {
+                OffsetFetchResponsePartition::default()
+                    .with_partition_index(*it)
+                    .with_committed_offset(Offset::UNKNOWN.0)
+                    .with_error_code(error.code())
+            });
+            OffsetFetchResponseTopic::default()
+                .with_partitions(partitions.collect())
+                .with_name(topic.name)
+        })
+    };
+    let context = call.context;
+    if let Err(error) = context.require(Describe, Group, &request.group_id) {
+        let response = OffsetFetchResponse::default();
+        // Version 1 has errors for partitions only.
+        return match call.version() {
+            ..2 => {
+                response.with_topics(refuse(request.topics.unwrap_or_default(), error).collect())
+            }
+            _ => response.with_error_code(error.code()),
+        };
+    }
+    let named = request.topics.as_mut();
+    let denied = named.map(|topics| context.take_denied(Describe, Topic, topics, |it| &it.name));
+    let mut response = committed::offset_fetch(call.broker, call.version(), request).await;
+    let topics = &mut response.topics;
+    match denied {
+        None => topics.retain(|it| context.allows(Describe, Topic, &it.name)),
+        Some(denied) if response.error_code == 0 => topics.extend(refuse(denied, TOPIC_DENIED)),
+        Some(_) => {}
+    }
+    response
+}
+
+async fn fetch_of_groups(mut request: OffsetFetchRequest, call: Call<'_>) -> OffsetFetchResponse {
+    let context = call.context;
+    let denied_groups =
+        context.take_denied(Describe, Group, &mut request.groups, |it| &it.group_id);
+    let denied_topics = request.groups.iter_mut().map(|group| {
+        let named = group.topics.as_mut();
+        named.map(|topics| context.take_denied(Describe, Topic, topics, |it| &it.name))
+    });
+    let denied_topics: Vec<_> = denied_topics.collect();
+    let mut response = committed::offset_fetch(call.broker, call.version(), request).await;
+    for (group, denied) in response.groups.iter_mut().zip(denied_topics) {
+        let topics = &mut group.topics;
+        match denied {
+            None => topics.retain(|it| context.allows(Describe, Topic, &it.name)),
+            Some(denied) if group.error_code == 0 => {
+                topics.extend(denied.into_iter().map(|topic| {
+                    let partitions = topic.partition_indexes.iter().map(|it| {
+                        OffsetFetchResponsePartitions::default()
+                            .with_partition_index(*it)
+                            .with_committed_offset(Offset::UNKNOWN.0)
+                            .with_error_code(TOPIC_DENIED.code())
+                    });
+                    OffsetFetchResponseTopics::default()
+                        .with_partitions(partitions.collect())
+                        .with_name(topic.name)
+                }))
+            }
+            Some(_) => {}
+        }
+    }
+    response
+        .groups
+        .extend(denied_groups.into_iter().map(|group| {
+            OffsetFetchResponseGroup::default()
+                .with_group_id(group.group_id)
+                .with_error_code(GROUP_DENIED.code())
+        }));
+    response
+}
+
+impl Rule for OffsetDeleteRequest {
+    async fn serve(mut self, call: Call<'_>) -> Self::Response {
+        let context = call.context;
+        if !context.authorize(Delete, Group, &self.group_id) {
+            return Self::Response::default().with_error_code(GROUP_DENIED.code());
+        }
+        let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
+        let group = shorten(&self.group_id);
+        let mut response = committed::offset_delete(call.broker, self).await;
+        if response.error_code != 0 {
+            return response;
+        }
+        for topic in &response.topics {
+            let name = topic.name.as_str();
+            let deleted = topic.partitions.iter().filter(|it| it.error_code == 0);
+            for (partition, _) in distinct(deleted.map(|it| it.partition_index)) {
+                context.audit_change(format_args!(
+                    "deleted the offset of {name}-{partition} in group {group}"
+                ));
+            }
+        }
+        response.topics.extend(denied.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                OffsetDeleteResponsePartition::default()
+                    .with_partition_index(it.partition_index)
+                    .with_error_code(TOPIC_DENIED.code())
+            });
+            OffsetDeleteResponseTopic::default()
+                .with_partitions(partitions.collect())
+                .with_name(topic.name)
+        }));
+        response
+    }
+}
