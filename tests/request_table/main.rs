@@ -5,16 +5,18 @@
 //! `differences.md` with its reason; one that does not, or that is gone, is a failure.
 //!
 //! ```text
-//! tests/interop/with-kafka --config tests/request_table/broker.toml cargo test --test request_table
+//! tests/interop/with-kafka --config tests/request_table/broker.toml \
+//!     cargo test --test request_table requests_are_answered
 //! ```
 //!
 //! asks Kafka itself, whose answers must be those of the file. `RINGMAIN_RECORD_ANSWERS=1` before it
-//! writes the file anew.
+//! writes the file anew. [`authorization`] is a second table, for a broker with SASL and ACLs.
 
 #[path = "../support/mod.rs"]
 mod support;
 
 mod answers;
+mod authorization;
 mod cluster;
 mod configs;
 mod consumers;
@@ -54,17 +56,31 @@ fn requests_are_answered_as_by_kafka() {
     group_configs::ask(&mut table);
     patterns::ask(&mut table);
     frames::ask(&mut table);
-    let recorded = file("kafka.json");
+    compare(&table, "");
+    table.assert_complete();
+}
+
+#[test]
+fn requests_are_authorized_as_by_kafka() {
+    let mut table = Table::start(&file("authorization/broker.properties"));
+    authorization::ask(&mut table);
+    compare(&table, "authorization/");
+    if !table.is_foreign() {
+        authorization::assert_audited(&table.broker().stop_and_read_log());
+    }
+}
+
+fn compare(table: &Table, folder: &str) {
+    let recorded = file(&format!("{folder}kafka.json"));
     if std::env::var_os("RINGMAIN_RECORD_ANSWERS").is_some() {
         assert!(table.is_foreign(), "only Kafka's answers are recorded");
         table.answers.write(&recorded);
     }
-    table.assert_complete();
     let found = differences::between(&Answers::read(&recorded), &table.answers);
     let known = if table.is_foreign() {
         Vec::new() // the file is Kafka's own word
     } else {
-        differences::known(&file("differences.md"))
+        differences::known(&file(&format!("{folder}differences.md")))
     };
     differences::assert_known(&found, &known);
 }

@@ -8,13 +8,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::Request;
 use ringmain::protocol::versions;
 use serde_json::Value;
 use uuid::Uuid;
 
 use super::answers::Answers;
-use super::support::calls::create_topic_with;
+use super::authorization::PASSWORD;
+use super::support::calls::{create_topic_with, text};
 use super::support::wire::{Outcome, Wire, decode_response, encode_request};
 use super::support::{Broker, Settings, foreign_bootstrap};
 use super::tree::{Names, prune};
@@ -25,6 +27,8 @@ const SLOW: Duration = Duration::from_secs(2);
 pub struct Table {
     broker: Broker,
     pub wire: Wire,
+    /// Who has logged in on `wire`; the name comes before that of each row.
+    user: Option<String>,
     names: Names,
     names_given: usize,
     topic_ids: HashMap<String, Uuid>,
@@ -42,8 +46,7 @@ impl Table {
         let broker = if foreign_bootstrap().is_some() {
             Broker::start()
         } else {
-            let config = fs::read_to_string(config).expect("the settings of both brokers");
-            Settings::default().config(&config).start()
+            Settings::default().config(&as_toml(config)).start()
         };
         let names = Names {
             // Another run may have used the broker before.
@@ -52,6 +55,7 @@ impl Table {
         };
         Self {
             wire: broker.wire(),
+            user: None,
             broker,
             names,
             names_given: 0,
@@ -64,6 +68,26 @@ impl Table {
 
     pub fn is_foreign(&self) -> bool {
         self.broker.is_foreign()
+    }
+
+    pub fn broker(&mut self) -> &mut Broker {
+        &mut self.broker
+    }
+
+    /// The following rows are asked as this user.
+    pub fn log_in(&mut self, user: &str) {
+        self.wire = self.wire_of(user);
+        self.user = Some(user.to_owned());
+    }
+
+    pub fn wire_of(&self, user: &str) -> Wire {
+        let mut wire = self.broker.wire();
+        let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
+        assert_eq!(wire.call(1, &handshake).error_code, 0);
+        let token = format!("\0{user}\0{PASSWORD}");
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
+        assert_eq!(wire.call(2, &request).error_code, 0, "{user} logs in");
+        wire
     }
 
     /// A name that nobody had before; in the answers it stands as it is here.
@@ -117,6 +141,10 @@ impl Table {
         let decode: Decoder =
             |version, frame, names| prune(names.tree(&decode_response::<R>(version, 1, frame)));
         self.decoders.insert(R::KEY, decode);
+        let row = &match &self.user {
+            Some(user) => format!("{user}: {row}"),
+            None => row.to_owned(),
+        };
         let mut asked = 0;
         for version in served.filter(|it| range.contains(it)) {
             let request = build(self, version);
@@ -161,7 +189,10 @@ impl Table {
         let _ = self.wire.send_frame(frame);
         let outcome = self.wire.outcome();
         if !matches!(outcome, Outcome::Answered(_)) {
-            self.wire = self.broker.wire();
+            self.wire = match &self.user {
+                Some(user) => self.wire_of(user),
+                None => self.broker.wire(),
+            };
         }
         match outcome {
             Outcome::Answered(frame) => read(frame, &self.names),
@@ -190,6 +221,19 @@ impl Table {
         }
         assert!(poor.is_empty(), "nothing has succeeded in {poor:?}");
     }
+}
+
+/// The settings of both brokers, which are TOML already or Java properties without escapes.
+fn as_toml(path: &Path) -> String {
+    let settings = fs::read_to_string(path).expect("the settings of both brokers");
+    if path.extension().is_some_and(|it| it == "toml") {
+        return settings;
+    }
+    let lines = settings.lines().filter(|line| !line.starts_with('#'));
+    let entries = lines.filter_map(|line| line.split_once(" = "));
+    entries
+        .map(|(key, value)| format!("{key:?} = {value:?}\n"))
+        .collect()
 }
 
 /// Whether there is an answer, and no error anywhere in it.
