@@ -306,6 +306,20 @@ async fn answer(key: ApiKey, call: Call<'_>, frame: Frame) -> Result<Bytes, Stri
         ApiKey::ListConfigResources => request.serve::<api::ListConfigResourcesRequest>(call).await,
         ApiKey::SaslHandshake => request.serve::<api::SaslHandshakeRequest>(call).await,
         ApiKey::SaslAuthenticate => request.serve::<api::SaslAuthenticateRequest>(call).await,
+        ApiKey::DescribeAcls => request.serve::<api::DescribeAclsRequest>(call).await,
+        ApiKey::CreateAcls => request.serve::<api::CreateAclsRequest>(call).await,
+        ApiKey::DeleteAcls => request.serve::<api::DeleteAclsRequest>(call).await,
+        ApiKey::DescribeUserScramCredentials => {
+            request
+                .serve::<api::DescribeUserScramCredentialsRequest>(call)
+                .await
+        }
+        ApiKey::AlterUserScramCredentials => {
+            request
+                .serve::<api::AlterUserScramCredentialsRequest>(call)
+                .await
+        }
+        ApiKey::AlterClientQuotas => request.serve::<api::AlterClientQuotasRequest>(call).await,
         other => Err(format!("{other:?} is advertised but has no handler")),
     }
 }

@@ -27,6 +27,8 @@ mod groups;
 mod patterns;
 mod quorum;
 mod records;
+mod sasl;
+mod security;
 mod table;
 mod topics;
 mod transactions;
@@ -54,6 +56,8 @@ fn requests_are_answered_as_by_kafka() {
     consumers::ask(&mut table);
     transactions::ask(&mut table);
     group_configs::ask(&mut table);
+    security::ask(&mut table);
+    sasl::ask_without_sasl(&mut table);
     patterns::ask(&mut table);
     frames::ask(&mut table);
     compare(&table, "");
@@ -64,6 +68,9 @@ fn requests_are_answered_as_by_kafka() {
 fn requests_are_authorized_as_by_kafka() {
     let mut table = Table::start(&file("authorization/broker.properties"));
     authorization::ask(&mut table);
+    table.log_in("admin");
+    security::ask(&mut table);
+    sasl::ask(&mut table);
     compare(&table, "authorization/");
     if !table.is_foreign() {
         authorization::assert_audited(&table.broker().stop_and_read_log());

@@ -8,15 +8,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::Request;
 use ringmain::protocol::versions;
 use serde_json::Value;
 use uuid::Uuid;
 
 use super::answers::Answers;
-use super::authorization::PASSWORD;
-use super::support::calls::{create_topic_with, text};
+use super::sasl;
+use super::support::calls::create_topic_with;
 use super::support::wire::{Outcome, Wire, decode_response, encode_request};
 use super::support::{Broker, Settings, foreign_bootstrap};
 use super::tree::{Names, prune};
@@ -82,11 +81,7 @@ impl Table {
 
     pub fn wire_of(&self, user: &str) -> Wire {
         let mut wire = self.broker.wire();
-        let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
-        assert_eq!(wire.call(1, &handshake).error_code, 0);
-        let token = format!("\0{user}\0{PASSWORD}");
-        let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
-        assert_eq!(wire.call(2, &request).error_code, 0, "{user} logs in");
+        sasl::log_in(&mut wire, user);
         wire
     }
 
@@ -209,6 +204,10 @@ impl Table {
             let (name, served) = served(api.key as i16);
             // These need a second node; tests/cluster has their successes.
             if name.ends_with("RaftVoter") || name == "UnregisterBroker" {
+                continue;
+            }
+            // These succeed in the authorization table, whose listener has SASL.
+            if name.starts_with("Sasl") {
                 continue;
             }
             for version in served {

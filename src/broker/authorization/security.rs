@@ -1,13 +1,10 @@
 //! The APIs of authentication, ACLs, users and quotas.
 
-use kafka_protocol::messages::{
-    DescribeClientQuotasRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
-};
+use kafka_protocol::messages::{self as api, SaslAuthenticateRequest, SaslHandshakeRequest};
 
-use super::{CLUSTER_DENIED, Call, Rule, message};
+use super::{Call, Rule};
 use crate::broker::errors::ResponseError;
-use crate::broker::quotas;
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use crate::broker::{acls, quotas, users};
 
 /// A listener with SASL handles this request before dispatch.
 impl Rule for SaslHandshakeRequest {
@@ -26,17 +23,24 @@ impl Rule for SaslAuthenticateRequest {
     }
 }
 
-impl Rule for DescribeClientQuotasRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
-        if !call
-            .context
-            .authorize(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
-        {
-            return Self::Response::default()
-                .with_error_code(CLUSTER_DENIED.code())
-                .with_error_message(message(CLUSTER_DENIED))
-                .with_entries(None);
+/// For handlers that authorize and audit by themselves.
+macro_rules! checked_by {
+    ($request:ty, $handler:path) => {
+        impl Rule for $request {
+            async fn serve(self, call: Call<'_>) -> Self::Response {
+                $handler(call.broker, call.context, self).await
+            }
         }
-        quotas::describe_client_quotas(self)
-    }
+    };
 }
+
+checked_by!(api::DescribeAclsRequest, acls::handle_describe);
+checked_by!(api::CreateAclsRequest, acls::handle_create);
+checked_by!(api::DeleteAclsRequest, acls::handle_delete);
+checked_by!(
+    api::DescribeUserScramCredentialsRequest,
+    users::handle_describe
+);
+checked_by!(api::AlterUserScramCredentialsRequest, users::handle_alter);
+checked_by!(api::DescribeClientQuotasRequest, quotas::handle_describe);
+checked_by!(api::AlterClientQuotasRequest, quotas::handle_alter);

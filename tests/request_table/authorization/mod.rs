@@ -15,14 +15,13 @@ mod transactions;
 
 use ringmain::protocol::versions;
 
+use super::sasl::PASSWORD;
 use super::support::batch::Batch;
 use super::support::calls::produce_ok;
 use super::support::groups::{Consumer, commit, find_coordinator};
 use super::support::transactions as producers;
 use super::table::{Table, served};
 use acls::{Acl, operation as op, resource};
-
-pub const PASSWORD: &str = "table-secret";
 
 /// Resources of one type. `tenant` has rights on the open ones, and none on the closed ones.
 struct Names {
