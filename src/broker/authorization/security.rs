@@ -1,0 +1,46 @@
+//! The APIs of authentication, ACLs, users and quotas.
+
+use kafka_protocol::messages::{self as api, SaslAuthenticateRequest, SaslHandshakeRequest};
+
+use super::{Call, Rule};
+use crate::broker::errors::ResponseError;
+use crate::broker::{acls, quotas, users};
+
+/// A listener with SASL handles this request before dispatch.
+impl Rule for SaslHandshakeRequest {
+    async fn serve(self, _: Call<'_>) -> Self::Response {
+        Self::Response::default().with_error_code(ResponseError::IllegalSaslState.code())
+    }
+}
+
+/// Likewise.
+impl Rule for SaslAuthenticateRequest {
+    async fn serve(self, _: Call<'_>) -> Self::Response {
+        let reason = "SaslAuthenticate request received after successful authentication";
+        Self::Response::default()
+            .with_error_code(ResponseError::IllegalSaslState.code())
+            .with_error_message(Some(reason.into()))
+    }
+}
+
+/// For handlers that authorize and audit by themselves.
+macro_rules! checked_by {
+    ($request:ty, $handler:path) => {
+        impl Rule for $request {
+            async fn serve(self, call: Call<'_>) -> Self::Response {
+                $handler(call.broker, call.context, self).await
+            }
+        }
+    };
+}
+
+checked_by!(api::DescribeAclsRequest, acls::handle_describe);
+checked_by!(api::CreateAclsRequest, acls::handle_create);
+checked_by!(api::DeleteAclsRequest, acls::handle_delete);
+checked_by!(
+    api::DescribeUserScramCredentialsRequest,
+    users::handle_describe
+);
+checked_by!(api::AlterUserScramCredentialsRequest, users::handle_alter);
+checked_by!(api::DescribeClientQuotasRequest, quotas::handle_describe);
+checked_by!(api::AlterClientQuotasRequest, quotas::handle_alter);
