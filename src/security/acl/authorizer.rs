@@ -6,6 +6,7 @@ use super::set::PatternAcls;
 use super::{Acl, AclSet, Caller, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use crate::base::text::printable;
 use crate::config::BrokerSettings;
+use crate::config::value::Value;
 use crate::security::SecurityError;
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -20,17 +21,15 @@ pub(crate) struct Authorizer {
 impl Authorizer {
     /// `None` where `authorizer.class.name` is not set.
     pub fn from_settings(settings: &BrokerSettings) -> Result<Option<Self>, SecurityError> {
-        match settings
-            .text("authorizer.class.name")
-            .unwrap_or_default()
-            .trim()
-        {
+        let text = |key| match settings.value(key) {
+            Some(Value::Text(text)) => text,
+            _ => String::new(),
+        };
+        let allows_without_acls =
+            settings.value("allow.everyone.if.no.acl.found") == Some(Value::Boolean(true));
+        match text("authorizer.class.name").trim() {
             "" => Ok(None),
-            STANDARD_AUTHORIZER => Self::new(
-                &settings.text("super.users").unwrap_or_default(),
-                settings.boolean("allow.everyone.if.no.acl.found"),
-            )
-            .map(Some),
+            STANDARD_AUTHORIZER => Self::new(&text("super.users"), allows_without_acls).map(Some),
             other => Err(SecurityError(format!(
                 "authorizer.class.name: `{}` is not a known authorizer; use {STANDARD_AUTHORIZER}",
                 printable(other)
