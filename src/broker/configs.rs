@@ -3,6 +3,7 @@
 mod cordon;
 mod group;
 mod listeners;
+mod security;
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ use crate::config::alter::{self, Altered, BrokerScope, Change};
 use crate::config::describe::{
     DescribedSetting, describe_broker, describe_cluster_default, describe_topic,
 };
-use crate::config::{AlterError, BrokerConfig, Entries, group_overrides};
+use crate::config::{AlterError, BrokerConfig, BrokerSettings, Entries, group_overrides};
 use crate::io::executor;
 
 /// Resource types of the protocol.
@@ -174,6 +175,8 @@ struct Alteration {
     kind: i8,
     name: String,
     change: Result<Edit, Refusal>,
+    /// What the listeners must be able to load.
+    proposed: Option<BrokerSettings>,
 }
 
 enum Edit {
@@ -190,6 +193,7 @@ enum Wish {
 
 impl Alteration {
     fn new(broker: &Broker, kind: i8, name: &str, wish: Wish) -> Self {
+        let proposed = security::proposed_settings(broker, kind, name, &wish);
         let change = match kind {
             GROUP => {
                 group::check_id(name).map(|()| Edit::Group(group::edit(broker.config(), wish)))
@@ -208,6 +212,7 @@ impl Alteration {
             kind,
             name: name.to_owned(),
             change,
+            proposed,
         }
     }
 }
@@ -384,6 +389,13 @@ async fn alter_all(
     validate_only: bool,
 ) -> Vec<(i8, String, Option<Refusal>)> {
     refuse_repeated(&mut alterations);
+    for one in alterations.iter_mut().filter(|it| it.change.is_ok()) {
+        if let Some(settings) = one.proposed.take()
+            && let Err(refusal) = security::check(broker, settings).await
+        {
+            one.change = Err(refusal);
+        }
+    }
     let (mut changes, mut group_edits) = (Vec::new(), GroupEdits::new());
     for one in &alterations {
         match &one.change {

@@ -8,6 +8,7 @@ use kafka_protocol::messages::ApiKey;
 
 use super::Broker;
 use super::errors::ResponseError;
+use super::throttling::Meter;
 use crate::net::ConnectionContext;
 use crate::security::acl::{AclSet, Authorizer, Caller, Operation, ResourceType};
 use crate::security::{ANONYMOUS, audit};
@@ -20,6 +21,8 @@ pub(crate) struct RequestContext {
     api: ApiKey,
     /// With the ACLs at the start of the request. `None` on a node without an authorizer.
     rules: Option<(Arc<Authorizer>, Arc<AclSet>)>,
+    /// `None` if no quota applies.
+    pub(super) meter: Option<Rc<Meter>>,
 }
 
 impl RequestContext {
@@ -43,7 +46,8 @@ impl RequestContext {
             principal,
             address,
             api,
-            rules: rules.map(|it| (it, Arc::clone(&broker.image().security().acls))),
+            rules: rules.map(|it| (it, Arc::clone(&broker.shard.security_image().acls))),
+            meter: None,
         }
     }
 
@@ -138,6 +142,13 @@ impl RequestContext {
             if *bits & bit != 0 && !self.allows(operation, resource, name) {
                 *bits &= !bit;
             }
+        }
+    }
+
+    /// Counts created or deleted partitions against `controller_mutation_rate`.
+    pub fn count_partition_changes(&self, partitions: usize) {
+        if let Some(meter) = &self.meter {
+            meter.record_volume(partitions as f64);
         }
     }
 

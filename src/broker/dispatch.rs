@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::LazyLock;
 
@@ -13,6 +14,7 @@ use tracing::{error, warn};
 use super::authorization::members::{refuse_join, refuse_sync};
 use super::authorization::{Call, Rule};
 use super::context::RequestContext;
+use super::throttling::Meter;
 use super::{Broker, features, fetch, members, produce};
 use crate::base::limits::NAMED_TIMES_MAX;
 use crate::io::disk::Disk;
@@ -117,8 +119,27 @@ impl BrokerService {
                 header.api_version, api.key, api.served_min, api.max
             ));
         }
-        let context = RequestContext::new(&self.0, connection, api.key);
-        match api.key {
+        let mut context = RequestContext::new(&self.0, connection, api.key);
+        context.meter = Meter::new(&self.0, connection, api.key, &header, charge);
+        let (meter, request_bytes) = (context.meter.clone(), frame.bytes.len());
+        // Pinned here, so that this future holds it once.
+        let start = pin!(self.start_served(api.key, context, connection, header, frame, charge));
+        match meter {
+            None => start.await,
+            Some(meter) => meter.run(request_bytes, start).await,
+        }
+    }
+
+    async fn start_served(
+        &self,
+        api: ApiKey,
+        context: RequestContext,
+        connection: &ConnectionContext,
+        header: RequestHeader,
+        frame: Frame,
+        charge: &Rc<ReplyCharge>,
+    ) -> BrokerStarted {
+        match api {
             ApiKey::Produce => produce::handle(&self.0, &context, header, frame).await,
             ApiKey::Fetch => self.start_fetch(context, header, frame, charge),
             ApiKey::JoinGroup => self.start_join(&context, connection, header, frame).await,
@@ -131,7 +152,7 @@ impl BrokerService {
                     connection,
                     header: &header,
                 };
-                answer(api.key, call, frame).await.map_or_else(close, done)
+                answer(api, call, frame).await.map_or_else(close, done)
             }
         }
     }
@@ -151,7 +172,12 @@ impl BrokerService {
                 let bytes_max = fetch::response_bytes_max(&broker, &request, charge.is_core_over());
                 charge.expect(bytes_max);
                 let task = executor::spawn_local(async move {
-                    let outcome = fetch::handle(broker, &context, header, request, bytes_max).await;
+                    let fetching =
+                        pin!(fetch::handle(broker, &context, header, request, bytes_max));
+                    let outcome = match &context.meter {
+                        None => fetching.await,
+                        Some(meter) => meter.timed(fetching).await,
+                    };
                     if let Outcome::Reply(reply) = &outcome {
                         // From now on, not only when its turn to be sent has come.
                         charge.settle(reply.memory_bytes());

@@ -91,6 +91,11 @@ pub(super) async fn handle(
     bytes_max: usize,
 ) -> BrokerOutcome {
     let fetcher = Fetcher::of(caller, &request);
+    let allowance = caller
+        .meter
+        .as_ref()
+        .map_or(Some(usize::MAX), |it| it.fetch_allowance());
+    let bytes_max = bytes_max.min(allowance.unwrap_or(0));
     let rack = replica_selector::client_rack(&broker, &request, header.api_version);
     let terms = Terms {
         allows_followers: rack.is_some(),
@@ -117,10 +122,16 @@ pub(super) async fn handle(
     };
     let places = resolve(&broker.image(), &context.partitions, terms, caller, fetcher);
     let preferred = replica_selector::select(&broker, &rack.unwrap_or_default(), &places).await;
-    let found = match preferred.is_empty() {
+    let mut found = match preferred.is_empty() {
         true => find_records(&broker, &places, terms).await,
         false => read_unless_redirected(&broker, places, terms, &preferred).await,
     };
+    if allowance.is_none() {
+        // Even a limit of zero lets one batch through.
+        for read in found.iter_mut().flatten() {
+            (read.extents, read.bytes) = (Vec::new(), 0);
+        }
+    }
     let partitions = context.partitions.clone();
     match finish_session(&broker, context, &found, &preferred) {
         Ok(answer) => respond(&broker, &header, partitions, found, answer, &preferred),

@@ -35,6 +35,7 @@ mod redirects;
 mod replica_selector;
 pub mod replicas;
 mod security_changes;
+mod throttling;
 pub mod topics;
 pub mod transactional_offsets;
 pub mod transactions;
@@ -65,6 +66,7 @@ pub struct Broker {
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
     has_rack_selector: bool,
+    /// This core's own copy, so that requests share no reference count with other cores.
     authorizer: Option<Arc<Authorizer>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
@@ -80,7 +82,7 @@ impl Broker {
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count());
         Self {
             has_rack_selector: shard.partitions().config().cluster().has_rack_selector,
-            authorizer: shard.security().authorizer().cloned().map(Rc::new),
+            authorizer: shard.security().authorizer().cloned().map(Arc::new),
             shard,
             control,
             listener: None,

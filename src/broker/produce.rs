@@ -116,7 +116,15 @@ pub(super) async fn handle(
         refused,
     };
     let replies = broker.shard.fan_out(call, items).await;
-    let finishing = finish(header, topics, replies, wants_reply, Redirects::new(broker));
+    let throttle_ms = context.meter.as_ref().map_or(0, |it| it.throttle_ms());
+    let finishing = finish(
+        header,
+        topics,
+        replies,
+        wants_reply,
+        Redirects::new(broker),
+        throttle_ms,
+    );
     if permits.is_empty() {
         return Started::Pending(Box::pin(finishing));
     }
@@ -151,6 +159,7 @@ async fn finish(
     replies: Replies<Result<Produced, CommitError>>,
     wants_reply: bool,
     redirects: Redirects,
+    throttle_ms: i32,
 ) -> BrokerOutcome {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     let asked = partitions.filter(|one| one.error_code == 0);
@@ -169,6 +178,7 @@ async fn finish(
             &header,
             &topics,
             &hints.unwrap_or_default(),
+            throttle_ms,
         )));
     }
     // Without a reply the only way to tell of a failure is to close (as Kafka does).

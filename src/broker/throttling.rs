@@ -45,16 +45,27 @@ impl Meter {
         if image.quotas.is_empty() {
             return None;
         }
-        let user = connection.principal.split_once(':').map_or("", |(_, name)| name);
+        let user = connection
+            .principal
+            .split_once(':')
+            .map_or("", |(_, name)| name);
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let account = |kind| {
             let quota = image.quotas.find(kind, user, client_id)?;
-            Some(broker.shard.security().quota_buckets().account(kind, quota, user, client_id))
+            Some(
+                broker
+                    .shard
+                    .security()
+                    .quota_buckets()
+                    .account(kind, quota, user, client_id),
+            )
         };
         let volume = match api {
             ApiKey::Produce => account(QuotaKind::Produce),
             ApiKey::Fetch => account(QuotaKind::Fetch),
-            ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics => account(QuotaKind::Mutation),
+            ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics => {
+                account(QuotaKind::Mutation)
+            }
             _ => None,
         };
         let time = account(QuotaKind::RequestTime);
@@ -73,7 +84,11 @@ impl Meter {
     }
 
     /// Starts the request. `request_bytes` count first, so that requests in flight behind this one wait too.
-    pub async fn run(self: Rc<Self>, request_bytes: usize, start: impl Future<Output = BrokerStarted>) -> BrokerStarted {
+    pub async fn run(
+        self: Rc<Self>,
+        request_bytes: usize,
+        start: impl Future<Output = BrokerStarted>,
+    ) -> BrokerStarted {
         if self.api == ApiKey::Produce {
             self.record_volume(request_bytes as f64);
             self.record_time();
@@ -117,7 +132,11 @@ impl Meter {
     }
 
     pub fn throttle_ms(&self) -> i32 {
-        self.throttle.get().as_millis().try_into().unwrap_or(i32::MAX)
+        self.throttle
+            .get()
+            .as_millis()
+            .try_into()
+            .unwrap_or(i32::MAX)
     }
 
     fn record_time(&self) {
@@ -129,7 +148,11 @@ impl Meter {
         let Some(account) = account else {
             return;
         };
-        let throttle = self.shard.security().quota_buckets().record(&account, amount, Instant::now());
+        let throttle =
+            self.shard
+                .security()
+                .quota_buckets()
+                .record(&account, amount, Instant::now());
         if throttle > self.throttle.get() {
             self.throttle.set(throttle);
             self.charge.mute(throttle);
@@ -142,8 +165,11 @@ impl Meter {
             if self.api == ApiKey::Fetch {
                 self.record_volume(reply.len() as f64);
             }
-            if let (Some(Extent::Memory(head)), milliseconds @ 1..) = (reply.pieces.first_mut(), self.throttle_ms()) {
-                *head = with_throttle_time(std::mem::take(head), self.api, self.version, milliseconds);
+            if let (Some(Extent::Memory(head)), milliseconds @ 1..) =
+                (reply.pieces.first_mut(), self.throttle_ms())
+            {
+                *head =
+                    with_throttle_time(std::mem::take(head), self.api, self.version, milliseconds);
             }
         }
         if !self.throttle.get().is_zero() {

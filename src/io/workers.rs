@@ -22,7 +22,7 @@ const NICE_INCREMENT: i32 = 5;
 pub(crate) enum Lane {
     /// Produced batches that take a fraction of a second.
     Short,
-    /// Any other produced batch.
+    /// Any other produced batch, and trying out key stores.
     Long,
     /// Stored batches: compaction, and searches by timestamp.
     Storage,

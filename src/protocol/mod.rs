@@ -26,6 +26,7 @@ pub mod marker;
 pub(crate) mod pattern;
 pub mod produce;
 pub mod records;
+pub(crate) mod throttle;
 pub(crate) mod utf8;
 pub mod versions;
 pub mod wire;

@@ -136,13 +136,14 @@ pub struct ProducePartitionResponse {
 
 /// Writes the whole response frame.
 pub fn encode_response(request: &RequestHeader, topics: &[ProduceTopicResponse]) -> Bytes {
-    encode_with_hints(request, topics, &LeaderHints::default())
+    encode_with_hints(request, topics, &LeaderHints::default(), 0)
 }
 
 pub(crate) fn encode_with_hints(
     request: &RequestHeader,
     topics: &[ProduceTopicResponse],
     hints: &LeaderHints,
+    throttle_ms: i32,
 ) -> Bytes {
     const CURRENT_LEADER_TAG: u32 = 0;
     let mut places = 0..;
@@ -160,8 +161,7 @@ pub(crate) fn encode_with_hints(
         }
         buffer.put_no_tags(flexible);
     }
-    // Throttle time: nobody is throttled.
-    buffer.put_i32(0);
+    buffer.put_i32(throttle_ms);
     hints.put_endpoints(buffer, flexible);
     frame.finish()
 }

@@ -7,7 +7,12 @@ use super::versions::response_header_is_flexible;
 
 /// `head` is the start of a response frame. It stays as it is where the field is missing or has no fixed position, as
 /// in Produce.
-pub(crate) fn with_throttle_time(head: Bytes, api: ApiKey, version: i16, milliseconds: i32) -> Bytes {
+pub(crate) fn with_throttle_time(
+    head: Bytes,
+    api: ApiKey,
+    version: i16,
+    milliseconds: i32,
+) -> Bytes {
     let Some(in_body) = position(api, version) else {
         return head;
     };
@@ -23,7 +28,8 @@ pub(crate) fn with_throttle_time(head: Bytes, api: ApiKey, version: i16, millise
 fn position(api: ApiKey, version: i16) -> Option<usize> {
     use ApiKey::*;
     let since = match api {
-        Produce | ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers | DescribeQuorum => return None,
+        Produce | ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers
+        | DescribeQuorum => return None,
         // Behind the error code.
         OffsetDelete => return Some(2),
         Metadata | OffsetCommit | OffsetFetch => 3,
@@ -56,7 +62,11 @@ mod tests {
             let plain = encode_response(&header, &R::default()).unwrap();
             // Encoding fails where the version lacks the field.
             let expected = encode_response(&header, throttled).unwrap_or(plain.clone());
-            assert_eq!(with_throttle_time(plain, api, api_version, 0x0102_0304), expected, "{api:?} {api_version}");
+            assert_eq!(
+                with_throttle_time(plain, api, api_version, 0x0102_0304),
+                expected,
+                "{api:?} {api_version}"
+            );
         }
         api
     }
@@ -122,7 +132,12 @@ mod tests {
             AlterUserScramCredentials AlterUserScramCredentialsResponse
         };
         for row in APIS {
-            assert_eq!(checked.contains(&row.key), position(row.key, row.max).is_some(), "{:?}", row.key);
+            assert_eq!(
+                checked.contains(&row.key),
+                position(row.key, row.max).is_some(),
+                "{:?}",
+                row.key
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The shard itself: what it owns, and how calls are carried out on it.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{OnceCell, Ref, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -33,6 +33,7 @@ use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::partition::{Partition, PartitionError, Produced};
 use crate::protocol::marker::EndMarker;
+use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
 /// A batch in its log, which is to be waited for.
@@ -199,6 +200,11 @@ impl Shard {
     /// Bytes of requests that this core may hold at a time.
     pub fn request_budget(&self) -> &RequestBudget {
         &self.request_budget
+    }
+
+    /// Cheaper than [`Self::image`], whose reference count all cores share. Must not be held across a wait.
+    pub(crate) fn security_image(&self) -> Ref<'_, SecurityImage> {
+        Ref::map(self.image.borrow(), |image| image.security())
     }
 
     pub fn image(&self) -> Arc<MetadataImage> {

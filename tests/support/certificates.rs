@@ -52,6 +52,7 @@ impl Authority {
     }
 
     /// A client that trusts this authority, and shows the certificate in `keystore`.
+    #[allow(deprecated, reason = "the broker uses ring too")]
     pub fn client(
         &self,
         version: &'static SupportedProtocolVersion,

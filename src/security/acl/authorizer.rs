@@ -11,7 +11,7 @@ use crate::security::SecurityError;
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// A node's rules beside the ACLs: `super.users` and `allow.everyone.if.no.acl.found`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Authorizer {
     super_users: BTreeSet<String>,
     allows_without_acls: bool,

@@ -193,7 +193,7 @@ impl<S: Service<File>> Acceptor<S> {
     /// Applies the `connection_creation_rate` of the client's address. `None` if the connection must be closed.
     fn address_delay(&self, socket: &Socket) -> Option<Duration> {
         let (shard, address) = (&self.connections.shard, socket.peer().ip());
-        match shard.image().security().quotas.connection_rate(address) {
+        match shard.security_image().quotas.connection_rate(address) {
             Some(rate) => {
                 shard
                     .security()
