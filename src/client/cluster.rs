@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::configs::{ConfigEntry, Resource};
@@ -10,6 +11,7 @@ use super::connector::Connector;
 use super::error::{ClientError, is_retriable};
 use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::topics::{PartitionSizes, PerPartition};
+use crate::config::client::ClientProperties;
 
 /// How long to wait between two looks at metadata that is about to change.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -59,6 +61,23 @@ impl Cluster {
     /// None does; the error is the first's.
     pub fn connect(bootstrap: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
         Self::connect_with(bootstrap, &Connector::plaintext(options))
+    }
+
+    /// The same with the TLS and SASL settings of a file of Kafka's client properties.
+    ///
+    /// # Errors
+    /// The file cannot be used, or no broker accepts the connection.
+    pub fn connect_with_properties(
+        bootstrap: &str,
+        options: &ConnectOptions,
+        path: &Path,
+    ) -> Result<Self, ClientError> {
+        let unusable = |reason: String| {
+            ClientError::security(bootstrap, format!("{}: {reason}", path.display()))
+        };
+        let properties = ClientProperties::read(path).map_err(unusable)?;
+        let connector = Connector::load(&properties).map_err(|it| unusable(it.to_string()))?;
+        Self::connect_with(bootstrap, &connector.with_options(options.clone()))
     }
 
     /// The same with TLS and SASL. A failure of those is not tried on the other brokers.

@@ -27,7 +27,7 @@ mod producer_budget;
 mod quotas;
 mod retention;
 mod sasl;
-mod tls;
 mod security_store;
+mod tls;
 mod topic_rules;
 mod transactions;
