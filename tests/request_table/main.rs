@@ -61,7 +61,6 @@ fn requests_are_answered_as_by_kafka() {
     patterns::ask(&mut table);
     frames::ask(&mut table);
     compare(&table, "");
-    table.assert_complete();
 }
 
 #[test]
@@ -83,6 +82,7 @@ fn compare(table: &Table, folder: &str) {
         assert!(table.is_foreign(), "only Kafka's answers are recorded");
         table.answers.write(&recorded);
     }
+    table.assert_complete();
     let found = differences::between(&Answers::read(&recorded), &table.answers);
     let known = if table.is_foreign() {
         Vec::new() // the file is Kafka's own word

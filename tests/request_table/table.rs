@@ -206,8 +206,8 @@ impl Table {
             if name.ends_with("RaftVoter") || name == "UnregisterBroker" {
                 continue;
             }
-            // These succeed in the authorization table, whose listener has SASL.
-            if name.starts_with("Sasl") {
+            // Each table answers for its own: these succeed only with SASL and an authorizer.
+            if (name.starts_with("Sasl") || name.ends_with("Acls")) != self.user.is_some() {
                 continue;
             }
             for version in served {

@@ -132,9 +132,9 @@ pub fn ask(table: &mut Table) {
         table.ask(row, .., |_, _| acl.deletion());
     }
     let user = UserName::default().with_name(text("somebody"));
-    for (row, users) in [("all users", None), ("a user", Some(vec![user]))] {
+    for (row, users) in [("all users", vec![]), ("a user", vec![user])] {
         table.ask(row, .., |_, _| {
-            DescribeUserScramCredentialsRequest::default().with_users(users.clone())
+            DescribeUserScramCredentialsRequest::default().with_users(Some(users.clone()))
         });
     }
     table.ask("two users", .., |_, _| {

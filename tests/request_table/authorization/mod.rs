@@ -17,7 +17,7 @@ use ringmain::protocol::versions;
 
 use super::sasl::PASSWORD;
 use super::support::batch::Batch;
-use super::support::calls::produce_ok;
+use super::support::calls::{init_producer_id, produce_ok};
 use super::support::groups::{Consumer, commit, find_coordinator};
 use super::support::transactions as producers;
 use super::table::{Table, served};
@@ -93,15 +93,22 @@ pub fn ask(table: &mut Table) {
 }
 
 fn set_up(table: &mut Table) -> World {
-    let (open, closed) = (table.topic("open", 2), table.topic("closed", 2));
+    let [open, closed] =
+        ["open", "closed"].map(|it| table.topic_with(it, 2, &[("retention.ms", "-1")]));
     let topics = Names::new(table, open, closed);
     let (groups, transactions) = (Names::unmade(table), Names::unmade(table));
     let consumer_groups = [table.name("open-on-open"), table.name("open-on-closed")];
     let wire = &mut table.wire;
+    init_producer_id(wire, 4);
     find_coordinator(wire, &groups.open);
     producers::find_coordinator(wire, &transactions.open);
     for (topic, consumer_group) in [&topics.open, &topics.closed].iter().zip(&consumer_groups) {
-        produce_ok(wire, topic, 0, Batch::of(&["a"]).build());
+        produce_ok(
+            wire,
+            topic,
+            0,
+            Batch::of(&["a"]).timestamp(1_700_000_000_000).build(),
+        );
         for group in [&groups.open, &groups.closed] {
             assert_eq!(commit(wire, group, (-1, ""), topic, (0, 1)), 0);
         }
