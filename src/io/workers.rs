@@ -22,10 +22,12 @@ const NICE_INCREMENT: i32 = 5;
 pub(crate) enum Lane {
     /// Produced batches that take a fraction of a second.
     Short,
-    /// Any other produced batch.
+    /// Any other produced batch, and trying out key stores.
     Long,
     /// Stored batches: compaction, and searches by timestamp.
     Storage,
+    /// TLS handshakes.
+    Handshake,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -51,7 +53,7 @@ thread_local! {
         time: Duration::ZERO,
         updated_at: Instant::now(),
     });
-    static LANES: [Workers; 3] = std::array::from_fn(|_| Workers {
+    static LANES: [Workers; 4] = std::array::from_fn(|_| Workers {
         queue: flume::unbounded(),
         permits: Semaphore::new(WORKER_THREADS_PER_LANE_MAX),
         threads: Cell::new(0),

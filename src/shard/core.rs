@@ -1,6 +1,6 @@
 //! The shard itself: what it owns, and how calls are carried out on it.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, Ref, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -33,6 +33,8 @@ use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::partition::{Partition, PartitionError, Produced};
 use crate::protocol::marker::EndMarker;
+use crate::security::image::SecurityImage;
+use crate::security::node::NodeSecurity;
 
 /// A batch in its log, which is to be waited for.
 pub type Appended = Result<(Rc<Partition<ShardDisk>>, Produced), PartitionError>;
@@ -74,6 +76,7 @@ pub struct Shard {
     append_queues: AppendQueues,
     calls: Calls,
     peers: Peers,
+    security: OnceCell<Arc<NodeSecurity>>,
     metrics: Arc<ShardMetrics>,
     request_budget: RequestBudget,
     unsent: Rc<CoreUnsent>,
@@ -114,6 +117,7 @@ impl Shard {
             append_queues: AppendQueues::new(budgets.queued_batches),
             calls: Calls::new(router.shard_count()),
             peers: Peers::new(),
+            security: OnceCell::new(),
             router,
             image: RefCell::new(image),
             partitions,
@@ -141,6 +145,15 @@ impl Shard {
 
     pub(super) fn peers(&self) -> &Peers {
         &self.peers
+    }
+
+    /// Must come before any use of [`Self::security`].
+    pub(super) fn set_security(&self, security: Arc<NodeSecurity>) {
+        assert!(self.security.set(security).is_ok());
+    }
+
+    pub(crate) fn security(&self) -> &Arc<NodeSecurity> {
+        self.security.get_or_init(Arc::default)
     }
 
     pub(super) fn openings(&self) -> &Openings {
@@ -187,6 +200,11 @@ impl Shard {
     /// Bytes of requests that this core may hold at a time.
     pub fn request_budget(&self) -> &RequestBudget {
         &self.request_budget
+    }
+
+    /// Cheaper than [`Self::image`], whose reference count all cores share. Must not be held across a wait.
+    pub(crate) fn security_image(&self) -> Ref<'_, SecurityImage> {
+        Ref::map(self.image.borrow(), |image| image.security())
     }
 
     pub fn image(&self) -> Arc<MetadataImage> {

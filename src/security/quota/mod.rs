@@ -1,5 +1,7 @@
 //! Client quotas: which one applies to whom.
 
+pub(crate) mod buckets;
+
 mod entity;
 
 use std::collections::BTreeMap;
