@@ -495,6 +495,7 @@ mod tests {
             kind,
             name: name.to_owned(),
             change: invalid_request("of its own".to_owned()),
+            proposed: None,
         };
         let mut alterations = vec![
             alteration(TOPIC, "a"),
