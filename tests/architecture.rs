@@ -47,6 +47,7 @@ const NARROWER: [(&str, &[&str]); 4] = [
             "observability",
             "security",
             "protocol",
+            "net",
             "cluster",
             "shard",
         ],

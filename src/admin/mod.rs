@@ -14,6 +14,7 @@
 pub mod balancer;
 pub(crate) mod can_stop;
 pub(crate) mod cluster;
+mod guard;
 mod secured;
 mod server;
 mod state;

@@ -1,88 +1,87 @@
-//! TLS and log-in for admin HTTP, with the certificates and users of a client listener.
+//! The connections of a secured admin HTTP server: TLS with a client listener's certificates, and limits.
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
-use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{StatusCode, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
 use axum::serve::{IncomingStream, Listener};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 
-use crate::security::acl::{Caller, Operation};
+use super::guard::VIA;
+use crate::net::handshake_thread::{Duplex, HandshakeThread};
 use crate::security::listener::ListenerSecurity;
-use crate::security::node::NodeSecurity;
-use crate::security::sasl::{Login, LoginError, SaslServer};
 use crate::security::{ANONYMOUS, audit};
 
-const VIA: &str = "admin HTTP";
-/// Further connections wait in the backlog.
-const HANDSHAKES_MAX: usize = 128;
+/// Further ones wait in the backlog, so that strangers cannot take the descriptors that Kafka clients need.
+const CONNECTIONS_MAX: usize = 128;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+/// A connection on which nothing was sent for so long is closed.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The other end of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
-    address: SocketAddr,
+    pub address: SocketAddr,
     /// According to its certificate.
-    principal: Arc<str>,
+    pub principal: Arc<str>,
 }
 
-impl Connected<IncomingStream<'_, TcpListener>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
-        Self {
-            address: *stream.remote_addr(),
-            principal: ANONYMOUS.into(),
-        }
-    }
-}
-
-impl Connected<IncomingStream<'_, TlsListener>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, TlsListener>) -> Self {
+impl Connected<IncomingStream<'_, SecuredListener>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, SecuredListener>) -> Self {
         stream.remote_addr().clone()
     }
 }
 
-pub(super) struct TlsListener {
+type Established = (Box<dyn Duplex>, Peer);
+
+pub(super) struct SecuredListener {
     socket: TcpListener,
     security: Arc<ListenerSecurity>,
-    handshakes: JoinSet<Option<(TlsStream<TcpStream>, Peer)>>,
+    permits: Arc<Semaphore>,
+    handshakes: JoinSet<Option<(Established, OwnedSemaphorePermit)>>,
+    thread: HandshakeThread,
 }
 
-impl TlsListener {
-    pub fn new(socket: TcpListener, security: Arc<ListenerSecurity>) -> Self {
-        Self {
+impl SecuredListener {
+    pub fn new(socket: TcpListener, security: Arc<ListenerSecurity>) -> io::Result<Self> {
+        Ok(Self {
             socket,
             security,
+            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             handshakes: JoinSet::new(),
-        }
+            thread: HandshakeThread::spawn()?,
+        })
     }
 }
 
-impl Listener for TlsListener {
-    type Io = TlsStream<TcpStream>;
+impl Listener for SecuredListener {
+    type Io = Connection;
     type Addr = Peer;
 
-    async fn accept(&mut self) -> (Self::Io, Peer) {
+    async fn accept(&mut self) -> (Connection, Peer) {
         loop {
+            let accepted = async {
+                let permit = Arc::clone(&self.permits).acquire_owned().await;
+                (permit, Listener::accept(&mut self.socket).await)
+            };
             tokio::select! {
-                (socket, address) = Listener::accept(&mut self.socket), if self.handshakes.len() < HANDSHAKES_MAX => {
-                    self.handshakes.spawn(handshake(socket, address, Arc::clone(&self.security)));
+                (Ok(permit), (socket, address)) = accepted => {
+                    let established = establish(socket, address, Arc::clone(&self.security));
+                    self.handshakes.spawn_on(async move { Some((established.await?, permit)) }, self.thread.runtime());
                 }
                 Some(ended) = self.handshakes.join_next() => {
-                    if let Ok(Some(connection)) = ended {
-                        return connection;
+                    if let Ok(Some(((stream, peer), _permit))) = ended {
+                        let deadline = Box::pin(sleep(SILENCE_MAX));
+                        return (Connection { stream, deadline, _permit }, peer);
                     }
                 }
             }
@@ -97,27 +96,27 @@ impl Listener for TlsListener {
     }
 }
 
-async fn handshake(
+async fn establish(
     socket: TcpStream,
     address: SocketAddr,
     listener: Arc<ListenerSecurity>,
-) -> Option<(TlsStream<TcpStream>, Peer)> {
-    let tls = listener.current().tls.clone()?;
+) -> Option<Established> {
+    let Some(tls) = listener.current().tls.clone() else {
+        let principal = ANONYMOUS.into();
+        return Some((Box::new(socket), Peer { address, principal }));
+    };
     let accepted = timeout(
         HANDSHAKE_TIME_MAX,
         TlsAcceptor::from(tls.config()).accept(socket),
     );
     let reason = match accepted.await.ok()? {
-        Ok(stream) => {
-            let principal = match listener.protocol().has_sasl() {
-                true => Ok(ANONYMOUS.to_owned()),
-                false => tls.principal(stream.get_ref().1),
-            };
-            match principal.map(Arc::from) {
-                Ok(principal) => return Some((stream, Peer { address, principal })),
-                Err(reason) => reason,
-            }
-        }
+        Ok(stream) => match listener
+            .principal_of(&tls, stream.get_ref().1)
+            .map(Arc::from)
+        {
+            Ok(principal) => return Some((Box::new(stream), Peer { address, principal })),
+            Err(reason) => reason,
+        },
         Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
         Err(_) => return None,
     };
@@ -125,97 +124,61 @@ async fn handshake(
     None
 }
 
-/// What [`guard`] needs.
-#[derive(Clone)]
-pub(super) struct Guard {
-    node: Arc<NodeSecurity>,
-    listener: Arc<ListenerSecurity>,
-    /// Hashing a password takes milliseconds, so guesses may keep one thread busy and no more.
-    hashing: Arc<Semaphore>,
+pub(super) struct Connection {
+    stream: Box<dyn Duplex>,
+    /// Only what the server sends moves it, so a request that trickles in does not.
+    deadline: Pin<Box<Sleep>>,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Guard {
-    pub fn new(node: Arc<NodeSecurity>, listener: Arc<ListenerSecurity>) -> Self {
-        let hashing = Arc::new(Semaphore::new(1));
-        Self {
-            node,
-            listener,
-            hashing,
+impl Connection {
+    fn until_deadline<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        poll: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        match poll {
+            Poll::Pending => self
+                .deadline
+                .as_mut()
+                .poll(context)
+                .map(|()| Err(io::ErrorKind::TimedOut.into())),
+            ready => ready,
         }
     }
+}
 
-    async fn log_in(
-        &self,
-        sasl: Arc<SaslServer>,
-        authorization: String,
-    ) -> Option<Result<Login, LoginError>> {
-        let permit = Arc::clone(&self.hashing).acquire_owned().await.ok()?;
-        let check = move || {
-            let _permit = permit;
-            let (scheme, value) = authorization.split_once(' ')?;
-            if scheme.eq_ignore_ascii_case("Bearer") {
-                return Some(sasl.check_token(value.trim()));
-            }
-            let encoded = scheme
-                .eq_ignore_ascii_case("Basic")
-                .then_some(value.trim())?;
-            let pair = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
-            let (user, password) = pair.split_once(':')?;
-            Some(sasl.check_password(user, password))
-        };
-        tokio::task::spawn_blocking(check).await.ok()?
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.stream).poll_read(context, buffer);
+        self.until_deadline(context, poll)
     }
 }
 
-/// Lets a request through if its caller may describe the cluster.
-pub(super) async fn guard(
-    State(guard): State<Guard>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let (loaded, address) = (guard.listener.current(), peer.address.ip().to_canonical());
-    let mut principal = peer.principal;
-    if let Some(sasl) = loaded.sasl.clone() {
-        let authorization = request.headers().get(header::AUTHORIZATION);
-        let Some(authorization) = authorization
-            .and_then(|it| it.to_str().ok())
-            .map(str::to_owned)
-        else {
-            return unauthorized();
-        };
-        match guard.log_in(sasl, authorization).await {
-            Some(Ok(login)) => principal = login.principal.into(),
-            Some(Err(error)) => {
-                audit::login_failed(address, VIA, "HTTP", error.user.as_deref(), &error.reason);
-                sleep(loaded.failure_delay).await;
-                return unauthorized();
-            }
-            None => return unauthorized(),
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.stream).poll_write(context, bytes);
+        if poll.is_ready() {
+            self.deadline.as_mut().reset(Instant::now() + SILENCE_MAX);
         }
+        self.until_deadline(context, poll)
     }
-    let caller = Caller {
-        principal: &principal,
-        address,
-    };
-    if !guard
-        .node
-        .authorize_on_cluster(caller, VIA, Operation::Describe)
-    {
-        return (
-            StatusCode::FORBIDDEN,
-            "this needs the permission Describe on the cluster\n",
-        )
-            .into_response();
-    }
-    next.run(request).await
-}
 
-fn unauthorized() -> Response {
-    let challenge = [(
-        header::WWW_AUTHENTICATE,
-        "Basic realm=\"Ringmain\", charset=\"UTF-8\"",
-    )];
-    let text = "log in with a user's password (Basic) or an OAuth token (Bearer)\n";
-    (StatusCode::UNAUTHORIZED, challenge, text).into_response()
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.stream).poll_flush(context);
+        self.until_deadline(context, poll)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.stream).poll_shutdown(context);
+        self.until_deadline(context, poll)
+    }
 }

@@ -14,7 +14,8 @@ use tokio::sync::watch;
 
 use super::can_stop::{self, StopCheck};
 use super::cluster::ClusterStatus;
-use super::secured::{self, Guard, Peer, TlsListener};
+use super::guard::{self, Guard};
+use super::secured::{Peer, SecuredListener};
 use super::state::AdminState;
 use super::status::Status;
 use crate::observability::registry;
@@ -55,28 +56,19 @@ pub async fn serve_until(
         shutdown.await;
         drop(stopping);
     };
-    let secured = state
-        .security()
-        .and_then(|node| Some((Arc::clone(node), Arc::clone(node.admin()?))));
-    let tls = secured
-        .as_ref()
-        .map(|it| Arc::clone(&it.1))
-        .filter(|it| it.protocol().has_tls());
-    let guard = secured.map(|(node, listener)| Guard::new(node, listener));
-    let routes = router(state, guard).into_make_service_with_connect_info::<Peer>();
+    let node = state.security().cloned();
+    let secured = node.and_then(|node| Some((Arc::clone(node.admin()?), node)));
     let served = async {
-        match tls {
-            Some(tls) => {
-                axum::serve(TlsListener::new(listener, tls), routes)
-                    .with_graceful_shutdown(shutdown)
-                    .await
-            }
-            None => {
-                axum::serve(listener, routes)
-                    .with_graceful_shutdown(shutdown)
-                    .await
-            }
-        }
+        let Some((security, node)) = secured else {
+            return axum::serve(listener, router(state, None))
+                .with_graceful_shutdown(shutdown)
+                .await;
+        };
+        let routes = router(state, Some(Guard::new(node, Arc::clone(&security))));
+        let routes = routes.into_make_service_with_connect_info::<Peer>();
+        axum::serve(SecuredListener::new(listener, security)?, routes)
+            .with_graceful_shutdown(shutdown)
+            .await
     };
     let cut_off = async {
         // Nothing is ever sent: this resolves when `stopping` is dropped.
@@ -94,7 +86,7 @@ fn router(state: AdminState, guard: Option<Guard>) -> Router {
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status));
     if let Some(guard) = guard {
-        routes = routes.route_layer(middleware::from_fn_with_state(guard, secured::guard));
+        routes = routes.route_layer(middleware::from_fn_with_state(guard, guard::guard));
     }
     // Probes need no log-in.
     routes

@@ -91,11 +91,8 @@ pub(super) async fn handle(
     bytes_max: usize,
 ) -> BrokerOutcome {
     let fetcher = Fetcher::of(caller, &request);
-    let allowance = caller
-        .meter
-        .as_ref()
-        .map_or(Some(usize::MAX), |it| it.fetch_allowance());
-    let bytes_max = bytes_max.min(allowance.unwrap_or(0));
+    let meter = caller.meter.as_ref();
+    let bytes_max = meter.map_or(bytes_max, |it| bytes_max.min(it.fetch_bytes_max()));
     let rack = replica_selector::client_rack(&broker, &request, header.api_version);
     let terms = Terms {
         allows_followers: rack.is_some(),
@@ -126,8 +123,9 @@ pub(super) async fn handle(
         true => find_records(&broker, &places, terms).await,
         false => read_unless_redirected(&broker, places, terms, &preferred).await,
     };
-    if allowance.is_none() {
-        // Even a limit of zero lets one batch through.
+    if meter
+        .is_some_and(|it| !it.admit_fetched(found.iter().flatten().map(|read| read.bytes).sum()))
+    {
         for read in found.iter_mut().flatten() {
             (read.extents, read.bytes) = (Vec::new(), 0);
         }

@@ -30,6 +30,8 @@ pub(super) struct Meter {
     time: Option<Account>,
     spent: Cell<Duration>,
     throttle: Cell<Duration>,
+    /// What has been charged of a Fetch response.
+    fetched_bytes: Cell<u64>,
 }
 
 impl Meter {
@@ -63,9 +65,10 @@ impl Meter {
         let volume = match api {
             ApiKey::Produce => account(QuotaKind::Produce),
             ApiKey::Fetch => account(QuotaKind::Fetch),
-            ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics => {
-                account(QuotaKind::Mutation)
-            }
+            ApiKey::CreateTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::DeleteTopics
+            | ApiKey::Metadata => account(QuotaKind::Mutation),
             _ => None,
         };
         let time = account(QuotaKind::RequestTime);
@@ -79,6 +82,7 @@ impl Meter {
                 time,
                 spent: Cell::default(),
                 throttle: Cell::default(),
+                fetched_bytes: Cell::default(),
             })
         })
     }
@@ -119,12 +123,22 @@ impl Meter {
         .await
     }
 
-    /// The most bytes that a fetch may return. `None` while the client is over its quota: ignoring the throttle or
-    /// connecting again then gains it nothing.
-    pub fn fetch_allowance(&self) -> Option<usize> {
-        self.record_volume(0.0);
-        let allowance = self.volume.map_or(usize::MAX, |it| it.burst() as usize);
-        self.throttle.get().is_zero().then_some(allowance)
+    /// The most bytes that one fetch may return.
+    pub fn fetch_bytes_max(&self) -> usize {
+        self.volume.map_or(usize::MAX, |it| it.burst() as usize)
+    }
+
+    /// Charges the records that a fetch has read. False while the client is over its quota: they must then be left out,
+    /// so that ignoring the throttle or opening more connections gains it nothing.
+    pub fn admit_fetched(&self, bytes: u64) -> bool {
+        let buckets = self.shard.security().quota_buckets();
+        let is_admitted = self
+            .volume
+            .is_none_or(|it| buckets.record_if_within(&it, bytes as f64, Instant::now()));
+        if is_admitted {
+            self.fetched_bytes.set(bytes);
+        }
+        is_admitted
     }
 
     pub fn record_volume(&self, amount: f64) {
@@ -163,7 +177,7 @@ impl Meter {
         self.record_time();
         if let Outcome::Reply(reply) = &mut outcome {
             if self.api == ApiKey::Fetch {
-                self.record_volume(reply.len() as f64);
+                self.record_volume(reply.len().saturating_sub(self.fetched_bytes.get()) as f64);
             }
             if let (Some(Extent::Memory(head)), milliseconds @ 1..) =
                 (reply.pieces.first_mut(), self.throttle_ms())
@@ -176,5 +190,14 @@ impl Meter {
             self.shard.metrics().count_throttled_request();
         }
         outcome
+    }
+}
+
+/// A request costs its time also if its client leaves before the response.
+impl Drop for Meter {
+    fn drop(&mut self) {
+        if !self.spent.get().is_zero() {
+            self.record_time();
+        }
     }
 }

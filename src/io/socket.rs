@@ -158,6 +158,7 @@ pub struct Socket {
     low_water: Cell<usize>,
     /// The reader is in the middle of something large.
     expects_more: Cell<bool>,
+    is_shut_down: Cell<bool>,
     /// Bytes that had come and were not read when somebody last looked.
     unread: Cell<u64>,
 }
@@ -219,6 +220,7 @@ impl Socket {
             moved_at: Cell::new(Instant::now()),
             low_water: Cell::new(1),
             expects_more: Cell::new(false),
+            is_shut_down: Cell::new(false),
             unread: Cell::new(0),
         })
     }
@@ -381,7 +383,13 @@ impl Socket {
 
     /// Ends both directions: a pending read or write on another task returns.
     pub fn shutdown(&self) {
+        self.is_shut_down.set(true);
         let _ = net::shutdown(self.as_fd(), net::Shutdown::Both);
+    }
+
+    /// By this side.
+    pub(crate) fn is_shut_down(&self) -> bool {
+        self.is_shut_down.get()
     }
 }
 

@@ -26,8 +26,10 @@ pub(crate) enum Lane {
     Long,
     /// Stored batches: compaction, and searches by timestamp.
     Storage,
-    /// TLS handshakes.
+    /// TLS handshakes with clients.
     Handshake,
+    /// TLS handshakes that may be with other nodes.
+    PeerHandshake,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -53,7 +55,7 @@ thread_local! {
         time: Duration::ZERO,
         updated_at: Instant::now(),
     });
-    static LANES: [Workers; 4] = std::array::from_fn(|_| Workers {
+    static LANES: [Workers; 5] = std::array::from_fn(|_| Workers {
         queue: flume::unbounded(),
         permits: Semaphore::new(WORKER_THREADS_PER_LANE_MAX),
         threads: Cell::new(0),
@@ -82,6 +84,11 @@ pub(crate) async fn run<T: Send + 'static>(
     })
     .detach();
     result.await.expect("a worker thread panicked")
+}
+
+/// The jobs of this executor that wait for a thread.
+pub(crate) fn backlog(lane: Lane) -> usize {
+    LANES.with(|lanes| lanes[lane as usize].permits.waiters())
 }
 
 /// For how long this executor had a job in progress since the last call.

@@ -12,6 +12,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_lite::future::poll_once;
 use tracing::debug;
@@ -119,13 +120,16 @@ pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
             outbound.finish();
         };
         futures_lite::future::or(outbound.wait_for_room(&unsent), ended).await;
-        wait_until_unmuted(&socket, &unsent).await;
-        let frame = match reader.next().await {
+        let next = async {
+            // A response may mute the connection while it waits here. A muted one must hold no shared memory.
+            reader.wait_for_frame().await?;
+            wait_until_unmuted(&socket, &unsent).await?;
+            reader.next().await
+        };
+        let frame = match next.await {
             Ok(frame) => frame,
             Err(end) => break end,
         };
-        // A response may have muted the connection during the read.
-        wait_until_unmuted(&socket, &unsent).await;
         turn_bytes += frame.bytes.len();
         service.count_received(frame.bytes.len() as u64 + 4);
         let charge = Rc::new(unsent.charge());
@@ -146,13 +150,16 @@ pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
     end
 }
 
-/// Ends early with the connection: what the peer has sent by then is bounded by the socket's buffer.
-async fn wait_until_unmuted(socket: &Socket, unsent: &ConnectionUnsent) {
+/// The peer's end does not shorten the wait: what it has sent before is still served, and still subject to its quota.
+async fn wait_until_unmuted(socket: &Socket, unsent: &ConnectionUnsent) -> Result<(), FrameError> {
+    const CHECK_INTERVAL: Duration = Duration::from_secs(1);
     while let Some(left) = unsent.muted_for() {
-        if executor::timeout(left, socket.ended()).await.is_ok() {
-            return;
+        if socket.is_shut_down() {
+            return Err(FrameError::Closed);
         }
+        executor::sleep(left.min(CHECK_INTERVAL)).await;
     }
+    Ok(())
 }
 
 /// The outcome, or nothing where the peer goes before it is there. What the peer sent before its end

@@ -131,7 +131,8 @@ impl FrameReader {
         Ok(frame)
     }
 
-    async fn read_length(&mut self) -> Result<usize, FrameError> {
+    /// Waits until a frame has begun. None of it is charged to a budget yet.
+    pub(super) async fn wait_for_frame(&mut self) -> Result<(), FrameError> {
         if self.buffer.is_empty() && self.transport.is_encrypted() {
             // TLS has buffers of its own, and needs this one only when there is plaintext.
             self.buffer = BytesMut::new();
@@ -144,6 +145,11 @@ impl FrameReader {
                 _ => {}
             }
         }
+        Ok(())
+    }
+
+    async fn read_length(&mut self) -> Result<usize, FrameError> {
+        self.wait_for_frame().await?;
         let announced = self.buffer.get_i32();
         match usize::try_from(announced) {
             Ok(len) if len <= self.frame_bytes_max => Ok(len),

@@ -11,6 +11,7 @@
 pub mod connection;
 pub(crate) mod connection_quotas;
 pub mod frame_reader;
+pub(crate) mod handshake_thread;
 pub(crate) mod peer;
 pub(crate) mod peer_login;
 pub mod reply;

@@ -28,7 +28,8 @@ use crate::io::disk::{DiskFile, Extent};
 use crate::io::executor;
 use crate::io::ring::across_threads;
 use crate::io::socket::Socket;
-use crate::security::listener::ListenerSecurity;
+use crate::io::workers::Lane;
+use crate::security::node::NodeSecurity;
 
 pub(crate) const MAGIC: [u8; 4] = *b"\xF2RMP";
 /// Without it, TCP's backoff would keep a connection silent long after a network partition has healed.
@@ -66,7 +67,7 @@ impl From<FrameError> for PeerError {
 /// Connects, negotiates the protocol version and logs in. The caller bounds the time.
 pub(crate) async fn connect(
     endpoint: &Endpoint,
-    security: &ListenerSecurity,
+    node: &NodeSecurity,
 ) -> Result<Transport, PeerError> {
     let address = match endpoint.host.parse() {
         Ok(ip) => std::net::SocketAddr::new(ip, endpoint.port),
@@ -77,11 +78,16 @@ pub(crate) async fn connect(
     };
     let socket = Rc::new(Socket::connect(address).await?);
     socket.detect_dead_peer(UNACKNOWLEDGED_MAX)?;
+    let security = node.inter_broker();
     let loaded = security.current();
     let tls = match &loaded.peer_tls {
         Some(tls) => {
             let connection = tls.connect(&endpoint.host).map_err(PeerLoginError::from)?;
-            Some(TlsSession::handshake(&socket, connection.into()).await?)
+            let session =
+                TlsSession::handshake(&socket, connection.into(), Lane::PeerHandshake).await?;
+            node.authorize_dialed(security, session.connection(), address.ip())
+                .map_err(PeerLoginError::Refused)?;
+            Some(session)
         }
         None => None,
     };

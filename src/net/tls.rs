@@ -25,7 +25,11 @@ pub(crate) struct TlsSession {
 
 impl TlsSession {
     /// The caller bounds the time. A failure of TLS itself has the kind `InvalidData`.
-    pub async fn handshake(socket: &Socket, mut connection: Connection) -> io::Result<Self> {
+    pub async fn handshake(
+        socket: &Socket,
+        mut connection: Connection,
+        lane: Lane,
+    ) -> io::Result<Self> {
         connection.set_buffer_limit(Some(CHUNK_BYTES_MAX));
         let mut session = Self {
             connection,
@@ -47,7 +51,7 @@ impl TlsSession {
             }
             // A signature takes up to milliseconds, for which the core's other clients must not wait.
             let result;
-            (session, result) = workers::run(Lane::Handshake, move || {
+            (session, result) = workers::run(lane, move || {
                 let result = session.advance_handshake();
                 (session, result)
             })

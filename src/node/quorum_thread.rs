@@ -17,6 +17,7 @@ use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL}
 use crate::cluster::reports::{BrokerEpoch, IsrChange};
 use crate::cluster::store::RealFiles;
 use crate::cluster::{ControlHandle, MetadataImage, control_channel};
+use crate::net::handshake_thread::HandshakeThread;
 use crate::security::node::NodeSecurity;
 
 /// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
@@ -59,6 +60,7 @@ struct Inputs {
     requests: ControlReceiver,
     isr_changes: flume::Receiver<Vec<IsrChange>>,
     listener: Option<TcpListener>,
+    handshakes: Option<HandshakeThread>,
 }
 
 impl QuorumLink {
@@ -101,11 +103,13 @@ impl QuorumThread {
             joined: self.joined(),
             ..Progress::default()
         });
+        let has_tls = self.security.controller().protocol().has_tls();
         let inputs = Inputs {
             events,
             requests,
             isr_changes,
             listener,
+            handshakes: has_tls.then(HandshakeThread::spawn).transpose()?,
         };
         let thread = thread::Builder::new()
             .name("quorum".to_owned())
@@ -132,6 +136,7 @@ impl QuorumThread {
                 listener,
                 peer_sender.clone(),
                 Arc::clone(&self.security),
+                inputs.handshakes,
             ));
         }
         let mut outbound = Outbound::new(peer_sender, Arc::clone(&self.security));

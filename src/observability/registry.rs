@@ -92,7 +92,7 @@ const COUNTERS: [(&str, &str, Read); 35] = [
     ),
     (
         "successful_authentications",
-        "Connections that have logged in with SASL",
+        "Connections that have logged in with SASL or a certificate",
         |m| m.successful_authentications.get(),
     ),
     (

@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use rustls::CommonState;
 use tracing::{info, warn};
 
-use super::SecurityError;
 use super::sasl::{CredentialLookup, Mechanism, SaslClient, SaslServer};
 use super::tls::{self, ClientTls, ServerTls};
+use super::{ANONYMOUS, SecurityError};
 use crate::config::BrokerSettings;
 use crate::config::listeners::security_protocol;
 use crate::config::security::{SecurityProtocol, SecuritySettings};
@@ -96,6 +97,18 @@ impl ListenerSecurity {
     pub fn authenticates(&self) -> bool {
         let tls = self.current().tls.clone();
         self.protocol.has_sasl() || tls.is_some_and(|it| it.requires_certificate())
+    }
+
+    /// Who the other side of a finished handshake is. With SASL, only the log-in says that.
+    pub fn principal_of(
+        &self,
+        tls: &ServerTls,
+        connection: &CommonState,
+    ) -> Result<String, String> {
+        match self.protocol.has_sasl() {
+            true => Ok(ANONYMOUS.to_owned()),
+            false => tls.principal(connection),
+        }
     }
 
     /// Whether [`Self::reload`] would succeed. Blocks.

@@ -1,7 +1,10 @@
 //! The security of one node, shared by its shards, its quorum thread and admin HTTP.
 
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use rustls::CommonState;
 use tracing::warn;
 
 use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType};
@@ -27,6 +30,8 @@ pub(crate) struct NodeSecurity {
     initial_users: Arc<[UserCredential]>,
     /// The quorum thread's, which is never older than the shards'.
     image: Arc<RwLock<SecurityImage>>,
+    /// Set when the image has caught up with the cluster. Until then it may lack any ACL.
+    is_current: AtomicBool,
     quota_buckets: QuotaBuckets,
 }
 
@@ -42,6 +47,7 @@ impl Default for NodeSecurity {
             authorizer: None,
             initial_users: Arc::default(),
             image: Arc::default(),
+            is_current: AtomicBool::new(false),
             quota_buckets: QuotaBuckets::new(&BrokerSettings::default()),
         }
     }
@@ -153,6 +159,17 @@ impl NodeSecurity {
                 );
             }
         }
+        if cluster.is_clustered()
+            && self
+                .authorizer
+                .as_ref()
+                .is_none_or(Authorizer::allows_without_acls)
+        {
+            warn!(
+                "whoever can log in on the controller or the inter-broker listener can act as a node, unless an \
+                 authorizer and an ACL on the cluster restrict ClusterAction"
+            );
+        }
         if !is_admin_local && !self.admin.as_ref().is_some_and(|it| it.authenticates()) {
             warn!(
                 "admin HTTP shows metrics and topic names without a log-in; set `{ADMIN_LISTENER}` to a listener that authenticates"
@@ -198,6 +215,14 @@ impl NodeSecurity {
         *self.image.write().unwrap_or_else(PoisonError::into_inner) = image.clone();
     }
 
+    pub fn mark_current(&self) {
+        self.is_current.store(true, Ordering::Release);
+    }
+
+    pub fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Acquire)
+    }
+
     fn image(&self) -> SecurityImage {
         self.image
             .read()
@@ -205,7 +230,8 @@ impl NodeSecurity {
             .clone()
     }
 
-    /// For callers outside Kafka's protocol. A denial goes to the audit log.
+    /// For callers outside Kafka's protocol. Until the ACLs are current, only super users pass, as in Kafka. A denial goes
+    /// to the audit log.
     pub fn authorize_on_cluster(
         &self,
         caller: Caller<'_>,
@@ -213,8 +239,10 @@ impl NodeSecurity {
         operation: Operation,
     ) -> bool {
         let resource = ResourceType::Cluster;
-        let allows =
-            |it: &Authorizer| it.allows(&self.image().acls, caller, operation, resource, CLUSTER);
+        let allows = |it: &Authorizer| match self.is_current() {
+            true => it.allows(&self.image().acls, caller, operation, resource, CLUSTER),
+            false => it.is_super_user(caller.principal),
+        };
         let is_allowed = self.authorizer.as_ref().is_none_or(allows);
         if !is_allowed {
             audit::denied(caller, via, operation, resource, CLUSTER);
@@ -231,6 +259,24 @@ impl NodeSecurity {
             "{} lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`",
             caller.principal
         ))
+    }
+
+    /// Where nodes are known by their certificates, the one that was dialed must be a node too: it is sent metadata, and
+    /// trusted as a leader.
+    pub fn authorize_dialed(
+        &self,
+        listener: &ListenerSecurity,
+        connection: &CommonState,
+        address: IpAddr,
+    ) -> Result<(), String> {
+        let tls = listener.current().tls.clone();
+        match tls.filter(|it| it.requires_certificate() && !listener.protocol().has_sasl()) {
+            Some(tls) => {
+                let principal = &tls.principal(connection)?;
+                self.authorize_peer(Caller { principal, address }, listener.name())
+            }
+            None => Ok(()),
+        }
     }
 
     /// Whether the listeners could change to these settings. Blocks.

@@ -226,7 +226,11 @@ impl Shard {
         *self.image.borrow_mut() = Arc::clone(image);
         self.coordinators.follow(image);
         self.transactions.follow(image);
-        self.peers.follow(image, self.partitions.own_id().is_some());
+        let is_registered = self.partitions.own_id().is_some();
+        self.peers.follow(image, is_registered);
+        if is_registered {
+            self.security().mark_current();
+        }
     }
 
     /// Asks the coordinator of the group that the request names. Resolves when it is asked, in the

@@ -7,10 +7,10 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest, Met
 
 use crate::support::batch::Batch;
 use crate::support::calls::{
-    create_topic, create_topics, fetch_request, produce_ok, produce_request, text,
+    create_topic, create_topics, fetch, fetch_request, produce_ok, produce_request, text,
 };
 use crate::support::wire::{Outcome, Wire, encode_request};
-use crate::support::{Broker, Settings};
+use crate::support::{Broker, Settings, eventually};
 
 /// With a burst of one second, and a topic `t`.
 fn start() -> Broker {
@@ -55,6 +55,25 @@ fn a_producer_is_told_to_pause_and_its_connection_is_muted() {
     wire.call(0, &ApiVersionsRequest::default());
     assert!(began.elapsed() >= Duration::from_millis(500));
     assert_eq!(broker.metric("throttled_requests_total"), 1);
+}
+
+#[test]
+fn closing_its_side_does_not_unmute_a_producer_nor_lose_its_records() {
+    let broker = start();
+    set(&broker, "user", "producer_byte_rate", 10_000.0);
+    let (mut wire, began) = (broker.wire(), Instant::now());
+    for bytes in [15_000, 1] {
+        wire.send(
+            9,
+            &produce_request("t", 0, 0, Batch::sized(1, bytes).build()),
+        );
+    }
+    wire.finish_writing();
+    let mut reader = broker.wire();
+    eventually("both records", Duration::from_secs(20), || {
+        fetch(&mut reader, "t", 0, 0).high_watermark == 2
+    });
+    assert!(began.elapsed() >= Duration::from_millis(500));
 }
 
 #[test]

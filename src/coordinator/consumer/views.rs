@@ -45,9 +45,17 @@ impl ConsumerGroup {
 
     /// The topics that any member reads.
     pub fn subscribed_topics(&self) -> BTreeSet<&str> {
-        let members = self.members.iter();
-        let topics = members.flat_map(|(id, member)| self.topics_of(id, &member.subscription));
-        topics.map(|topic| &**topic).collect()
+        let mut topics = BTreeSet::new();
+        for (id, member) in &self.members {
+            topics.extend(member.subscription.topics.iter().map(|topic| &**topic));
+            for topic in self.matches_of(&member.subscription) {
+                // The set first: members mostly share their matches, and rights cost more to look up.
+                if !topics.contains(&**topic) && self.rights.allows(id, topic) {
+                    topics.insert(&**topic);
+                }
+            }
+        }
+        topics
     }
 
     /// Whether a member, or somebody without a group's help, may commit now.

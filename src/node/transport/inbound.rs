@@ -6,10 +6,11 @@ use std::io;
 use std::mem::discriminant;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -18,24 +19,31 @@ use tracing::{debug, warn};
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
 use super::secure::{self, Stream};
 use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PeerEvent, configure};
+use crate::net::handshake_thread::HandshakeThread;
 use crate::security::node::NodeSecurity;
 
 /// Each peer needs one. Further ones are closed. As many again may be in their handshake.
 const CONNECTIONS_MAX: usize = 256;
 /// Larger frames share one memory budget. Heartbeats and votes never wait for it.
 const SMALL_FRAME_BYTES_MAX: u32 = 64 << 10;
+/// While all places for handshakes are taken, one of this age makes way.
+const CROWDED_TIME_MAX: Duration = Duration::from_secs(1);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Runs until it is dropped.
+/// Runs until it is dropped. A listener with TLS needs `thread`.
 pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     listener: TcpListener,
     events: mpsc::Sender<PeerEvent<M>>,
     security: Arc<NodeSecurity>,
+    thread: Option<HandshakeThread>,
 ) {
+    let runtime = thread
+        .as_ref()
+        .map_or_else(Handle::current, |it| it.runtime().clone());
     let budget = Arc::new(Semaphore::new(BODY_BYTES_MAX));
     let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
     // Oldest first. Strangers can crowd out each other, but no peer that was admitted.
-    let mut pending: VecDeque<AbortHandle> = VecDeque::new();
+    let mut pending: VecDeque<(Instant, AbortHandle)> = VecDeque::new();
     let mut accept_log = LogLimit::default();
     let mut close_logs: HashMap<_, LogLimit> = HashMap::new();
     loop {
@@ -43,12 +51,16 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
             accepted = listener.accept() => {
                 match accepted {
                     Ok((socket, peer)) => {
-                        pending.retain(|it| !it.is_finished());
-                        if pending.len() >= CONNECTIONS_MAX && let Some(oldest) = pending.pop_front() {
+                        pending.retain(|(_, task)| !task.is_finished());
+                        let is_full = pending.len() >= CONNECTIONS_MAX;
+                        if is_full && let Some((_, oldest)) = pending.pop_front_if(|it| it.0.elapsed() >= CROWDED_TIME_MAX) {
                             oldest.abort();
                         }
-                        let admitted = admit(socket, peer, Arc::clone(&security));
-                        pending.push_back(handshakes.spawn(async move { (peer, admitted.await) }));
+                        if pending.len() < CONNECTIONS_MAX {
+                            let admitted = admit(socket, peer, Arc::clone(&security));
+                            let task = handshakes.spawn_on(async move { (peer, admitted.await) }, &runtime);
+                            pending.push_back((Instant::now(), task));
+                        }
                     }
                     Err(error) => {
                         if accept_log.allows() {

@@ -5,19 +5,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::frame::{self, FrameError};
+use crate::net::handshake_thread::Duplex;
 use crate::net::peer_login::{self, LoginStream, PeerLoginError};
 use crate::security::acl::Caller;
 use crate::security::node::NodeSecurity;
-use crate::security::{ANONYMOUS, tls};
-
-pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
+use crate::security::{ANONYMOUS, audit, tls};
 
 /// What is written must be flushed.
 pub(super) type Stream = Box<dyn Duplex>;
@@ -51,12 +48,13 @@ pub(super) async fn open(
         None => Box::new(socket),
         Some(client) => {
             let name = tls::server_name(host).map_err(PeerLoginError::from)?;
-            Box::new(
-                TlsConnector::from(client.config())
-                    .connect(name, socket)
-                    .await
-                    .map_err(tls_failure)?,
-            )
+            let address = socket.peer_addr()?.ip().to_canonical();
+            let connected = TlsConnector::from(client.config()).connect(name, socket);
+            let stream = connected.await.map_err(tls_failure)?;
+            security
+                .authorize_dialed(listener, stream.get_ref().1, address)
+                .map_err(PeerLoginError::Refused)?;
+            Box::new(stream)
         }
     };
     frame::write_preamble(&mut stream).await?;
@@ -88,17 +86,17 @@ pub(super) async fn admit(
     let (mut stream, principal): (Stream, _) = match &listener.current().tls {
         None => (Box::new(BufReader::new(socket)), ANONYMOUS.to_owned()),
         Some(server) => {
-            let stream = TlsAcceptor::from(server.config())
-                .accept(socket)
-                .await
-                .map_err(tls_failure)?;
-            let principal = match listener.protocol().has_sasl() {
-                true => ANONYMOUS.to_owned(),
-                false => server
-                    .principal(stream.get_ref().1)
-                    .map_err(PeerLoginError::Refused)?,
-            };
-            (Box::new(stream), principal)
+            let accepted = TlsAcceptor::from(server.config()).accept(socket).await;
+            let stream = accepted.map_err(tls_failure).inspect_err(|error| {
+                if let FrameError::Tls(reason) = error {
+                    audit::login_failed(address, listener.name(), "TLS", None, &reason.to_string());
+                }
+            })?;
+            let principal = listener.principal_of(server, stream.get_ref().1);
+            (
+                Box::new(stream),
+                principal.map_err(PeerLoginError::Refused)?,
+            )
         }
     };
     let preamble = frame::read_preamble(&mut stream).await;

@@ -50,7 +50,7 @@ async fn messages_arrive_in_order_after_garbage_and_a_closed_port_is_reported() 
     let bound = listener.local_addr().unwrap();
     let address: Endpoint = bound.to_string().parse().unwrap();
     let (sender, mut events) = mpsc::channel(1);
-    let server = tokio::spawn(accept(listener, sender.clone(), Default::default()));
+    let server = tokio::spawn(accept(listener, sender.clone(), Default::default(), None));
 
     let mut stranger = TcpStream::connect(bound).await.unwrap();
     stranger.write_all(b"not a node").await.unwrap();

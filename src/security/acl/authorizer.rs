@@ -56,6 +56,14 @@ impl Authorizer {
         })
     }
 
+    pub fn is_super_user(&self, principal: &str) -> bool {
+        self.super_users.contains(principal)
+    }
+
+    pub fn allows_without_acls(&self) -> bool {
+        self.allows_without_acls
+    }
+
     /// Does not allocate: it is on the path of every Produce and Fetch.
     pub fn allows(
         &self,
@@ -65,7 +73,7 @@ impl Authorizer {
         resource: ResourceType,
         name: &str,
     ) -> bool {
-        if self.super_users.contains(caller.principal) {
+        if self.is_super_user(caller.principal) {
             return true;
         }
         let (mut has_acls, mut is_granted) = (false, false);

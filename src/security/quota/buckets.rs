@@ -10,9 +10,9 @@ use super::{Quota, QuotaKind};
 use crate::config::BrokerSettings;
 
 const STRIPES: usize = 64;
-/// Beyond so many clients with recent usage in one stripe, further ones share a bucket. Client ids are free to choose.
+/// Beyond so many clients with recent usage in one stripe, further client ids of a user share a bucket, and so do
+/// further addresses. Client ids are free to choose.
 const BUCKETS_PER_STRIPE_MAX: usize = 2048;
-const SHARED_KEY: u64 = 0;
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 /// What a response can state.
 const THROTTLE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
@@ -26,6 +26,8 @@ pub(crate) struct QuotaBuckets {
     /// How many seconds' worth of its quota a client may use at once.
     burst_seconds: f64,
     mutation_burst_seconds: f64,
+    /// As in Kafka, request time throttles for one window at most, so that consumers keep their sessions.
+    window: Duration,
 }
 
 #[derive(Default)]
@@ -48,9 +50,11 @@ impl Bucket {
         (self.level - elapsed.as_secs_f64() * self.rate).max(0.0)
     }
 
-    fn wait(&self, burst_seconds: f64) -> Duration {
-        let seconds = (self.level / self.rate - burst_seconds).max(0.0);
-        Duration::try_from_secs_f64(seconds).map_or(THROTTLE_MAX, |it| it.min(THROTTLE_MAX))
+    fn wait(&self, account: &Account) -> Duration {
+        let seconds = (self.level / self.rate - account.burst_seconds).max(0.0);
+        Duration::try_from_secs_f64(seconds)
+            .unwrap_or(Duration::MAX)
+            .min(account.throttle_max)
     }
 }
 
@@ -58,8 +62,11 @@ impl Bucket {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Account {
     key: u64,
+    /// Where it counts if its stripe is full.
+    overflow_key: u64,
     rate: f64,
     burst_seconds: f64,
+    throttle_max: Duration,
 }
 
 impl Account {
@@ -79,6 +86,7 @@ impl QuotaBuckets {
         };
         Self {
             hasher: RandomState::new(),
+            window: Duration::from_secs(number("quota.window.size.seconds") as u64),
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             burst_seconds: number("quota.window.num") * number("quota.window.size.seconds"),
             mutation_burst_seconds: number("controller.quota.window.num")
@@ -92,17 +100,27 @@ impl QuotaBuckets {
             quota.is_per_user.then_some(user),
             quota.is_per_client_id.then_some(client_id),
         );
+        let account = self.account_of(owner, (kind, user), quota.limit);
         match kind {
-            QuotaKind::Mutation => self.account_of(owner, quota.limit, self.mutation_burst_seconds),
-            _ => self.account_of(owner, quota.limit, self.burst_seconds),
+            QuotaKind::Mutation => Account {
+                burst_seconds: self.mutation_burst_seconds,
+                ..account
+            },
+            QuotaKind::RequestTime => Account {
+                throttle_max: self.window,
+                ..account
+            },
+            QuotaKind::Produce | QuotaKind::Fetch => account,
         }
     }
 
-    fn account_of(&self, owner: impl Hash, rate: f64, burst_seconds: f64) -> Account {
+    fn account_of(&self, owner: impl Hash, group: impl Hash, rate: f64) -> Account {
         Account {
             key: self.hasher.hash_one(owner),
+            overflow_key: self.hasher.hash_one(group),
             rate,
-            burst_seconds,
+            burst_seconds: self.burst_seconds,
+            throttle_max: THROTTLE_MAX,
         }
     }
 
@@ -110,8 +128,21 @@ impl QuotaBuckets {
     pub fn record(&self, account: &Account, amount: f64, now: Instant) -> Duration {
         let mut stripe = self.stripe(account);
         let bucket = stripe.bucket(account, now);
-        bucket.level += amount;
-        bucket.wait(account.burst_seconds)
+        // What the longest throttle cannot repay is remembered for one more burst, not for ever.
+        let level_max = 2.0 * account.burst() + account.rate * account.throttle_max.as_secs_f64();
+        bucket.level = (bucket.level + amount).min(level_max);
+        bucket.wait(account)
+    }
+
+    /// Adds the usage unless the client is over its quota already, in one step for all cores. Returns whether it did.
+    pub fn record_if_within(&self, account: &Account, amount: f64, now: Instant) -> bool {
+        let mut stripe = self.stripe(account);
+        let bucket = stripe.bucket(account, now);
+        let is_within = bucket.wait(account).is_zero();
+        if is_within {
+            bucket.level += amount;
+        }
+        is_within
     }
 
     /// How long a new connection has to wait. `None` if it must be closed; it then does not count.
@@ -121,12 +152,11 @@ impl QuotaBuckets {
         per_second: f64,
         now: Instant,
     ) -> Option<Duration> {
-        let account = self.account_of(address, per_second, self.burst_seconds);
+        let account = self.account_of(address, "addresses", per_second);
         let mut stripe = self.stripe(&account);
         let bucket = stripe.bucket(&account, now);
         bucket.level += 1.0;
-        let wait =
-            Some(bucket.wait(account.burst_seconds)).filter(|it| *it <= CONNECTION_DELAY_MAX);
+        let wait = Some(bucket.wait(&account)).filter(|it| *it <= CONNECTION_DELAY_MAX);
         if wait.is_none() {
             bucket.level -= 1.0;
         }
@@ -147,7 +177,11 @@ impl Stripe {
             self.pruned_at = Some(now);
         }
         let has_place = !is_new || self.buckets.len() < BUCKETS_PER_STRIPE_MAX;
-        let key = if has_place { account.key } else { SHARED_KEY };
+        let key = if has_place {
+            account.key
+        } else {
+            account.overflow_key
+        };
         let bucket = self.buckets.entry(key).or_insert(Bucket {
             level: 0.0,
             rate: account.rate,
@@ -211,6 +245,32 @@ mod tests {
     }
 
     #[test]
+    fn request_time_throttles_for_one_window_and_is_forgotten() {
+        let (buckets, now) = (
+            QuotaBuckets::new(&BrokerSettings::default()),
+            Instant::now(),
+        );
+        let account = buckets.account(QuotaKind::RequestTime, per_user(1.0), "alice", "a");
+        assert_eq!(buckets.record(&account, 1000.0, now), SECOND);
+        assert_eq!(
+            buckets.record(&account, 0.0, now + 12 * SECOND),
+            Duration::ZERO
+        );
+    }
+
+    #[test]
+    fn of_concurrent_fetches_only_one_exceeds_the_quota() {
+        let (buckets, now) = (
+            QuotaBuckets::new(&BrokerSettings::default()),
+            Instant::now(),
+        );
+        let account = buckets.account(QuotaKind::Fetch, per_user(100.0), "alice", "a");
+        let admitted = [(); 4].map(|()| buckets.record_if_within(&account, 1000.0, now));
+        assert_eq!(admitted, [true, true, false, false]);
+        assert_eq!(buckets.record(&account, 0.0, now), 9 * SECOND);
+    }
+
+    #[test]
     fn a_refused_connection_does_not_count() {
         let (buckets, now) = (
             QuotaBuckets::new(&BrokerSettings::default()),
@@ -232,8 +292,10 @@ mod tests {
         let (mut stripe, now) = (Stripe::default(), Instant::now());
         let account = |key| Account {
             key,
+            overflow_key: 0,
             rate: 1.0,
             burst_seconds: 1.0,
+            throttle_max: THROTTLE_MAX,
         };
         for key in 1..=2 * BUCKETS_PER_STRIPE_MAX as u64 {
             stripe.bucket(&account(key), now).level += 1.0;

@@ -13,6 +13,7 @@ use super::session::{Established, File, Session, establish, login_budget};
 use crate::config::security::SecurityProtocol;
 use crate::io::executor;
 use crate::io::socket::{Listener, Socket, is_out_of_files};
+use crate::io::workers::{self, Lane};
 use crate::net::connection::serve_frames;
 use crate::net::frame_reader::FrameReader;
 use crate::net::{ConnectionContext, ConnectionUnsent, FrameError, RequestBudget, Service, peer};
@@ -50,7 +51,15 @@ impl<S: Service<File>> Acceptor<S> {
     pub async fn run(self: Rc<Self>, listener: Listener, takes_peers: bool) {
         /// After a failure such as EMFILE: time for connections to close.
         const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
+        let lane = if takes_peers {
+            Lane::PeerHandshake
+        } else {
+            Lane::Handshake
+        };
         loop {
+            if self.security.protocol().has_tls() {
+                wait_for_workers(lane).await;
+            }
             match listener.accept().await {
                 Ok(socket) => {
                     let (this, socket) = (Rc::clone(&self), Rc::new(socket));
@@ -89,7 +98,22 @@ impl<S: Service<File>> Acceptor<S> {
         pending: Option<PendingPermit>,
     ) {
         let shard = Rc::clone(&self.connections.shard);
-        let Some(established) = establish(&self.security, &socket, shard.metrics()).await else {
+        // Before the handshake, whose cost the rate is to bound. Without TLS, it applies to clients only.
+        let pending = match self.security.protocol().has_tls() {
+            true => match self.pace_address(&socket, pending).await {
+                Ok(pending) => pending,
+                Err(OverRate) => return socket.shutdown(),
+            },
+            false => pending,
+        };
+        let Some(established) = establish(
+            &self.security,
+            &socket,
+            Lane::PeerHandshake,
+            shard.metrics(),
+        )
+        .await
+        else {
             return socket.shutdown();
         };
         match executor::timeout(UNDECIDED_TIME_MAX, established.transport.peek()).await {
@@ -145,18 +169,16 @@ impl<S: Service<File>> Acceptor<S> {
     ) {
         let (connections, peer) = (&self.connections, socket.peer());
         let shard = &connections.shard;
-        let Some(delay) = self.address_delay(socket) else {
-            drop(pending);
-            shard.metrics().connection_rejected();
-            // Slows a client that would connect again at once.
-            return executor::sleep(CONNECTION_DELAY_MAX).await;
+        let pending = match &established {
+            Some(it) if it.transport.is_encrypted() => pending,
+            _ => match self.pace_address(socket, pending).await {
+                Ok(pending) => pending,
+                Err(OverRate) => return,
+            },
         };
-        if !delay.is_zero() {
-            executor::sleep(delay).await;
-        }
         let established = match established {
             Some(established) => Some(established),
-            None => establish(&self.security, socket, shard.metrics()).await,
+            None => establish(&self.security, socket, Lane::Handshake, shard.metrics()).await,
         };
         let Some(Established {
             transport,
@@ -190,17 +212,41 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
-    /// Applies the `connection_creation_rate` of the client's address. `None` if the connection must be closed.
-    fn address_delay(&self, socket: &Socket) -> Option<Duration> {
+    /// Applies the `connection_creation_rate` of the client's address. A connection that is to be closed gives up its
+    /// place at once.
+    async fn pace_address(
+        &self,
+        socket: &Socket,
+        pending: Option<PendingPermit>,
+    ) -> Result<Option<PendingPermit>, OverRate> {
         let (shard, address) = (&self.connections.shard, socket.peer().ip());
-        match shard.security_image().quotas.connection_rate(address) {
-            Some(rate) => {
-                shard
-                    .security()
-                    .quota_buckets()
-                    .admit_connection(address, rate, Instant::now())
-            }
-            None => Some(Duration::ZERO),
+        let Some(rate) = shard.security_image().quotas.connection_rate(address) else {
+            return Ok(pending);
+        };
+        let buckets = shard.security().quota_buckets();
+        let Some(delay) = buckets.admit_connection(address, rate, Instant::now()) else {
+            drop(pending);
+            shard.metrics().connection_rejected();
+            // Slows a client that would connect again at once.
+            executor::sleep(CONNECTION_DELAY_MAX).await;
+            return Err(OverRate);
+        };
+        if !delay.is_zero() {
+            executor::sleep(delay).await;
         }
+        Ok(pending)
+    }
+}
+
+struct OverRate;
+
+/// Leaves new connections in the backlog while many handshakes wait. Otherwise, in a storm, all would time out together.
+async fn wait_for_workers(lane: Lane) {
+    const WAITING_HANDSHAKES_MAX: usize = 32;
+    const PAUSE: Duration = Duration::from_millis(2);
+    // Lets the connection that was just accepted join the queue.
+    executor::yield_to_ring().await;
+    while workers::backlog(lane) > WAITING_HANDSHAKES_MAX {
+        executor::sleep(PAUSE).await;
     }
 }

@@ -11,6 +11,7 @@ use tracing::debug;
 use super::sasl::{SaslSession, Verdict};
 use crate::io::executor;
 use crate::io::socket::Socket;
+use crate::io::workers::Lane;
 use crate::net::frame_reader::FrameReader;
 use crate::net::tls::TlsSession;
 use crate::net::transport::Transport;
@@ -40,6 +41,7 @@ pub(crate) struct Established {
 pub(super) async fn establish(
     listener: &ListenerSecurity,
     socket: &Rc<Socket>,
+    lane: Lane,
     metrics: &ShardMetrics,
 ) -> Option<Established> {
     let loaded = listener.current();
@@ -54,11 +56,12 @@ pub(super) async fn establish(
     // Boxed, so that the task of an established connection does not keep room for it.
     let handshake = Box::pin(async {
         let connection = rustls::ServerConnection::new(tls.config()).map_err(io::Error::other)?;
-        let session = TlsSession::handshake(socket, connection.into()).await?;
-        let principal = match listener.protocol().has_sasl() {
-            true => ANONYMOUS.into(),
-            false => tls.principal(session.connection()).map_err(invalid)?.into(),
-        };
+        let session = TlsSession::handshake(socket, connection.into(), lane).await?;
+        let principal = listener.principal_of(tls, session.connection());
+        let principal: Rc<str> = principal.map_err(invalid)?.into();
+        if &*principal != ANONYMOUS {
+            metrics.count_successful_authentication();
+        }
         let transport = Transport::new(Rc::clone(socket), Some(session));
         io::Result::Ok(Established {
             transport,
@@ -181,6 +184,9 @@ impl<S: Service<File>> Service<File> for Session<S> {
         let Some(sasl) = &self.sasl else {
             return self.service.start(context, frame, charge).await;
         };
+        if sasl.borrow().has_failed() {
+            return Started::Done(Outcome::Close("the log-in has failed".to_owned()));
+        }
         let verdict = sasl.borrow_mut().handle(&frame.bytes);
         let respond = |bytes| Outcome::Reply(Reply::from_bytes(bytes));
         Started::Done(match verdict {

@@ -12,7 +12,7 @@ use crate::base::{NodeId, ShardId};
 use crate::io::executor;
 use crate::io::socket::Socket;
 use crate::net::peer::{self, PeerError, PeerReader};
-use crate::net::peer_login;
+use crate::net::peer_login::{self, PeerLoginError};
 use crate::net::transport::{Detached, Transport};
 use crate::security::acl::Caller;
 use crate::shard::connections::Established;
@@ -40,8 +40,7 @@ pub(super) async fn connect(
         purpose,
     };
     within_timeout(async {
-        let transport =
-            peer::connect(&registration.inter_broker, shard.security().inter_broker()).await?;
+        let transport = peer::connect(&registration.inter_broker, shard.security()).await?;
         peer::send(&transport, &hello).await?;
         let (response, _) = PeerReader::new(&transport, HELLO_BYTES_MAX)
             .next::<Result<(), String>>()
@@ -88,6 +87,9 @@ pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
         shard.run_on(owner, job).map_err(|_| PeerError::Closed)
     });
     if let Err(error) = passed.await {
+        if matches!(error, PeerError::Login(PeerLoginError::Refused(_))) {
+            shard.metrics().count_failed_authentication();
+        }
         close(shard, &socket, &error);
     }
 }

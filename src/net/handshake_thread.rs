@@ -1,0 +1,44 @@
+//! A thread for the TLS handshakes of one tokio listener. Anybody who reaches the port can cause signatures, which must
+//! not delay the quorum's or the node's heartbeats.
+
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+/// A connection with or without TLS. What is written must be flushed.
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
+
+/// The thread ends when this is dropped.
+pub(crate) struct HandshakeThread {
+    runtime: Handle,
+    _running: oneshot::Sender<()>,
+}
+
+impl HandshakeThread {
+    pub fn spawn() -> io::Result<Self> {
+        let (_running, stopped) = oneshot::channel();
+        let (sender, started) = std::sync::mpsc::channel();
+        // The runtime is built there, because it must not be dropped inside another one.
+        let run = move || match Builder::new_current_thread().enable_time().build() {
+            Ok(runtime) => {
+                let _ = sender.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(stopped);
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        };
+        std::thread::Builder::new()
+            .name("handshakes".to_owned())
+            .spawn(run)?;
+        let runtime = started.recv().map_err(io::Error::other)??;
+        Ok(Self { runtime, _running })
+    }
+
+    /// It has timers and no sockets: a socket stays with the runtime that accepted it.
+    pub fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+}
