@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -12,12 +13,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 
 use super::cluster::QuorumSummary;
 use super::state::AdminState;
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::config::Endpoint;
+use crate::net::handshake_thread::Duplex;
+use crate::security::tls::{ClientTls, server_name};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,7 +58,10 @@ pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
         return refuse_all("it is the only node");
     }
     // In this order, a node that restarts in between has left its ISRs in the image.
-    let responsive = responsive_brokers(&state.image()).await;
+    let tls = state
+        .security()
+        .and_then(|it| it.inter_broker().current().peer_tls.clone());
+    let responsive = responsive_brokers(&state.image(), tls).await;
     match timeout(CONFIRMATION_TIMEOUT, state.confirmed_quorum()).await {
         Ok(Some(quorum)) => evaluate(&state.image(), &quorum, &responsive),
         _ => refuse_all(&format!(
@@ -64,7 +71,10 @@ pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
     }
 }
 
-async fn responsive_brokers(image: &MetadataImage) -> BTreeSet<NodeId> {
+async fn responsive_brokers(
+    image: &MetadataImage,
+    tls: Option<Arc<ClientTls>>,
+) -> BTreeSet<NodeId> {
     let mut probes = JoinSet::new();
     for node in image
         .brokers()
@@ -72,7 +82,10 @@ async fn responsive_brokers(image: &MetadataImage) -> BTreeSet<NodeId> {
         .filter(|it| image.is_active(*it))
     {
         if let Some(registration) = image.registration(node) {
-            let probe = timeout(PROBE_TIMEOUT, probe(registration.inter_broker.clone()));
+            let probe = timeout(
+                PROBE_TIMEOUT,
+                probe(registration.inter_broker.clone(), tls.clone()),
+            );
             probes.spawn(async move { matches!(probe.await, Ok(Ok(()))).then_some(node) });
         }
     }
@@ -80,11 +93,23 @@ async fn responsive_brokers(image: &MetadataImage) -> BTreeSet<NodeId> {
 }
 
 /// The kernel accepts connections for a paused process too, so only a response counts.
-async fn probe(address: Endpoint) -> io::Result<()> {
+async fn probe(address: Endpoint, tls: Option<Arc<ClientTls>>) -> io::Result<()> {
     /// Length, API key 18, version 0, correlation id, empty client id.
     const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 0, 0];
-    let mut stream = TcpStream::connect((address.host, address.port)).await?;
+    let socket = TcpStream::connect((&*address.host, address.port)).await?;
+    let mut stream: Box<dyn Duplex> = match tls {
+        None => Box::new(socket),
+        Some(tls) => {
+            let name = server_name(&address.host).map_err(io::Error::other)?;
+            Box::new(
+                TlsConnector::from(tls.config())
+                    .connect(name, socket)
+                    .await?,
+            )
+        }
+    };
     stream.write_all(&API_VERSIONS).await?;
+    stream.flush().await?;
     let length = stream.read_u32().await?;
     tokio::io::copy(&mut stream.take(length.into()), &mut tokio::io::sink())
         .await
