@@ -29,3 +29,6 @@ pub mod client;
 mod node;
 
 pub mod cli;
+
+#[cfg(fuzzing)]
+pub use node::fuzzing as node_fuzzing;

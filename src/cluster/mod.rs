@@ -31,3 +31,6 @@ pub use controller::{
 pub use image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 pub use placement::shard_of;
 pub use records::MetadataRecord;
+
+#[cfg(fuzzing)]
+pub use quorum::fuzzing;

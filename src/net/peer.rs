@@ -164,6 +164,9 @@ fn decode<T: DeserializeOwned>(mut frame: Bytes) -> Result<(T, Bytes), PeerError
     Ok((message, frame.slice(length..)))
 }
 
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
+
 #[cfg(test)]
 mod tests {
     use super::*;

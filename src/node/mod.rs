@@ -184,3 +184,6 @@ fn runtime() -> io::Result<tokio::runtime::Runtime> {
         .enable_all()
         .build()
 }
+
+#[cfg(fuzzing)]
+pub use transport::fuzzing;

@@ -19,6 +19,8 @@ pub mod compression;
 pub mod contents;
 pub mod fetch;
 pub mod frame;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 pub mod guard;
 pub(crate) mod ingest;
 pub(crate) mod leader_hints;

@@ -98,3 +98,6 @@ fn end_process(reason: &str) {
     );
     std::process::exit(1);
 }
+
+#[cfg(fuzzing)]
+pub use replication::fuzzing;

@@ -26,6 +26,8 @@ mod carried;
 mod compaction;
 mod data_dir;
 mod decode;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod in_flight;
 mod keys;
 mod lifecycle;

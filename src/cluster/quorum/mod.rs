@@ -11,6 +11,8 @@ pub(super) mod directory;
 mod discovery;
 mod early_election;
 pub(super) mod file;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod joining;
 mod levels;
 mod log;

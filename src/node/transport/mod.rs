@@ -55,3 +55,6 @@ impl LogLimit {
         is_due
     }
 }
+
+#[cfg(fuzzing)]
+pub mod fuzzing;

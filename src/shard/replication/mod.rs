@@ -6,6 +6,8 @@
 //! Deliberately absent: decisions. They are in `partition`, where the simulation runs them.
 
 mod fetcher;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod handshake;
 mod key_queue;
 pub(super) mod messages;

@@ -20,6 +20,8 @@
 
 pub mod files;
 pub mod format;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 pub mod kept;
 pub mod log;
 pub mod replay;
