@@ -19,7 +19,7 @@ enum Shape {
     Text,
     Bytes,
     Array(&'static [Field]),
-    /// A byte that says whether the fields follow (negative: they do not).
+    /// A byte that says whether the fields follow (1), or not (negative).
     Optional(&'static [Field]),
 }
 
@@ -592,11 +592,15 @@ fn walk_fields(
                 reader.take(length.unwrap_or(0))?;
             }
             Shape::Array(element) => walk_array(element, reader, version, flexible, found)?,
-            Shape::Optional(fields) => {
-                if reader.read_i8()? >= 0 {
-                    walk(fields, reader, version, flexible, found)?;
+            Shape::Optional(fields) => match reader.read_i8()? {
+                1 => walk(fields, reader, version, flexible, found)?,
+                ..=-1 => {}
+                // Kafka takes it for present and the crate for null, which would decode unchecked bytes.
+                other => {
+                    let (at, value) = (reader.position() - 1, other.into());
+                    return Err(WireError::Length { at, value });
                 }
-            }
+            },
         }
     }
     Ok(())

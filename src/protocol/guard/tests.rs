@@ -336,6 +336,24 @@ fn a_null_array_is_no_error_of_the_guard() {
     assert_eq!(check(ApiKey::Metadata as i16, 12, &body), Ok(()));
 }
 
+#[test]
+fn an_optional_struct_is_marked_by_one_or_a_negative_byte() {
+    let key = ApiKey::DescribeTopicPartitions as i16;
+    // No topics, a limit, the marker, a cursor at partition 7 of "t", and no tagged fields.
+    let body = |marker: u8| vec![1, 0, 0, 0, 9, marker, 2, b't', 0, 0, 0, 7, 0, 0];
+    let cursor = |body: Vec<u8>| {
+        crate::protocol::decode::<DescribeTopicPartitionsRequest>(key, 0, body.into())
+            .map(|request| request.cursor.map(|it| it.partition_index))
+    };
+    assert_eq!(cursor(body(1)), Ok(Some(7)));
+    assert_eq!(cursor(vec![1, 0, 0, 0, 9, 0xff, 0]), Ok(None));
+    for marker in [0, 2, 127] {
+        let value = marker.into();
+        let refused = Err(WireError::Length { at: 5, value });
+        assert_eq!(check(key, 0, &body(marker)), refused);
+    }
+}
+
 proptest! {
     /// The decoder sees only what passed the guard, and must not panic on it.
     #[test]
