@@ -216,6 +216,11 @@ impl BatchHeader {
         self.last_offset().next()
     }
 
+    /// A record's own timestamp. The sum wraps as in Java, so that the broker sees the time that consumers see.
+    pub(crate) fn timestamp_at(&self, delta: i64) -> TimestampMs {
+        TimestampMs(self.base_timestamp.0.wrapping_add(delta))
+    }
+
     pub fn producer(&self) -> ProducerSession {
         ProducerSession {
             id: self.producer_id,

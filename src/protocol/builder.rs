@@ -58,7 +58,8 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[(&str, Option<&[u8]>)],
     ) {
-        let deltas = (timestamp.0 - self.base_timestamp.0, self.record_count);
+        let timestamp_delta = timestamp.0.wrapping_sub(self.base_timestamp.0);
+        let deltas = (timestamp_delta, self.record_count);
         let headers = headers
             .iter()
             .map(|(name, value)| (name.as_bytes(), *value));

@@ -137,7 +137,7 @@ fn with_records<'a>(
     let (mut max_timestamp, mut count) = (TimestampMs::NONE, 0);
     for one in kept {
         let one = one?;
-        let timestamp_delta = one.timestamp.0.saturating_sub(base_timestamp.0);
+        let timestamp_delta = one.timestamp.0.wrapping_sub(base_timestamp.0);
         let offset_delta = (one.offset.0 - header.base_offset.0) as i32;
         put_record(
             &mut records,
@@ -253,6 +253,15 @@ mod tests {
             assert_eq!(header.max_timestamp, TimestampMs(1002));
             assert_eq!(header.attributes.compression(), Some(compression));
         }
+    }
+
+    #[test]
+    fn a_timestamp_far_from_the_delete_horizon_is_kept() {
+        let mut builder = BatchBuilder::new(NOW);
+        builder.push(TimestampMs(i64::MIN), Some(b"a"), None, &[]);
+        let batch = builder.build(Compression::None);
+        let left = some(compact(&batch, MARKERS, false, without(b"b")));
+        assert_eq!(rows(&left), [(0, i64::MIN, b"a".to_vec(), None)]);
     }
 
     #[test]

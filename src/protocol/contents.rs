@@ -196,10 +196,7 @@ impl<'a> Records<'a> {
         // With the broker's clock all records of a batch have the batch's time.
         let timestamp = match self.header.attributes.is_log_append_time() {
             true => self.header.max_timestamp,
-            false => {
-                let base = self.header.base_timestamp.0;
-                TimestampMs(base.saturating_add(timestamp_delta))
-            }
+            false => self.header.timestamp_at(timestamp_delta),
         };
         Ok(RecordContents {
             offset: self.header.base_offset.plus(offset_delta.into()),

@@ -441,6 +441,27 @@ mod tests {
     }
 
     #[test]
+    fn a_timestamp_that_wraps_is_validated_as_consumers_read_it() {
+        // The delta is -1.
+        let mut builder = BatchBuilder::new(TimestampMs(i64::MIN));
+        builder.push(TimestampMs(i64::MAX), None, None, &[]);
+        let batch = builder.build(Compression::None);
+        let valid = validate(&batch, &rules()).unwrap();
+        assert_eq!(valid.max_timestamp, TimestampMs(i64::MAX));
+        let within_an_hour = ValidationRules {
+            timestamp_after_ms_max: 3_600_000,
+            ..rules()
+        };
+        assert!(matches!(
+            validate(&batch, &within_an_hour),
+            Err(RecordsError::Records {
+                invalid_timestamp: true,
+                ..
+            })
+        ));
+    }
+
+    #[test]
     fn a_flipped_bit_is_a_wrong_checksum_wherever_it_is() {
         let mut builder = BatchBuilder::new(NOW);
         // Shorter and longer than what is summed at a time.

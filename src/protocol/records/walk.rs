@@ -3,7 +3,6 @@
 use std::io::{self, BufRead, BufReader};
 
 use super::RecordView;
-use crate::base::TimestampMs;
 use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::protocol::batch::{self, BatchHeader};
 
@@ -36,7 +35,7 @@ pub(super) fn walk(
         if start - source.left() != length {
             return Err(damaged("a record's length is not that of its fields"));
         }
-        let timestamp = TimestampMs(header.base_timestamp.0.saturating_add(timestamp_delta));
+        let timestamp = header.timestamp_at(timestamp_delta);
         visit(RecordView {
             offset_delta,
             timestamp,
