@@ -7,6 +7,9 @@ use super::files::{MetadataFile, MetadataFiles};
 use super::frame::{Damage, FILE_HEADER_BYTES, FileHeader, FileKind, contains_frame, decode_frame};
 use super::{ActiveLog, StoreError, create_log, file_name, io_error};
 
+/// Counting on from here can neither overflow nor pass the versions that the quorum's file takes.
+const BASE_OFFSET_MAX: i64 = 1 << 60;
+
 pub(super) struct Recovered<File> {
     pub image: MetadataImage,
     pub log: ActiveLog<File>,
@@ -278,6 +281,9 @@ fn check_header(
     if header.base_offset != offset {
         let reason = format!("its header says offset {}", header.base_offset);
         return Err(inconsistent(path, reason));
+    }
+    if offset > BASE_OFFSET_MAX {
+        return Err(inconsistent(path, format!("offset {offset} is impossible")));
     }
     Ok(header)
 }

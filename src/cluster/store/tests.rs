@@ -384,6 +384,31 @@ fn another_clusters_metadata_is_refused() {
 }
 
 #[test]
+fn an_offset_that_would_overflow_is_refused() {
+    let files = SimFiles::new(0);
+    open(&files).unwrap();
+    for kind in [FileKind::Snapshot, FileKind::Log] {
+        let header = FileHeader {
+            kind,
+            base_offset: i64::MAX,
+            record_count: 0,
+            cluster_id: CLUSTER_ID.to_owned(),
+        };
+        let mut bytes = header.encode().to_vec();
+        if kind == FileKind::Log {
+            let entries = MetadataEntry::from_records(&[created(1, 1)]);
+            bytes.extend(encode_frame(i64::MAX, &entries, BATCH_BYTES_MAX).unwrap());
+        }
+        publish_file(&files, &path_of(kind, i64::MAX), &bytes).unwrap();
+    }
+    let error = open(&files).unwrap_err().to_string();
+    assert!(
+        error.contains("offset 9223372036854775807 is impossible"),
+        "{error}"
+    );
+}
+
+#[test]
 fn what_crashes_left_over_is_tidied_up_at_the_next_start() {
     let files = SimFiles::new(0);
     let (image, _) = prepared(&files, 1);
