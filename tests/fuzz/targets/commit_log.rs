@@ -68,7 +68,7 @@ fn check(input: &[u8]) -> bool {
         }
         file.extend(&body);
         let padding = file.len().next_multiple_of(DISK_BLOCK_BYTES) - file.len();
-        file.extend(&[0; DISK_BLOCK_BYTES][..padding]);
+        file.extend_from_slice(&[0; DISK_BLOCK_BYTES][..padding]);
     }
 
     // A raw piece may hold groups that `written` lacks.

@@ -31,10 +31,9 @@ fn check(frame: &[u8]) -> bool {
     match api.key {
         ApiKey::Produce => produce::ProduceRequest::decode(frame.into(), &header).is_ok(),
         ApiKey::Fetch => fetch::FetchRequest::decode(body, version).is_ok(),
-        ApiKey::ApiVersions => ClientSoftware::decode(body, version).is_ok_and(|it| {
-            it.is_valid();
-            true
-        }),
+        ApiKey::ApiVersions => ClientSoftware::decode(body, version)
+            .map(|it| it.is_valid())
+            .is_ok(),
         key => (codec(key).check)(version, body),
     }
 }
