@@ -51,11 +51,17 @@ fn check_guarded<T: Request>(version: i16, body: &[u8]) -> bool {
         assert!(read == 0 || guard::check(T::KEY, version, &body[..read - 1]).is_err());
     }
     // Encoding fails where replacement characters have made a string too long.
-    if let Some(encoded) = encode(&request, version) {
+    if let Some(encoded) = encode(&request, version).filter(|_| !may_have_huge_tag(body)) {
         let again = encode(&decode(&encoded).unwrap(), version);
         assert_eq!(again.as_ref(), Some(&encoded));
     }
     true
+}
+
+/// `kafka-protocol`'s encoder counts a tagged field whose tag is 2^31 or more, but does not write it.
+fn may_have_huge_tag(body: &[u8]) -> bool {
+    body.windows(5)
+        .any(|it| it[..4].iter().all(|byte| *byte >= 0x80) && it[4] & 0x88 == 0x08)
 }
 
 fn seeds() -> Vec<Vec<u8>> {
