@@ -58,3 +58,6 @@ impl LogLimit {
         is_due
     }
 }
+
+#[cfg(fuzzing)]
+pub mod fuzzing;
