@@ -421,7 +421,8 @@ fn store_quotas(table: &mut Table) {
         (TIME, 12.5),
         (MUTATION, 0.25),
     ];
-    let rows: [(&str, Entity, &[(&str, f64)]); 5] = [
+    type Rates<'a> = &'a [(&'a str, f64)];
+    let rows: [(&str, Entity, Rates); 5] = [
         ("a user", &[user], rates),
         ("a client id", &[client], &rates[..1]),
         ("a user's client id", &[user, client], &rates[1..2]),
