@@ -191,6 +191,7 @@ fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
     assert_eq!(send("unknown", 0), code::UNKNOWN_TOPIC_OR_PARTITION);
     cluster.create("unknown", &[2, 3], &[]);
     cluster.create("followed", &[1, 2], &[("min.insync.replicas", "1")]);
+    cluster.wait_state("followed", 1, &[1, 2]);
     assert_eq!(send("followed", 0), code::NOT_LEADER_OR_FOLLOWER);
     cluster.create("elsewhere", &[1, 2], &[("min.insync.replicas", "1")]);
     cluster[1].stop();
