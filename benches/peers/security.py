@@ -9,7 +9,7 @@
     storm      a paced producer's p99 during a storm of RSA-2048 handshakes, against none
     idle       resident memory per idle TLS connection
 
-Brokers run on one core and the load on another. Needs java, mvn, pip and openssl; takes about five minutes.
+Brokers run on one core and the load on another. Needs java, mvn, pip and openssl.
 """
 
 import argparse
