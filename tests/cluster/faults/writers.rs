@@ -1,11 +1,13 @@
 //! The clients that write.
 
+use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
@@ -160,7 +162,7 @@ pub fn transactional(worker: &Worker, writer: u32, seed: u64) {
     }
 }
 
-fn transactional_producer(worker: &Worker) -> Writer {
+fn transactional_producer(worker: &Worker) -> Arc<Writer> {
     let mut config = worker.config();
     config
         .set("transactional.id", &worker.name)
@@ -168,29 +170,39 @@ fn transactional_producer(worker: &Worker) -> Writer {
         .set("request.timeout.ms", "2000");
     let producer: Writer = config.create_with_context(worker.clone()).unwrap();
     retry(|| producer.init_transactions(PATIENCE)).expect("a producer id");
-    producer
+    Arc::new(producer)
 }
 
 /// Returns once the records are in the log: an earlier abort would drop them in the client.
-fn fill(producer: &Writer, write: &Write) -> KafkaResult<()> {
+fn fill(producer: &Arc<Writer>, write: &Write) -> KafkaResult<()> {
     producer.begin_transaction()?;
     write
         .records
         .iter()
         .try_for_each(|id| send(producer, *id, None))?;
     if let Some(group) = &write.group {
-        let consumer: BaseConsumer = ClientConfig::new().set("group.id", group).create()?;
-        let metadata = consumer.group_metadata().unwrap();
-        let mut offsets = TopicPartitionList::new();
-        offsets.add_partition_offset(EVENTS, 0, Offset::Offset(1))?;
-        // librdkafka 2.12 looks a group coordinator up again only when some connection goes up or down. If the one
-        // that it was given is fenced before it connects, it can wait forever. A new producer gets past that.
-        let limit = PATIENCE / 3;
-        retry_for(limit, || {
-            producer.send_offsets_to_transaction(&offsets, &metadata, limit)
-        })?;
+        send_offsets(producer, group)?;
     }
     producer.flush(PATIENCE)
+}
+
+/// librdkafka 2.12 looks a group coordinator up again only when some connection goes up or down. If the one that it
+/// was given is fenced before it connects, the call ignores its timeout and never returns. So the call has a thread
+/// of its own, which keeps such a producer while a new one takes over.
+fn send_offsets(producer: &Arc<Writer>, group: &str) -> KafkaResult<()> {
+    let limit = PATIENCE / 3;
+    let consumer: BaseConsumer = ClientConfig::new().set("group.id", group).create()?;
+    let metadata = consumer.group_metadata().unwrap();
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset(EVENTS, 0, Offset::Offset(1))?;
+    let producer = Arc::clone(producer);
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        let send = || producer.send_offsets_to_transaction(&offsets, &metadata, limit);
+        sender.send(retry_for(limit, send))
+    });
+    let timed_out = Err(KafkaError::Global(RDKafkaErrorCode::OperationTimedOut));
+    receiver.recv_timeout(limit).unwrap_or(timed_out)
 }
 
 fn retry(call: impl FnMut() -> KafkaResult<()>) -> KafkaResult<()> {
@@ -202,7 +214,7 @@ fn retry_for(limit: Duration, mut call: impl FnMut() -> KafkaResult<()>) -> Kafk
     loop {
         match call() {
             Err(KafkaError::Transaction(error)) if error.is_retriable() && Instant::now() < end => {
-                std::thread::sleep(Duration::from_millis(50));
+                thread::sleep(Duration::from_millis(50));
             }
             result => return result,
         }
