@@ -1,12 +1,14 @@
 //! The five compressions of record batches, read as streams: the whole expansion of a batch is
-//! never in memory (except a block of snappy, which bounds itself).
+//! never in memory, unless it is a single block, whose size is bounded.
 
 mod decoder;
+mod single_block;
 
 use std::io::{self, BufReader, Read};
 
 use super::batch::Compression;
 pub(crate) use decoder::{Decoder, Framing};
+pub(crate) use single_block::with_single_block;
 
 /// The expansion of a batch at which it is refused, in bytes: what a compressed bomb may cost.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;

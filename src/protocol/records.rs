@@ -1,6 +1,8 @@
 //! Inside a batch: what Kafka checks of the records that a client sends (its `LogValidator`), and
 //! look-ups by time.
 
+#[cfg(test)]
+mod equivalence_tests;
 mod walk;
 
 use std::io::{self, Read};
@@ -10,6 +12,7 @@ use bytes::BytesMut;
 use super::batch::{self, BatchError, BatchHeader, Compression};
 use super::compression::{
     DECOMPRESSED_BYTES_MAX, Decoder, Framing, compress, compress_sized, decompressor,
+    with_single_block,
 };
 use crate::base::limits::{BATCH_HEADER_BYTES, PRODUCED_RECORDS_BYTES_MAX};
 use crate::base::{Offset, TimestampMs};
@@ -119,6 +122,36 @@ pub(super) fn inspect_within(
         }));
     }
     BatchHeader::parse_checked(records)?;
+    let checked = with_single_block(compression, packed, records_bytes_max, |plain| {
+        Ok(Inspected {
+            valid: check_records(&header, &mut SliceSource(plain), rules)?,
+            records_bytes: plain.len() as u64,
+            framing: Framing::Portable,
+        })
+    });
+    match checked {
+        Some(Err(_)) if is_overdue() => Ok(None),
+        Some(checked) => checked.map(Some),
+        None => inspect_stream(
+            &header,
+            compression,
+            packed,
+            rules,
+            records_bytes_max,
+            is_overdue,
+        ),
+    }
+}
+
+/// [`inspect_within`] for compressed records of any size and framing.
+fn inspect_stream(
+    header: &BatchHeader,
+    compression: Compression,
+    packed: &[u8],
+    rules: &ValidationRules,
+    records_bytes_max: u64,
+    is_overdue: &dyn Fn() -> bool,
+) -> Result<Option<Inspected>, RecordsError> {
     let mut decoder = Decoder::new(compression, packed, is_overdue).map_err(unreadable)?;
     // Given room for a whole frame, libzstd skips checks that a consumer with a smaller buffer makes.
     let mut first = [0];
@@ -127,7 +160,7 @@ pub(super) fn inspect_within(
         .map_err(unreadable)
         .and_then(|()| {
             let stream = first.chain(decoder.by_ref().take(records_bytes_max));
-            check_records(&header, &mut StreamSource::new(stream), rules)
+            check_records(header, &mut StreamSource::new(stream), rules)
         });
     let records_bytes = decoder.decoded_bytes();
     if records_bytes > records_bytes_max || (checked.is_err() && is_overdue()) {
@@ -314,6 +347,7 @@ struct RecordChecks<'a> {
 }
 
 impl RecordChecks<'_> {
+    #[inline]
     fn check(&mut self, record: &RecordView) {
         if record.offset_delta != self.next_delta {
             self.fail("the record's offset does not follow the one before");
@@ -332,6 +366,7 @@ impl RecordChecks<'_> {
         self.next_delta = self.next_delta.wrapping_add(1);
     }
 
+    #[inline]
     fn is_timestamp_allowed(&self, timestamp: TimestampMs) -> bool {
         let TimestampMs(now) = self.rules.now;
         timestamp == TimestampMs::NONE
@@ -339,6 +374,7 @@ impl RecordChecks<'_> {
                 && timestamp.0.saturating_sub(now) <= self.rules.timestamp_after_ms_max)
     }
 
+    #[cold]
     fn fail(&mut self, message: &'static str) {
         self.error_count += 1;
         if self.errors.len() < RECORD_ERRORS_MAX {

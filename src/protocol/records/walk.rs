@@ -6,41 +6,24 @@ use super::RecordView;
 use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::protocol::batch::{self, BatchHeader};
 
-/// Record: length varint, attributes i8, timestamp delta varlong, offset delta varint, key and
-/// value (length varint, -1 is null), count of headers varint, headers (key, value).
+/// Visits every record, and checks that nothing follows the last.
 pub(super) fn walk(
     header: &BatchHeader,
     source: &mut impl Source,
     visit: &mut impl FnMut(RecordView),
 ) -> io::Result<()> {
     for _ in 0..header.record_count {
-        let length = source.read_varint()?;
-        let length = u64::try_from(length).map_err(|_| damaged("a record's length is negative"))?;
-        let start = source.left();
-        let [_attributes] = source.read_byte()?;
-        let timestamp_delta = source.read_varlong()?;
-        let offset_delta = source.read_varint()?;
-        let has_key = source.skip_field()?;
-        source.skip_field()?;
-        let header_count = source.read_varint()?;
-        if header_count < 0 {
-            return Err(damaged("a record's count of headers is negative"));
-        }
-        for _ in 0..header_count {
-            if !source.skip_field()? {
-                return Err(damaged("a record's header has no key"));
+        let buffered = source.buffered();
+        let mut slice = SliceSource(buffered);
+        let record = match read_record(header, &mut slice) {
+            Ok(record) => {
+                source.consume(buffered.len() - slice.0.len());
+                record
             }
-            source.skip_field()?;
-        }
-        if start - source.left() != length {
-            return Err(damaged("a record's length is not that of its fields"));
-        }
-        let timestamp = header.timestamp_at(timestamp_delta);
-        visit(RecordView {
-            offset_delta,
-            timestamp,
-            has_key,
-        });
+            // It continues behind the buffer, or it is damaged: only the source can tell.
+            Err(_) => read_unbuffered_record(header, source).map_err(Into::into)?,
+        };
+        visit(record);
     }
     if source.is_at_end()? {
         Ok(())
@@ -49,15 +32,82 @@ pub(super) fn walk(
     }
 }
 
-pub(super) fn damaged(text: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, text)
+#[inline(never)]
+fn read_unbuffered_record<S: Source>(
+    header: &BatchHeader,
+    source: &mut S,
+) -> Result<RecordView, S::Error> {
+    read_record(header, source)
 }
 
-fn cut() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::UnexpectedEof,
-        "the records end in the middle of one",
-    )
+/// Record: length varint, attributes i8, timestamp delta varlong, offset delta varint, key and
+/// value (length varint, -1 is null), count of headers varint, headers (key, value).
+///
+/// This and its parts are always inlined, so that the position in a slice stays in registers.
+#[inline(always)]
+fn read_record<S: Source>(header: &BatchHeader, source: &mut S) -> Result<RecordView, S::Error> {
+    let length = source.read_varint()?;
+    let length = u64::try_from(length).map_err(|_| Damage::NegativeLength)?;
+    let start = source.left();
+    let _attributes = source.read_byte()?;
+    let timestamp_delta = source.read_varlong()?;
+    let offset_delta = source.read_varint()?;
+    let has_key = source.skip_field()?;
+    source.skip_field()?;
+    let header_count = source.read_varint()?;
+    if header_count < 0 {
+        return Err(Damage::NegativeHeaderCount.into());
+    }
+    for _ in 0..header_count {
+        if !source.skip_field()? {
+            return Err(Damage::NullHeaderKey.into());
+        }
+        source.skip_field()?;
+    }
+    if start - source.left() != length {
+        return Err(Damage::WrongLength.into());
+    }
+    Ok(RecordView {
+        offset_delta,
+        timestamp: header.timestamp_at(timestamp_delta),
+        has_key,
+    })
+}
+
+/// Why bytes are not a record. Unlike an `io::Error` it allocates nothing: every buffer ends with one.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(super) enum Damage {
+    #[error("the records end in the middle of one")]
+    Cut,
+    #[error("a record's length is negative")]
+    NegativeLength,
+    #[error("a record's length is not that of its fields")]
+    WrongLength,
+    #[error("a record's count of headers is negative")]
+    NegativeHeaderCount,
+    #[error("a record's header has no key")]
+    NullHeaderKey,
+    #[error("a field's length is negative")]
+    NegativeFieldLength,
+    #[error("a variable-length number does not end")]
+    EndlessNumber,
+    #[error("a 32-bit varint is longer than five bytes")]
+    LongVarint,
+    #[error("a number is too large")]
+    LargeNumber,
+}
+
+impl From<Damage> for io::Error {
+    fn from(damage: Damage) -> Self {
+        match damage {
+            Damage::Cut => Self::new(io::ErrorKind::UnexpectedEof, damage),
+            _ => Self::new(io::ErrorKind::InvalidData, damage),
+        }
+    }
+}
+
+pub(super) fn damaged(text: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
 #[inline]
@@ -66,80 +116,129 @@ fn unzigzag(value: u64) -> i64 {
 }
 
 /// Bytes of records, in memory or streamed.
-pub(super) trait Source {
-    fn read_byte(&mut self) -> io::Result<[u8; 1]>;
-    fn skip(&mut self, len: u64) -> io::Result<()>;
+pub(super) trait Source: Sized {
+    type Error: From<Damage> + Into<io::Error>;
+
+    /// The next bytes, as far as they are ready; possibly none.
+    fn buffered(&self) -> &[u8];
+    /// Skips `len` of the buffered bytes.
+    fn consume(&mut self, len: usize);
+    fn read_byte(&mut self) -> Result<u8, Self::Error>;
+    fn skip(&mut self, len: u64) -> Result<(), Self::Error>;
     /// A number that falls by one for every byte read.
     fn left(&self) -> u64;
     fn is_at_end(&mut self) -> io::Result<bool>;
 
-    fn read_varlong(&mut self) -> io::Result<i64> {
-        self.read_any_varlong()
+    fn read_varlong(&mut self) -> Result<i64, Self::Error> {
+        read_any_varlong(self)
     }
 
-    fn read_any_varlong(&mut self) -> io::Result<i64> {
-        let mut value = 0_u64;
-        for shift in (0..70).step_by(7) {
-            let [byte] = self.read_byte()?;
-            value |= u64::from(byte & 0x7f).wrapping_shl(shift);
-            if byte & 0x80 == 0 {
-                return Ok(unzigzag(value));
-            }
-        }
-        Err(damaged("a variable-length number does not end"))
-    }
-
-    #[inline]
-    fn read_varint(&mut self) -> io::Result<i32> {
-        const VARINT_BYTES_MAX: u64 = 5;
-        let start = self.left();
-        let value = self.read_varlong()?;
-        if start - self.left() > VARINT_BYTES_MAX {
-            return Err(damaged("a 32-bit varint is longer than five bytes"));
-        }
-        i32::try_from(value).map_err(|_| damaged("a number is too large"))
+    fn read_varint(&mut self) -> Result<i32, Self::Error> {
+        read_any_varint(self)
     }
 
     /// Skips a byte string with its length; false if it is null.
-    fn skip_field(&mut self) -> io::Result<bool> {
+    #[inline(always)]
+    fn skip_field(&mut self) -> Result<bool, Self::Error> {
         let length = self.read_varint()?;
         match u64::try_from(length) {
             Ok(length) => self.skip(length).map(|()| true),
             Err(_) if length == -1 => Ok(false),
-            Err(_) => Err(damaged("a field's length is negative")),
+            Err(_) => Err(Damage::NegativeFieldLength.into()),
         }
     }
 }
 
+fn read_any_varlong<S: Source>(source: &mut S) -> Result<i64, S::Error> {
+    let mut value = 0_u64;
+    for shift in (0..70).step_by(7) {
+        let byte = source.read_byte()?;
+        value |= u64::from(byte & 0x7f).wrapping_shl(shift);
+        if byte & 0x80 == 0 {
+            return Ok(unzigzag(value));
+        }
+    }
+    Err(Damage::EndlessNumber.into())
+}
+
+fn read_any_varint<S: Source>(source: &mut S) -> Result<i32, S::Error> {
+    const VARINT_BYTES_MAX: u64 = 5;
+    let start = source.left();
+    let value = read_any_varlong(source)?;
+    if start - source.left() > VARINT_BYTES_MAX {
+        return Err(Damage::LongVarint.into());
+    }
+    i32::try_from(value).map_err(|_| Damage::LargeNumber.into())
+}
+
+#[derive(Clone, Copy)]
 pub(super) struct SliceSource<'a>(pub &'a [u8]);
 
-impl Source for SliceSource<'_> {
-    /// Most numbers of a record have one byte or two.
-    #[inline]
-    fn read_varlong(&mut self) -> io::Result<i64> {
+impl SliceSource<'_> {
+    /// Reads a number of up to three bytes, as nearly all are, and leaves others to `read_any`.
+    #[inline(always)]
+    fn read_number<T: From<i32>>(
+        &mut self,
+        read_any: fn(&mut Self) -> Result<T, Damage>,
+    ) -> Result<T, Damage> {
+        let bits = |byte: u8, place: u32| u64::from(byte & 0x7f) << (7 * place);
         let (value, rest) = match *self.0 {
-            [low @ ..0x80, ref rest @ ..] => (u64::from(low), rest),
-            [low, high @ ..0x80, ref rest @ ..] => {
-                (u64::from(low & 0x7f) | u64::from(high) << 7, rest)
+            [low @ ..0x80, ref rest @ ..] => (bits(low, 0), rest),
+            [low, high @ ..0x80, ref rest @ ..] => (bits(low, 0) | bits(high, 1), rest),
+            [low, middle, high @ ..0x80, ref rest @ ..] => {
+                (bits(low, 0) | bits(middle, 1) | bits(high, 2), rest)
             }
-            _ => return self.read_any_varlong(),
+            _ => {
+                // Passing `self` to a function would force it out of the registers on every path.
+                let mut copy = *self;
+                let number = read_any(&mut copy);
+                *self = copy;
+                return number;
+            }
         };
         self.0 = rest;
-        Ok(unzigzag(value))
+        Ok(T::from(unzigzag(value) as i32))
+    }
+}
+
+impl Source for SliceSource<'_> {
+    type Error = Damage;
+
+    #[inline]
+    fn buffered(&self) -> &[u8] {
+        self.0
     }
 
-    fn read_byte(&mut self) -> io::Result<[u8; 1]> {
-        let (byte, rest) = self.0.split_first().ok_or_else(cut)?;
+    #[inline]
+    fn consume(&mut self, len: usize) {
+        self.0 = &self.0[len..];
+    }
+
+    #[inline(always)]
+    fn read_varlong(&mut self) -> Result<i64, Damage> {
+        self.read_number(read_any_varlong)
+    }
+
+    #[inline(always)]
+    fn read_varint(&mut self) -> Result<i32, Damage> {
+        self.read_number(read_any_varint)
+    }
+
+    #[inline(always)]
+    fn read_byte(&mut self) -> Result<u8, Damage> {
+        let (byte, rest) = self.0.split_first().ok_or(Damage::Cut)?;
         self.0 = rest;
-        Ok([*byte])
+        Ok(*byte)
     }
 
-    fn skip(&mut self, len: u64) -> io::Result<()> {
-        let len = usize::try_from(len).map_err(|_| cut())?;
-        self.0 = self.0.get(len..).ok_or_else(cut)?;
+    #[inline(always)]
+    fn skip(&mut self, len: u64) -> Result<(), Damage> {
+        let len = usize::try_from(len).map_err(|_| Damage::Cut)?;
+        self.0 = self.0.get(len..).ok_or(Damage::Cut)?;
         Ok(())
     }
 
+    #[inline(always)]
     fn left(&self) -> u64 {
         self.0.len() as u64
     }
@@ -190,16 +289,25 @@ impl<'a> SummedSource<'a> {
 }
 
 impl Source for SummedSource<'_> {
+    type Error = Damage;
+
+    /// What has been summed.
     #[inline]
-    fn read_varlong(&mut self) -> io::Result<i64> {
-        self.records.read_varlong()
+    fn buffered(&self) -> &[u8] {
+        let records = self.records.0;
+        &records[..records.len().saturating_sub(self.unsummed.len())]
     }
 
-    fn read_byte(&mut self) -> io::Result<[u8; 1]> {
+    #[inline]
+    fn consume(&mut self, len: usize) {
+        self.records.consume(len);
+    }
+
+    fn read_byte(&mut self) -> Result<u8, Damage> {
         self.records.read_byte()
     }
 
-    fn skip(&mut self, len: u64) -> io::Result<()> {
+    fn skip(&mut self, len: u64) -> Result<(), Damage> {
         self.records.skip(len)?;
         self.sum_ahead();
         Ok(())
@@ -230,11 +338,21 @@ impl<R: io::Read> StreamSource<R> {
 }
 
 impl<R: io::Read> Source for StreamSource<R> {
-    fn read_byte(&mut self) -> io::Result<[u8; 1]> {
-        let byte = *self.stream.fill_buf()?.first().ok_or_else(cut)?;
-        self.stream.consume(1);
-        self.read_bytes += 1;
-        Ok([byte])
+    type Error = io::Error;
+
+    fn buffered(&self) -> &[u8] {
+        self.stream.buffer()
+    }
+
+    fn consume(&mut self, len: usize) {
+        self.stream.consume(len);
+        self.read_bytes += len as u64;
+    }
+
+    fn read_byte(&mut self) -> io::Result<u8> {
+        let byte = *self.stream.fill_buf()?.first().ok_or(Damage::Cut)?;
+        self.consume(1);
+        Ok(byte)
     }
 
     fn skip(&mut self, len: u64) -> io::Result<()> {
@@ -242,7 +360,7 @@ impl<R: io::Read> Source for StreamSource<R> {
         while left > 0 {
             let buffered = self.stream.fill_buf()?.len();
             if buffered == 0 {
-                return Err(cut());
+                return Err(Damage::Cut.into());
             }
             let step = left.min(buffered as u64);
             self.stream.consume(step as usize);
