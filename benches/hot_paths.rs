@@ -46,17 +46,21 @@ criterion_main!(hot_paths);
 
 /// Records of 1 KiB of which compression takes away about half.
 fn batch(records: usize, compression: Compression) -> Bytes {
+    sized_batch(records, RECORD_BYTES, compression)
+}
+
+fn sized_batch(records: usize, record_bytes: usize, compression: Compression) -> Bytes {
     let mut builder = BatchBuilder::new(NOW);
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
     for _ in 0..records {
-        let mut value = Vec::with_capacity(RECORD_BYTES + 32);
-        while value.len() < RECORD_BYTES {
+        let mut value = Vec::with_capacity(record_bytes + 32);
+        while value.len() < record_bytes {
             seed ^= seed << 13;
             seed ^= seed >> 7;
             seed ^= seed << 17;
             value.extend_from_slice(format!("{{\"reading\":\"{seed:016x}\"}}").as_bytes());
         }
-        value.truncate(RECORD_BYTES);
+        value.truncate(record_bytes);
         builder.push(NOW, None, Some(&value), &[]);
     }
     builder.build(compression)
@@ -112,13 +116,18 @@ fn batches(criterion: &mut Criterion) {
         Compression::Lz4,
         Compression::Zstd,
     ] {
-        let bytes = batch(250, compression);
-        validate(&bytes, &rules).expect("the batch is sound");
-        group.throughput(Throughput::Bytes(bytes.len() as u64));
-        let name = format!("{compression:?}").to_lowercase();
-        group.bench_function(BenchmarkId::new("validate", name), |bencher| {
-            bencher.iter(|| validate(black_box(&bytes), &rules));
-        });
+        // The second is a Java producer's default batch, full of small records.
+        for (case, bytes) in [
+            ("validate", batch(250, compression)),
+            ("validate_16_kib", sized_batch(148, 100, compression)),
+        ] {
+            validate(&bytes, &rules).expect("the batch is sound");
+            group.throughput(Throughput::Bytes(bytes.len() as u64));
+            let name = format!("{compression:?}").to_lowercase();
+            group.bench_function(BenchmarkId::new(case, name), |bencher| {
+                bencher.iter(|| validate(black_box(&bytes), &rules));
+            });
+        }
     }
     group.finish();
 }
