@@ -10,9 +10,9 @@
 //! driver takes its turns among the other tasks.
 //!
 //! When no task can run, the whole executor [waits](Ring::wait) in this ring, with one system call. The
-//! runtime gets to look at what only it sees when there is something: a timer that is due, an operation of its
-//! own, or a task that [another thread](across_threads) has woken. Only an executor that has nothing to do for a while
-//! sleeps in the runtime, which reads the ring's eventfd.
+//! runtime gets to look at what only it sees when there is something: a timer that is due, or an operation of its
+//! own. Tasks that [another thread](across_threads) wakes come with a turn, like completions. Only an executor that has
+//! nothing to do for a while sleeps in the runtime, which reads the ring's eventfd.
 //!
 //! An operation may be dropped at any point. What the kernel may touch (memory, descriptors) is
 //! owned by the operation; dropped before its end, the operation is cancelled and leaves all that
@@ -66,7 +66,7 @@ const OPERATIONS_MAX: u32 = 256;
 /// How long an executor without work waits in its ring. Then it sleeps in the runtime, which notices everything.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// How often a busy executor has the runtime look for ended operations and for tasks that other threads have woken.
+/// How often a busy executor has the runtime look for ended operations.
 const RUNTIME_LOOK_PERIOD: Duration = Duration::from_micros(200);
 
 /// How long the ring's end waits for operations that it has cancelled. The memory of those that
@@ -194,16 +194,14 @@ impl Ring {
         }
     }
 
-    /// Waits with the whole executor until something completes or another thread rings the bell again; false
+    /// Waits with the whole executor until something completes or another thread rings the bell; false
     /// where nothing did until a timer was due, or for [`WAIT_MAX`].
-    fn wait(&self, rung: u64) -> bool {
+    fn wait(&self) -> bool {
         let began = Instant::now();
         let due = executor::next_due().map(|due| due.saturating_duration_since(began));
         let time_max = due.map_or(WAIT_MAX, |due| due.min(WAIT_MAX));
-        self.bell.need(true);
-        let is_woken = self.bell.rung() != rung
+        let is_woken = !self.bell.may_wait_in_ring()
             || (self.state.borrow_mut()).wait(executor::polling_time(), time_max);
-        self.bell.need(false);
         self.waited.set(self.waited.get() + began.elapsed());
         is_woken
     }
@@ -221,9 +219,10 @@ impl Ring {
         }
     }
 
-    /// Hands over entries and takes completions; true where there was any of it.
+    /// Hands over entries, and takes completions and the wake-ups of other threads; true where there was any of it.
     fn turn(&self) -> bool {
-        let found = self.state.borrow_mut().turn();
+        let mut found = self.state.borrow_mut().turn();
+        self.bell.take_woken(&mut found.wakers);
         // Outside of the borrow: both may reach for the ring.
         drop(found.garbage);
         let has_waiters = self.turned.waiters() > 0;
@@ -488,6 +487,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, bell: OwnedFd) {
     impl Drop for EndNotice {
         fn drop(&mut self) {
             self.0.is_driven.set(false);
+            self.0.bell.close();
             self.0.driver_ended.notify_all();
         }
     }
@@ -498,20 +498,18 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, bell: OwnedFd) {
     let bell = Watch::new(Rc::clone(ring), Rc::new(bell));
     let mut signal = Box::pin(read_signal(Rc::clone(&file)));
     let mut looked_at = Instant::now();
-    let mut rung = ring.bell.rung();
     let mut is_idle = false;
     while !ring.ends.get() {
         let now = Instant::now();
         let is_due = executor::next_due().is_some_and(|due| due <= now);
-        let has_something = executor::uses_runtime() || ring.bell.rung() != rung;
+        let has_something = executor::uses_runtime();
         if is_due || (has_something && (is_idle || now - looked_at > RUNTIME_LOOK_PERIOD)) {
-            rung = ring.bell.rung();
             executor::yield_to_runtime().await;
             looked_at = now;
         }
         let has_work = ring.turn();
         is_idle = !executor::let_others_run().await && !has_work;
-        if !is_idle || (!executor::uses_runtime() && ring.wait(rung)) {
+        if !is_idle || (!executor::uses_runtime() && ring.wait()) {
             continue;
         }
         let entered = ring.entered.notified();
@@ -523,7 +521,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, bell: OwnedFd) {
         }
         let signalled = async { Some((&mut signal).await) };
         let woken = or(signalled, async {
-            entered.await;
+            or(entered, ring.bell.rung()).await;
             None
         });
         match woken.await {

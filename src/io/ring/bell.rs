@@ -1,15 +1,19 @@
-//! How other threads reach an executor that waits in its ring.
+//! How other threads wake the tasks of an executor.
 //!
-//! The runtime keeps what they wake until it looks, and ends only its own sleep for it. So whoever lets a
-//! task wait for another thread wraps that in [`across_threads`].
+//! A wake-up through the runtime writes its eventfd even if the executor is awake, preempts the running task, and takes
+//! a round of the runtime's system calls. So whoever lets a task wait for another thread wraps that in
+//! [`across_threads`]. The other thread then queues the task's waker here, and the ring's driver wakes it at its next
+//! turn. Only a driver that sleeps is signalled, once.
+//!
+//! **Invariant:** while a waker is queued, the driver is awake or has been signalled. One lock covers both the queue and
+//! the driver's state, and the driver goes to sleep only if it finds the queue empty under that lock.
 
 use std::future::{Future, poll_fn};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Wake, Waker};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, ThreadId};
 
 use rustix::event::EventfdFlags;
@@ -19,18 +23,33 @@ use rustix::event::EventfdFlags;
 pub struct Bell {
     /// Completes an operation of the ring.
     eventfd: OwnedFd,
-    rung: AtomicU64,
-    /// The executor waits in its ring, or is about to.
-    is_needed: AtomicBool,
+    shared: Mutex<Shared>,
     owner: ThreadId,
+}
+
+#[derive(Debug)]
+struct Shared {
+    woken: Vec<Waker>,
+    /// `None` once it has ended.
+    driver: Option<Driver>,
+}
+
+#[derive(Debug)]
+enum Driver {
+    /// It takes the queue before it sleeps again.
+    Awake,
+    InRing,
+    InRuntime(Waker),
 }
 
 impl Bell {
     pub fn new() -> io::Result<Self> {
         Ok(Self {
             eventfd: rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
-            rung: AtomicU64::new(0),
-            is_needed: AtomicBool::new(false),
+            shared: Mutex::new(Shared {
+                woken: Vec::new(),
+                driver: Some(Driver::Awake),
+            }),
             owner: thread::current().id(),
         })
     }
@@ -39,27 +58,72 @@ impl Bell {
         self.eventfd.try_clone()
     }
 
-    /// How often it rang since the start.
-    pub fn rung(&self) -> u64 {
-        self.rung.load(Ordering::SeqCst)
+    /// Moves the queued wakers to `wakers`. The driver counts as awake from now on.
+    pub fn take_woken(&self, wakers: &mut Vec<Waker>) {
+        let mut shared = self.lock();
+        shared.driver = Some(Driver::Awake);
+        wakers.append(&mut shared.woken);
     }
 
-    /// To be called with `true` before the executor looks at [`rung`](Self::rung) for the last time and waits,
-    /// and with `false` when it waits no more.
-    pub fn need(&self, is_needed: bool) {
-        self.is_needed.store(is_needed, Ordering::SeqCst);
+    /// Whether the driver may wait in the ring. If so, the next wake-up signals the eventfd.
+    pub fn may_wait_in_ring(&self) -> bool {
+        self.may_sleep(Driver::InRing)
     }
 
-    fn ring(&self) {
-        self.rung.fetch_add(1, Ordering::SeqCst);
-        if self.is_needed.swap(false, Ordering::SeqCst) {
-            // It cannot be full: nobody rings so often.
-            let _ = rustix::io::write(&self.eventfd, &1_u64.to_ne_bytes());
+    /// Resolves when a waker is queued. For a driver that sleeps in the runtime.
+    pub async fn rung(&self) {
+        poll_fn(
+            |context| match self.may_sleep(Driver::InRuntime(context.waker().clone())) {
+                true => Poll::Pending,
+                false => Poll::Ready(()),
+            },
+        )
+        .await;
+    }
+
+    /// Wakes what is queued, and leaves later wake-ups to the runtime. The driver's last call.
+    pub fn close(&self) {
+        let mut shared = self.lock();
+        shared.driver = None;
+        let woken = std::mem::take(&mut shared.woken);
+        drop(shared);
+        woken.into_iter().for_each(Waker::wake);
+    }
+
+    fn may_sleep(&self, driver: Driver) -> bool {
+        let mut shared = self.lock();
+        let is_empty = shared.woken.is_empty();
+        if is_empty {
+            shared.driver = Some(driver);
         }
+        is_empty
+    }
+
+    fn ring(&self, task: &Waker) {
+        let mut shared = self.lock();
+        let driver = shared.driver.take();
+        if driver.is_some() {
+            shared.woken.push(task.clone());
+            shared.driver = Some(Driver::Awake);
+        }
+        drop(shared);
+        match driver {
+            Some(Driver::Awake) => {}
+            Some(Driver::InRing) => {
+                // It cannot be full: nobody rings so often.
+                let _ = rustix::io::write(&self.eventfd, &1_u64.to_ne_bytes());
+            }
+            Some(Driver::InRuntime(driver)) => driver.wake(),
+            None => task.wake_by_ref(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Wakes a task, and then its executor.
+/// Wakes a task from any thread.
 struct Caller {
     task: Waker,
     bell: Arc<Bell>,
@@ -71,10 +135,10 @@ impl Wake for Caller {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.task.wake_by_ref();
-        // The executor's own thread queues the task directly. Ringing would cost a round of the runtime's system calls.
-        if thread::current().id() != self.bell.owner {
-            self.bell.ring();
+        if thread::current().id() == self.bell.owner {
+            self.task.wake_by_ref();
+        } else {
+            self.bell.ring(&self.task);
         }
     }
 }
@@ -100,59 +164,116 @@ pub async fn across_threads<F: Future>(future: F) -> F::Output {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::mpsc;
+
+    use super::super::{WAIT_MAX, current};
     use super::*;
     use crate::io::executor::{sleep, tests::run};
 
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// A waker, and how often it was woken.
+    fn counted() -> (Waker, impl Fn() -> usize) {
+        let wakes = Arc::new(Wakes::default());
+        let waker = Waker::from(Arc::clone(&wakes));
+        (waker, move || wakes.0.load(Ordering::Relaxed))
+    }
+
+    fn signals(bell: &Bell) -> u64 {
+        let mut count = [0; 8];
+        let read = rustix::io::read(&bell.eventfd, &mut count);
+        read.map_or(0, |_| u64::from_ne_bytes(count))
+    }
+
+    fn take(bell: &Bell) -> usize {
+        let mut wakers = Vec::new();
+        bell.take_woken(&mut wakers);
+        wakers.len()
+    }
+
     #[test]
-    fn only_who_waits_is_signalled_and_once() {
-        let bell = Bell::new().unwrap();
-        let signals = || {
-            let mut count = [0; 8];
-            let read = rustix::io::read(&bell.eventfd, &mut count);
-            read.map_or(0, |_| u64::from_ne_bytes(count))
+    fn only_a_driver_that_waits_in_the_ring_is_signalled_and_once() {
+        let (bell, (task, wakes)) = (Bell::new().unwrap(), counted());
+        bell.ring(&task);
+        assert!(!bell.may_wait_in_ring());
+        assert_eq!((take(&bell), signals(&bell)), (1, 0));
+
+        assert!(bell.may_wait_in_ring());
+        bell.ring(&task);
+        bell.ring(&task);
+        assert_eq!((take(&bell), signals(&bell)), (2, 1));
+
+        assert!(bell.may_wait_in_ring());
+        assert_eq!(take(&bell), 0);
+        bell.ring(&task);
+        assert_eq!((take(&bell), signals(&bell)), (1, 0));
+        assert_eq!(wakes(), 0, "only the driver wakes tasks");
+    }
+
+    #[test]
+    fn a_driver_that_sleeps_in_the_runtime_is_woken_once() {
+        let (bell, (driver, wakes)) = (Bell::new().unwrap(), counted());
+        let mut context = Context::from_waker(&driver);
+        let mut rung = pin!(bell.rung());
+        assert!(rung.as_mut().poll(&mut context).is_pending());
+        bell.ring(Waker::noop());
+        bell.ring(Waker::noop());
+        assert!(rung.poll(&mut context).is_ready());
+        assert_eq!((wakes(), take(&bell), signals(&bell)), (1, 2, 0));
+    }
+
+    #[test]
+    fn tasks_are_woken_directly_once_the_driver_has_ended() {
+        let (bell, (task, wakes)) = (Bell::new().unwrap(), counted());
+        bell.ring(&task);
+        bell.close();
+        assert_eq!(wakes(), 1);
+        bell.ring(&task);
+        assert_eq!((wakes(), bell.lock().woken.len()), (2, 0));
+    }
+
+    #[test]
+    fn a_wake_from_the_same_thread_is_not_queued() {
+        let bell = Arc::new(Bell::new().unwrap());
+        let (task, wakes) = counted();
+        let caller = Caller {
+            task,
+            bell: Arc::clone(&bell),
         };
-        bell.ring();
-        assert_eq!((bell.rung(), signals()), (1, 0));
-        bell.need(true);
-        bell.ring();
-        bell.ring();
-        assert_eq!((bell.rung(), signals()), (3, 1));
-        bell.need(true);
-        bell.need(false);
-        bell.ring();
-        assert_eq!((bell.rung(), signals()), (4, 0));
+        Waker::from(Arc::new(caller)).wake();
+        assert_eq!((wakes(), take(&bell)), (1, 0));
     }
 
     #[test]
-    fn a_wake_from_the_same_thread_does_not_ring() {
-        let rung = run(|| async {
-            let ring = super::super::current().unwrap();
-            across_threads(futures_lite::future::yield_now()).await;
-            ring.bell.rung()
+    fn another_thread_wakes_a_task_whatever_the_driver_does() {
+        let (ping, pings) = mpsc::channel();
+        let (pong, pongs) = flume::bounded(1);
+        let echo = thread::spawn(move || {
+            for (number, pause) in pings {
+                thread::sleep(pause);
+                pong.send(number).unwrap();
+            }
         });
-        assert_eq!(rung, 0);
-    }
-
-    #[test]
-    fn a_task_that_waits_for_another_thread_has_the_bell_rung() {
-        let (sender, receiver) = flume::bounded(1);
-        let (ready, is_ready) = std::sync::mpsc::channel();
-        let other = std::thread::spawn(move || {
-            is_ready.recv().unwrap();
-            sender.send(7).unwrap();
+        run(move || async move {
+            current().unwrap();
+            // The pauses find the driver awake, in the ring, and in the runtime.
+            let pauses = [(0, 500), (1, 20), (30, 3)];
+            for (tenths, rounds) in pauses {
+                for number in 0..rounds {
+                    ping.send((number, WAIT_MAX / 10 * tenths)).unwrap();
+                    assert_eq!(across_threads(pongs.recv_async()).await, Ok(number));
+                }
+                sleep(WAIT_MAX).await;
+            }
         });
-        let (received, rung) = run(move || async move {
-            let ring = super::super::current().unwrap();
-            let receiving = std::pin::pin!(across_threads(receiver.recv_async()));
-            let ready = async {
-                // The receiver is polled before.
-                sleep(std::time::Duration::from_millis(1)).await;
-                ready.send(()).unwrap();
-            };
-            let (received, ()) = futures_lite::future::zip(receiving, ready).await;
-            (received, ring.bell.rung())
-        });
-        other.join().unwrap();
-        assert_eq!((received, rung), (Ok(7), 1));
+        echo.join().unwrap();
     }
 }
