@@ -19,13 +19,16 @@ pub(super) async fn keep_reloading(
     security: Arc<NodeSecurity>,
     mut settings: watch::Receiver<BrokerSettings>,
 ) {
+    // The listeners may have been loaded with older ones.
+    settings.mark_changed();
     loop {
-        tokio::select! {
-            () = sleep(FILE_CHECK_INTERVAL) => {}
-            Ok(()) = settings.changed() => {}
-        }
-        let (security, settings) = (Arc::clone(&security), settings.borrow_and_update().clone());
-        let _ = spawn_blocking(move || security.reload(&settings)).await;
+        let has_changed = tokio::select! {
+            () = sleep(FILE_CHECK_INTERVAL) => false,
+            Ok(()) = settings.changed() => true,
+        };
+        let changed = has_changed.then(|| settings.borrow_and_update().clone());
+        let security = Arc::clone(&security);
+        let _ = spawn_blocking(move || security.reload(changed.as_ref())).await;
     }
 }
 

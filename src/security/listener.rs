@@ -23,8 +23,8 @@ pub(crate) struct ListenerSecurity {
     peer_mechanism_key: Option<&'static str>,
     credentials: CredentialLookup,
     current: RwLock<Arc<Loaded>>,
-    /// What a reload last failed on, so that it is reported once.
-    last_failure: Mutex<Option<SecurityError>>,
+    /// What the last reload failed on, so that it is reported once.
+    last_failures: Mutex<Vec<SecurityError>>,
 }
 
 /// What new connections use. Open ones keep what they began with.
@@ -37,8 +37,10 @@ pub(crate) struct Loaded {
     pub peer_sasl: Option<Arc<SaslClient>>,
     pub failure_delay: Duration,
     pub login_frame_bytes_max: usize,
-    settings: SecuritySettings,
+    /// Those in force. TLS and SASL lag behind them while they cannot be loaded.
+    settings: Arc<SecuritySettings>,
     tls_fingerprint: Option<[u8; 32]>,
+    sasl_settings: Option<Arc<SecuritySettings>>,
 }
 
 impl ListenerSecurity {
@@ -56,7 +58,11 @@ impl ListenerSecurity {
             credentials,
             ..Self::plaintext()
         };
-        this.replace(this.updated(settings)?);
+        if this.protocol != SecurityProtocol::Plaintext {
+            this.replace(this.with_settings(settings));
+        }
+        this.update_tls()?;
+        this.update_sasl()?;
         Ok(this)
     }
 
@@ -68,8 +74,9 @@ impl ListenerSecurity {
             peer_sasl: None,
             failure_delay: Duration::ZERO,
             login_frame_bytes_max: LOGIN_FRAME_BYTES_MAX,
-            settings: SecuritySettings::of_client(Default::default()),
+            settings: Arc::new(SecuritySettings::of_client(Default::default())),
             tls_fingerprint: None,
+            sasl_settings: None,
         };
         Self {
             name: SecurityProtocol::Plaintext.to_string(),
@@ -77,7 +84,7 @@ impl ListenerSecurity {
             peer_mechanism_key: None,
             credentials: Arc::new(|_, _| None),
             current: RwLock::new(Arc::new(nothing)),
-            last_failure: Mutex::default(),
+            last_failures: Mutex::default(),
         }
     }
 
@@ -111,73 +118,110 @@ impl ListenerSecurity {
         }
     }
 
-    /// Whether [`Self::reload`] would succeed. Blocks.
+    /// Whether the listener could change to these settings. Blocks.
     pub(super) fn check(&self, settings: &BrokerSettings) -> Result<(), SecurityError> {
-        self.updated(settings).map(drop)
+        let altered = self.with_settings(settings);
+        self.with_new_tls(&altered)?;
+        if !altered.settings.has_same("sasl.", &self.current().settings) {
+            self.with_new_sasl(&altered)?;
+        }
+        Ok(())
     }
 
-    /// Takes over changed settings and files. What cannot be loaded changes nothing. Blocks.
-    pub(super) fn reload(&self, settings: &BrokerSettings) {
-        let mut last_failure = self
-            .last_failure
+    /// Takes over changed files, and the settings if they have `changed`. TLS and SASL each stay as they were if they
+    /// cannot be loaded. Blocks.
+    pub(super) fn reload(&self, changed: Option<&BrokerSettings>) {
+        if self.protocol == SecurityProtocol::Plaintext {
+            return;
+        }
+        let mut last_failures = self
+            .last_failures
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        match self.updated(settings) {
-            Ok(loaded) => {
-                if loaded.tls_fingerprint != self.current().tls_fingerprint {
-                    info!(listener = self.name, "reloaded the TLS certificates");
-                }
-                self.replace(loaded);
-                *last_failure = None;
-            }
-            Err(error) if last_failure.as_ref() == Some(&error) => {}
-            Err(error) => {
-                warn!(
-                    listener = self.name,
-                    "keeping the previous certificates and users: {error}"
-                );
-                *last_failure = Some(error);
-            }
+        if let Some(settings) = changed {
+            self.replace(self.with_settings(settings));
         }
+        let mut failures = Vec::new();
+        let mut report = |what: &str, result: Result<bool, SecurityError>| match result {
+            Ok(true) => info!(listener = self.name, "reloaded the {what}"),
+            Ok(false) => {}
+            Err(error) => {
+                if !last_failures.contains(&error) {
+                    warn!(listener = self.name, "keeping the previous {what}: {error}");
+                }
+                failures.push(error);
+            }
+        };
+        // TLS first: SASL may wait for an OAuth issuer.
+        report("TLS certificates", self.update_tls());
+        report("SASL settings", self.update_sasl());
+        *last_failures = failures;
     }
 
     fn replace(&self, loaded: Loaded) {
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
     }
 
-    /// Loads again only what has changed.
-    fn updated(&self, broker: &BrokerSettings) -> Result<Loaded, SecurityError> {
-        let mut loaded = Loaded::clone(&self.current());
-        if self.protocol == SecurityProtocol::Plaintext {
-            return Ok(loaded);
-        }
+    /// Returns whether anything has changed.
+    fn update_tls(&self) -> Result<bool, SecurityError> {
+        let loaded = self.with_new_tls(&self.current())?;
+        Ok(loaded.map(|it| self.replace(it)).is_some())
+    }
+
+    /// Returns whether anything has changed.
+    fn update_sasl(&self) -> Result<bool, SecurityError> {
+        let loaded = self.with_new_sasl(&self.current())?;
+        Ok(loaded.map(|it| self.replace(it)).is_some())
+    }
+
+    /// Leaves TLS and SASL as they are.
+    fn with_settings(&self, broker: &BrokerSettings) -> Loaded {
         let settings = SecuritySettings::of_listener(broker, &self.name);
-        // Before the files are loaded: a change in between is then seen the next time.
-        let fingerprint = self.protocol.has_tls().then(|| tls::fingerprint(&settings));
-        if fingerprint != loaded.tls_fingerprint {
-            loaded.tls = Some(Arc::new(ServerTls::load(
-                &settings,
-                self.protocol.has_sasl(),
-            )?));
-            if self.peer_mechanism_key.is_some() {
-                loaded.peer_tls = Some(Arc::new(ClientTls::load(&settings)?));
-            }
-            loaded.tls_fingerprint = fingerprint;
-        }
-        let is_sasl_current = loaded.sasl.is_some() && settings.has_same("sasl.", &loaded.settings);
-        if self.protocol.has_sasl() && !is_sasl_current {
-            let server = SaslServer::load(&settings, Arc::clone(&self.credentials))?;
-            if let Some(key) = self.peer_mechanism_key {
-                loaded.peer_sasl = Some(Arc::new(self.peer_login(&settings, key, &server)?));
-            }
-            loaded.sasl = Some(Arc::new(server));
-        }
         let delay_ms = number(settings.get("connection.failed.authentication.delay.ms"));
-        loaded.failure_delay = Duration::from_millis(delay_ms.unwrap_or(0));
         let frame_bytes = number(settings.explicit("sasl.server.max.receive.size"));
-        loaded.login_frame_bytes_max = frame_bytes.unwrap_or(LOGIN_FRAME_BYTES_MAX);
-        loaded.settings = settings;
-        Ok(loaded)
+        Loaded {
+            failure_delay: Duration::from_millis(delay_ms.unwrap_or(0)),
+            login_frame_bytes_max: frame_bytes.unwrap_or(LOGIN_FRAME_BYTES_MAX),
+            settings: Arc::new(settings),
+            ..Loaded::clone(&self.current())
+        }
+    }
+
+    /// `None` if the TLS of `before` matches its settings and their files.
+    fn with_new_tls(&self, before: &Loaded) -> Result<Option<Loaded>, SecurityError> {
+        let settings = &before.settings;
+        // Before the files are loaded: a change in between is then seen the next time.
+        let tls_fingerprint = self.protocol.has_tls().then(|| tls::fingerprint(settings));
+        if tls_fingerprint == before.tls_fingerprint {
+            return Ok(None);
+        }
+        let server = ServerTls::load(settings, self.protocol.has_sasl())?;
+        let client = self.peer_mechanism_key.map(|_| ClientTls::load(settings));
+        Ok(Some(Loaded {
+            tls: Some(Arc::new(server)),
+            peer_tls: client.transpose()?.map(Arc::new),
+            tls_fingerprint,
+            ..before.clone()
+        }))
+    }
+
+    /// `None` if the SASL of `before` matches its settings.
+    fn with_new_sasl(&self, before: &Loaded) -> Result<Option<Loaded>, SecurityError> {
+        let (settings, loaded_from) = (&before.settings, before.sasl_settings.as_ref());
+        if !self.protocol.has_sasl() || loaded_from.is_some_and(|it| it.has_same("sasl.", settings))
+        {
+            return Ok(None);
+        }
+        let server = SaslServer::load(settings, Arc::clone(&self.credentials))?;
+        let client = self
+            .peer_mechanism_key
+            .map(|key| self.peer_login(settings, key, &server));
+        Ok(Some(Loaded {
+            sasl: Some(Arc::new(server)),
+            peer_sasl: client.transpose()?.map(Arc::new),
+            sasl_settings: Some(Arc::clone(settings)),
+            ..before.clone()
+        }))
     }
 
     fn peer_login(
@@ -212,4 +256,48 @@ impl Loaded {
 /// `None` also for a negative number.
 fn number<T: std::str::FromStr>(text: Option<&str>) -> Option<T> {
     text?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_new_certificate(mechanism: &str) -> BrokerSettings {
+        let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let entries = [
+            ("ssl.keystore.key", identity.signing_key.serialize_pem()),
+            ("ssl.keystore.certificate.chain", identity.cert.pem()),
+            ("sasl.enabled.mechanisms", mechanism.to_owned()),
+        ];
+        BrokerSettings {
+            static_entries: entries
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value))
+                .collect(),
+            ..BrokerSettings::default()
+        }
+    }
+
+    #[test]
+    fn a_certificate_is_reloaded_while_sasl_cannot_be_and_only_once() {
+        let settings = with_new_certificate("SCRAM-SHA-256");
+        let listener =
+            ListenerSecurity::load(&settings, "SASL_SSL", None, Arc::new(|_, _| None)).unwrap();
+        let first = listener.current();
+
+        // PLAIN has no users.
+        let broken = with_new_certificate("PLAIN");
+        assert!(listener.check(&broken).is_err());
+        listener.reload(Some(&broken));
+        let second = listener.current();
+        assert_ne!(second.tls_fingerprint, first.tls_fingerprint);
+        assert!(Arc::ptr_eq(
+            second.sasl.as_ref().unwrap(),
+            first.sasl.as_ref().unwrap()
+        ));
+        assert_eq!(listener.check(&with_new_certificate("PLAIN")), Ok(()));
+
+        listener.reload(None);
+        assert!(Arc::ptr_eq(&listener.current(), &second));
+    }
 }

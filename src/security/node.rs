@@ -284,9 +284,9 @@ impl NodeSecurity {
         self.all_listeners().try_for_each(|it| it.check(settings))
     }
 
-    /// Takes over changed settings and files. Blocks.
-    pub fn reload(&self, settings: &BrokerSettings) {
-        self.all_listeners().for_each(|it| it.reload(settings));
+    /// Takes over changed files, and the settings if they have `changed`. Blocks.
+    pub fn reload(&self, changed: Option<&BrokerSettings>) {
+        self.all_listeners().for_each(|it| it.reload(changed));
     }
 
     pub fn has_secured_listener(&self) -> bool {
