@@ -18,6 +18,7 @@ use crate::cluster::reports::{BrokerEpoch, IsrChange};
 use crate::cluster::store::RealFiles;
 use crate::cluster::{ControlHandle, MetadataImage, control_channel};
 use crate::net::handshake_thread::HandshakeThread;
+use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
 /// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
@@ -146,11 +147,15 @@ impl QuorumThread {
             SINGLE_NODE_TICK_INTERVAL
         });
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut event = Event::Tick;
+        let (mut event, mut shared) = (Event::Tick, SecurityImage::default());
         loop {
             let is_tick = matches!(event, Event::Tick);
             let actions = self.plane.handle(self.origin.elapsed(), event);
-            self.security.set_image(self.plane.image().security());
+            let newest = self.plane.image().security();
+            if !newest.is_clone_of(&shared) {
+                self.security.set_image(newest);
+                shared = newest.clone();
+            }
             for action in actions {
                 self.perform(action, &mut outbound, &progress);
             }

@@ -19,6 +19,20 @@ pub(crate) struct SecurityImage {
     pub quotas: Arc<QuotaSet>,
 }
 
+impl SecurityImage {
+    /// Whether one is an unchanged clone of the other. Compares no contents.
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        let Self {
+            acls,
+            credentials,
+            quotas,
+        } = self;
+        Arc::ptr_eq(acls, &other.acls)
+            && Arc::ptr_eq(credentials, &other.credentials)
+            && Arc::ptr_eq(quotas, &other.quotas)
+    }
+}
+
 /// As the metadata log stores it. Each fits any image, and applying it again changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
