@@ -348,6 +348,10 @@ impl ShardSeed {
             .then(|| folders_of(&self.image, config.node_id));
         let mut found = across_threads(self.reader.read(&disk, self.shard, replicas)).await?;
         drop(self.reader);
+        // A clean stop writes the generation after this run's.
+        let generation = found.generation().checked_add(1).filter(|it| *it < u64::MAX).ok_or_else(|| {
+            "a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()
+        })?;
         let budgets = config.internal_budgets(self.addresses.len());
         let storage = CoreStorage::new(
             disk.clone(),
@@ -365,7 +369,7 @@ impl ShardSeed {
             Arc::clone(&config),
             Rc::clone(&router),
             Arc::clone(&self.metrics),
-            found.generation() + 1,
+            generation,
         );
         if let Some(link) = &self.link {
             partitions.set_incarnation(link.incarnation);
