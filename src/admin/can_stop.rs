@@ -4,7 +4,6 @@
 //! check probes the brokers and then has the quorum confirm the image.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,15 +12,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::cluster::QuorumSummary;
 use super::state::AdminState;
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::config::Endpoint;
-use crate::net::handshake_thread::Duplex;
-use crate::security::tls::{ClientTls, server_name};
+use crate::net::duplex;
+use crate::net::peer_login::PeerLoginError;
+use crate::security::node::NodeSecurity;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,10 +57,8 @@ pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
         return refuse_all("it is the only node");
     }
     // In this order, a node that restarts in between has left its ISRs in the image.
-    let tls = state
-        .security()
-        .and_then(|it| it.inter_broker().current().peer_tls.clone());
-    let responsive = responsive_brokers(&state.image(), tls).await;
+    let security = state.security().cloned().unwrap_or_default();
+    let responsive = responsive_brokers(&state.image(), security).await;
     match timeout(CONFIRMATION_TIMEOUT, state.confirmed_quorum()).await {
         Ok(Some(quorum)) => evaluate(&state.image(), &quorum, &responsive),
         _ => refuse_all(&format!(
@@ -73,7 +70,7 @@ pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
 
 async fn responsive_brokers(
     image: &MetadataImage,
-    tls: Option<Arc<ClientTls>>,
+    security: Arc<NodeSecurity>,
 ) -> BTreeSet<NodeId> {
     let mut probes = JoinSet::new();
     for node in image
@@ -84,7 +81,7 @@ async fn responsive_brokers(
         if let Some(registration) = image.registration(node) {
             let probe = timeout(
                 PROBE_TIMEOUT,
-                probe(registration.inter_broker.clone(), tls.clone()),
+                probe(registration.inter_broker.clone(), Arc::clone(&security)),
             );
             probes.spawn(async move { matches!(probe.await, Ok(Ok(()))).then_some(node) });
         }
@@ -93,27 +90,17 @@ async fn responsive_brokers(
 }
 
 /// The kernel accepts connections for a paused process too, so only a response counts.
-async fn probe(address: Endpoint, tls: Option<Arc<ClientTls>>) -> io::Result<()> {
+async fn probe(address: Endpoint, security: Arc<NodeSecurity>) -> Result<(), PeerLoginError> {
     /// Length, API key 18, version 0, correlation id, empty client id.
     const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 0, 0];
     let socket = TcpStream::connect((&*address.host, address.port)).await?;
-    let mut stream: Box<dyn Duplex> = match tls {
-        None => Box::new(socket),
-        Some(tls) => {
-            let name = server_name(&address.host).map_err(io::Error::other)?;
-            Box::new(
-                TlsConnector::from(tls.config())
-                    .connect(name, socket)
-                    .await?,
-            )
-        }
-    };
+    let mut stream =
+        duplex::dial(socket, &address.host, &security, security.inter_broker()).await?;
     stream.write_all(&API_VERSIONS).await?;
     stream.flush().await?;
     let length = stream.read_u32().await?;
-    tokio::io::copy(&mut stream.take(length.into()), &mut tokio::io::sink())
-        .await
-        .map(drop)
+    tokio::io::copy(&mut stream.take(length.into()), &mut tokio::io::sink()).await?;
+    Ok(())
 }
 
 fn evaluate(

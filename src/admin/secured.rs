@@ -14,12 +14,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 
 use super::guard::VIA;
-use crate::net::handshake_thread::{Duplex, HandshakeThread};
+use crate::net::duplex::{self, Duplex};
+use crate::net::handshake_thread::HandshakeThread;
+use crate::security::ANONYMOUS;
 use crate::security::listener::ListenerSecurity;
-use crate::security::{ANONYMOUS, audit};
 
 /// Further ones wait in the backlog, so that strangers cannot take the descriptors that Kafka clients need.
 const CONNECTIONS_MAX: usize = 128;
@@ -101,27 +101,10 @@ async fn establish(
     address: SocketAddr,
     listener: Arc<ListenerSecurity>,
 ) -> Option<Established> {
-    let Some(tls) = listener.current().tls.clone() else {
-        let principal = ANONYMOUS.into();
-        return Some((Box::new(socket), Peer { address, principal }));
-    };
-    let accepted = timeout(
-        HANDSHAKE_TIME_MAX,
-        TlsAcceptor::from(tls.config()).accept(socket),
-    );
-    let reason = match accepted.await.ok()? {
-        Ok(stream) => match listener
-            .principal_of(&tls, stream.get_ref().1)
-            .map(Arc::from)
-        {
-            Ok(principal) => return Some((Box::new(stream), Peer { address, principal })),
-            Err(reason) => reason,
-        },
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
-        Err(_) => return None,
-    };
-    audit::login_failed(address.ip().to_canonical(), VIA, "TLS", None, &reason);
-    None
+    let accepted = duplex::accept(socket, address.ip().to_canonical(), &listener, VIA);
+    let (stream, principal) = timeout(HANDSHAKE_TIME_MAX, accepted).await.ok()?.ok()?;
+    let principal = principal.into();
+    Some((stream, Peer { address, principal }))
 }
 
 pub(super) struct Connection {

@@ -5,16 +5,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::frame::{self, FrameError};
-use crate::net::handshake_thread::Duplex;
-use crate::net::peer_login::{self, LoginStream, PeerLoginError};
+use crate::net::duplex::{self, Duplex};
+use crate::net::peer_login::{self, LoginStream};
 use crate::security::acl::Caller;
 use crate::security::node::NodeSecurity;
-use crate::security::{ANONYMOUS, audit, tls};
 
 /// What is written must be flushed.
 pub(super) type Stream = Box<dyn Duplex>;
@@ -43,29 +41,15 @@ pub(super) async fn open(
     security: &NodeSecurity,
 ) -> Result<Stream, FrameError> {
     let listener = security.controller();
-    let loaded = listener.current();
-    let mut stream: Stream = match &loaded.peer_tls {
-        None => Box::new(socket),
-        Some(client) => {
-            let name = tls::server_name(host).map_err(PeerLoginError::from)?;
-            let address = socket.peer_addr()?.ip().to_canonical();
-            let connected = TlsConnector::from(client.config()).connect(name, socket);
-            let stream = connected.await.map_err(tls_failure)?;
-            security
-                .authorize_dialed(listener, stream.get_ref().1, address)
-                .map_err(PeerLoginError::Refused)?;
-            Box::new(stream)
-        }
-    };
+    let dialed = duplex::dial(socket, host, security, listener).await;
+    let mut stream = dialed.map_err(tls_failure)?;
     frame::write_preamble(&mut stream).await?;
     // In TLS 1.3, a refusal of this node's certificate comes only now.
     frame::read_preamble(&mut stream)
         .await
-        .map_err(|error| match error {
-            FrameError::Io(error) => tls_failure(error),
-            other => other,
-        })?;
-    let sasl = match loaded.peer_sasl.clone() {
+        .map_err(tls_failure)?;
+    let client = listener.current().peer_sasl.clone();
+    let sasl = match client {
         None => None,
         Some(client) => {
             let started = tokio::task::spawn_blocking(move || peer_login::start(&client));
@@ -83,22 +67,8 @@ pub(super) async fn admit(
     security: &NodeSecurity,
 ) -> Result<(Stream, u16), FrameError> {
     let listener = security.controller();
-    let (mut stream, principal): (Stream, _) = match &listener.current().tls {
-        None => (Box::new(BufReader::new(socket)), ANONYMOUS.to_owned()),
-        Some(server) => {
-            let accepted = TlsAcceptor::from(server.config()).accept(socket).await;
-            let stream = accepted.map_err(tls_failure).inspect_err(|error| {
-                if let FrameError::Tls(reason) = error {
-                    audit::login_failed(address, listener.name(), "TLS", None, &reason.to_string());
-                }
-            })?;
-            let principal = listener.principal_of(server, stream.get_ref().1);
-            (
-                Box::new(stream),
-                principal.map_err(PeerLoginError::Refused)?,
-            )
-        }
-    };
+    let accepted = duplex::accept(socket, address, listener, listener.name()).await;
+    let (mut stream, principal) = accepted.map_err(tls_failure)?;
     let preamble = frame::read_preamble(&mut stream).await;
     // A Kafka client would take the preamble for the length of a huge response.
     if matches!(preamble, Ok(_) | Err(FrameError::Version(_))) {
@@ -115,9 +85,11 @@ pub(super) async fn admit(
     Ok((stream, version))
 }
 
-fn tls_failure(error: io::Error) -> FrameError {
-    match error.kind() {
-        io::ErrorKind::InvalidData => FrameError::Tls(error),
-        _ => FrameError::Io(error),
+fn tls_failure(error: impl Into<FrameError>) -> FrameError {
+    match error.into() {
+        FrameError::Io(error) if error.kind() == io::ErrorKind::InvalidData => {
+            FrameError::Tls(error)
+        }
+        other => other,
     }
 }

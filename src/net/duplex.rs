@@ -1,0 +1,63 @@
+//! Accepts and dials tokio connections, with a listener's TLS if it has any. Shards use `transport` instead.
+
+use std::io;
+use std::net::IpAddr;
+
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::peer_login::PeerLoginError;
+use crate::security::listener::ListenerSecurity;
+use crate::security::node::NodeSecurity;
+use crate::security::tls::server_name;
+use crate::security::{ANONYMOUS, audit};
+
+/// A connection with or without TLS. What is written must be flushed.
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
+
+/// Also returns the principal of the caller's certificate. A failure of TLS itself has the kind `InvalidData`, and goes
+/// to the audit log under `via`. The caller bounds the time.
+pub(crate) async fn accept(
+    socket: TcpStream,
+    address: IpAddr,
+    listener: &ListenerSecurity,
+    via: &str,
+) -> io::Result<(Box<dyn Duplex>, String)> {
+    let Some(tls) = listener.current().tls.clone() else {
+        return Ok((Box::new(BufReader::new(socket)), ANONYMOUS.to_owned()));
+    };
+    let error = match TlsAcceptor::from(tls.config()).accept(socket).await {
+        Ok(stream) => match listener.principal_of(&tls, stream.get_ref().1) {
+            Ok(principal) => return Ok((Box::new(stream), principal)),
+            Err(reason) => io::Error::new(io::ErrorKind::InvalidData, reason),
+        },
+        Err(error) => error,
+    };
+    if error.kind() == io::ErrorKind::InvalidData {
+        audit::login_failed(address, via, "TLS", None, &error.to_string());
+    }
+    Err(error)
+}
+
+/// `socket` is connected to `listener` of the node at `host`. A failure of TLS itself has the kind `InvalidData`. The
+/// caller bounds the time.
+pub(crate) async fn dial(
+    socket: TcpStream,
+    host: &str,
+    node: &NodeSecurity,
+    listener: &ListenerSecurity,
+) -> Result<Box<dyn Duplex>, PeerLoginError> {
+    let Some(tls) = listener.current().peer_tls.clone() else {
+        return Ok(Box::new(socket));
+    };
+    let (name, address) = (server_name(host)?, socket.peer_addr()?.ip().to_canonical());
+    let stream = TlsConnector::from(tls.config())
+        .connect(name, socket)
+        .await?;
+    node.authorize_dialed(listener, stream.get_ref().1, address)
+        .map_err(PeerLoginError::Refused)?;
+    Ok(Box::new(stream))
+}
