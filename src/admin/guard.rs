@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::secured::Peer;
+use super::state::AdminState;
 use crate::security::acl::{Caller, Operation};
 use crate::security::audit;
 use crate::security::listener::ListenerSecurity;
@@ -23,6 +24,7 @@ pub(super) const VIA: &str = "admin HTTP";
 /// What [`guard`] needs.
 #[derive(Clone)]
 pub(super) struct Guard {
+    state: AdminState,
     node: Arc<NodeSecurity>,
     listener: Arc<ListenerSecurity>,
     /// Hashing a password takes milliseconds, so guesses may keep one thread busy and no more.
@@ -30,9 +32,14 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    pub fn new(node: Arc<NodeSecurity>, listener: Arc<ListenerSecurity>) -> Self {
+    pub fn new(
+        state: AdminState,
+        node: Arc<NodeSecurity>,
+        listener: Arc<ListenerSecurity>,
+    ) -> Self {
         let hashing = Arc::new(Semaphore::new(1));
         Self {
+            state,
             node,
             listener,
             hashing,
@@ -87,6 +94,7 @@ pub(super) async fn guard(
             Some(Ok(login)) => principal = login.principal.into(),
             Some(Err(error)) => {
                 audit::login_failed(address, VIA, "HTTP", error.user.as_deref(), &error.reason);
+                guard.state.count_failed_authentication();
                 sleep(loaded.failure_delay).await;
                 return unauthorized();
             }

@@ -64,7 +64,8 @@ pub async fn serve_until(
                 .with_graceful_shutdown(shutdown)
                 .await;
         };
-        let routes = router(state, Some(Guard::new(node, Arc::clone(&security))));
+        let guard = Guard::new(state.clone(), node, Arc::clone(&security));
+        let routes = router(state, Some(guard));
         let routes = routes.into_make_service_with_connect_info::<Peer>();
         axum::serve(SecuredListener::new(listener, security)?, routes)
             .with_graceful_shutdown(shutdown)

@@ -227,6 +227,13 @@ impl AdminState {
         Arc::clone(&image)
     }
 
+    /// For the controller listener and admin HTTP, which belong to no shard. It shows under the first.
+    pub(crate) fn count_failed_authentication(&self) {
+        if let Some(shard) = self.metrics().shards().first() {
+            shard.count_failed_authentication();
+        }
+    }
+
     pub(super) fn metrics(&self) -> &MetricsRegistry {
         &self.0.metrics
     }

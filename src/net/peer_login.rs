@@ -119,9 +119,15 @@ async fn authenticate(
     let sasl = listener.current().sasl.clone();
     let Some((mechanism, mut exchange)) = mechanism.and_then(|it| Some((it, sasl?.start(it)?)))
     else {
-        return Ok(Err(
-            "the mechanism is not in `sasl.enabled.mechanisms` of the listener".to_owned(),
-        ));
+        let reason = "the mechanism is not in `sasl.enabled.mechanisms` of the listener";
+        audit::login_failed(
+            address,
+            listener.name(),
+            &String::from_utf8_lossy(&name),
+            None,
+            reason,
+        );
+        return Ok(Err(reason.to_owned()));
     };
     loop {
         match exchange.step(&token) {

@@ -133,11 +133,13 @@ impl QuorumThread {
     async fn run(mut self, mut inputs: Inputs, progress: watch::Sender<Progress>) {
         let (peer_sender, mut peers) = mpsc::channel(QUEUED_EVENTS_MAX);
         if let Some(listener) = inputs.listener {
+            let state = self.state.clone();
             tokio::spawn(transport::accept(
                 listener,
                 peer_sender.clone(),
                 Arc::clone(&self.security),
                 inputs.handshakes,
+                move || state.count_failed_authentication(),
             ));
         }
         let mut outbound = Outbound::new(peer_sender, Arc::clone(&self.security));

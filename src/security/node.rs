@@ -111,6 +111,15 @@ impl NodeSecurity {
         Ok(this)
     }
 
+    /// Plaintext, with an authorizer.
+    #[cfg(test)]
+    pub fn without_super_users() -> Self {
+        Self {
+            authorizer: Authorizer::new("", false).ok(),
+            ..Self::default()
+        }
+    }
+
     /// Whether the configuration asks for anything that [`Self::default`] lacks.
     pub fn is_needed_by(config: &BrokerConfig) -> bool {
         let is_secured =

@@ -36,6 +36,7 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     events: mpsc::Sender<PeerEvent<M>>,
     security: Arc<NodeSecurity>,
     thread: Option<HandshakeThread>,
+    count_failed_login: impl Fn(),
 ) {
     let runtime = thread
         .as_ref()
@@ -86,6 +87,9 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
             },
             Some(Ok((peer, Err(error)))) = connections.join_next() => (peer, error),
         };
+        if matches!(error, FrameError::Tls(_) | FrameError::Login(_)) {
+            count_failed_login();
+        }
         let is_ordinary = matches!(error, FrameError::Io(_));
         if !is_ordinary && close_logs.entry(discriminant(&error)).or_default().allows() {
             warn!(%peer, "closed a connection to the controller listener: {error}");

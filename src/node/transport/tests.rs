@@ -4,6 +4,7 @@ use tokio::sync::mpsc;
 
 use super::frame::FrameError;
 use super::*;
+use crate::security::node::NodeSecurity;
 
 const PREAMBLE: &[u8] = b"RMQUORUM\0\x01\0\x01";
 
@@ -45,12 +46,38 @@ async fn no_cut_or_flipped_bit_goes_unnoticed() {
 }
 
 #[tokio::test]
+async fn a_node_without_cluster_action_is_refused_and_counted() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let bound = listener.local_addr().unwrap();
+    let (sender, _events) = mpsc::channel::<PeerEvent<String>>(1);
+    let (counter, mut failures) = mpsc::unbounded_channel();
+    let security = std::sync::Arc::new(NodeSecurity::without_super_users());
+    tokio::spawn(accept(listener, sender, security, None, move || {
+        counter.send(()).unwrap()
+    }));
+
+    let mut node = TcpStream::connect(bound).await.unwrap();
+    frame::write_preamble(&mut node).await.unwrap();
+    let mut response = Vec::new();
+    node.read_to_end(&mut response).await.unwrap();
+    assert!(String::from_utf8_lossy(&response).contains("lacks ClusterAction"));
+    let counted = tokio::time::timeout(Duration::from_secs(20), failures.recv());
+    assert_eq!(counted.await, Ok(Some(())));
+}
+
+#[tokio::test]
 async fn messages_arrive_in_order_after_garbage_and_a_closed_port_is_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let bound = listener.local_addr().unwrap();
     let address: Endpoint = bound.to_string().parse().unwrap();
     let (sender, mut events) = mpsc::channel(1);
-    let server = tokio::spawn(accept(listener, sender.clone(), Default::default(), None));
+    let server = tokio::spawn(accept(
+        listener,
+        sender.clone(),
+        Default::default(),
+        None,
+        || (),
+    ));
 
     let mut stranger = TcpStream::connect(bound).await.unwrap();
     stranger.write_all(b"not a node").await.unwrap();

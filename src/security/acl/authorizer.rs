@@ -38,7 +38,7 @@ impl Authorizer {
     }
 
     /// Semicolons separate the super users, because the subject of a certificate has commas.
-    pub(super) fn new(super_users: &str, allows_without_acls: bool) -> Result<Self, SecurityError> {
+    pub fn new(super_users: &str, allows_without_acls: bool) -> Result<Self, SecurityError> {
         let principals = super_users
             .split(';')
             .map(str::trim)
