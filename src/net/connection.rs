@@ -288,7 +288,12 @@ impl<F: DiskFile> Outbound<F> {
                 Outcome::Reply(mut reply) => {
                     gathered_bytes += reply.len();
                     batch.reply.pieces.append(&mut reply.pieces);
+                    let is_last = charge.is_last();
                     batch.charges.push(charge);
+                    if is_last {
+                        batch.close = Some("its last response has been sent".to_owned());
+                        break;
+                    }
                 }
                 Outcome::Nothing => {}
                 Outcome::Close(reason) => {

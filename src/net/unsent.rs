@@ -97,6 +97,7 @@ impl ConnectionUnsent {
     pub fn charge(self: &Rc<Self>) -> ReplyCharge {
         ReplyCharge {
             connection: Rc::clone(self),
+            is_last: Cell::new(false),
             held_bytes: Cell::new(0),
             expected_bytes: Cell::new(0),
         }
@@ -137,6 +138,7 @@ impl ConnectionUnsent {
 #[derive(Debug)]
 pub struct ReplyCharge {
     connection: Rc<ConnectionUnsent>,
+    is_last: Cell<bool>,
     held_bytes: Cell<usize>,
     expected_bytes: Cell<usize>,
 }
@@ -158,6 +160,15 @@ impl ReplyCharge {
     pub(crate) fn mute(&self, duration: Duration) {
         let until = &self.connection.muted_until;
         until.set(until.get().max(Instant::now().checked_add(duration)));
+    }
+
+    /// Closes the connection when this reply has been sent.
+    pub(crate) fn mark_last(&self) {
+        self.is_last.set(true);
+    }
+
+    pub(super) fn is_last(&self) -> bool {
+        self.is_last.get()
     }
 
     /// The core holds too much already.

@@ -125,7 +125,7 @@ fn a_session_is_renewed_by_the_same_user_or_ends() {
         wire
     });
     assert_eq!(log_in(&mut changed, "bob", "bob-secret").error_code, 58);
-    assert!(!is_served(&mut changed));
+    assert!(changed.is_closed_within(Duration::from_secs(5)));
     sleep(Duration::from_millis(3100));
     assert!(!is_served(&mut expired));
     assert_eq!(log_in(&mut renewed, "alice", "alice-secret").error_code, 0);

@@ -196,6 +196,7 @@ impl<S: Service<File>> Service<File> for Session<S> {
                 self.shard.metrics().count_failed_authentication();
                 let delay = sasl.borrow().failure_delay();
                 executor::sleep(delay).await;
+                charge.mark_last();
                 response.map_or_else(
                     || Outcome::Close("the log-in has failed".to_owned()),
                     respond,
