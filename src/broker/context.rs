@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use kafka_protocol::messages::ApiKey;
 
@@ -10,7 +9,7 @@ use super::Broker;
 use super::errors::ResponseError;
 use super::throttling::Meter;
 use crate::net::ConnectionContext;
-use crate::security::acl::{AclSet, Authorizer, Caller, Operation, ResourceType};
+use crate::security::acl::{Caller, Operation, ResourceType, Rules};
 use crate::security::{ANONYMOUS, audit};
 
 /// Cheap to clone.
@@ -20,7 +19,7 @@ pub(crate) struct RequestContext {
     address: IpAddr,
     api: ApiKey,
     /// With the ACLs at the start of the request. `None` on a node without an authorizer.
-    rules: Option<(Arc<Authorizer>, Arc<AclSet>)>,
+    rules: Option<Rc<Rules>>,
     /// `None` if no quota applies.
     pub(super) meter: Option<Rc<Meter>>,
 }
@@ -41,12 +40,11 @@ impl RequestContext {
     }
 
     fn of(broker: &Broker, principal: Rc<str>, address: IpAddr, api: ApiKey) -> Self {
-        let rules = broker.authorizer.clone();
         Self {
             principal,
             address,
             api,
-            rules: rules.map(|it| (it, Arc::clone(&broker.shard.security_image().acls))),
+            rules: broker.rules(),
             meter: None,
         }
     }
@@ -79,8 +77,12 @@ impl RequestContext {
 
     /// Logs nothing: for filtering a listing, and for a check that has an alternative.
     pub fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
-        self.rules.as_ref().is_none_or(|(authorizer, acls)| {
-            authorizer.allows(acls, self.caller(), operation, resource, name)
+        self.rules.as_ref().is_none_or(|rules| match self.api {
+            // Only these repeat their questions at a high rate. A listing would evict their decisions.
+            ApiKey::Produce | ApiKey::Fetch => {
+                rules.allows_cached(&self.principal, self.address, operation, resource, name)
+            }
+            _ => rules.allows(self.caller(), operation, resource, name),
         })
     }
 
@@ -117,9 +119,9 @@ impl RequestContext {
 
     /// Whether the operation is allowed on any resource of the type. Logs nothing.
     pub fn allows_any(&self, operation: Operation, resource: ResourceType) -> bool {
-        self.rules.as_ref().is_none_or(|(authorizer, acls)| {
-            authorizer.allows_any(acls, self.caller(), operation, resource)
-        })
+        self.rules
+            .as_ref()
+            .is_none_or(|rules| rules.allows_any(self.caller(), operation, resource))
     }
 
     /// Clears the bits of an authorized-operations field (KIP-430) that the caller lacks.

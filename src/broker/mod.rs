@@ -52,7 +52,7 @@ use crate::cluster::{ControlHandle, MetadataImage, TopicImage};
 use crate::config::BrokerConfig;
 use crate::io::local::Semaphore;
 use crate::protocol::fetch::TopicRef;
-use crate::security::acl::Authorizer;
+use crate::security::acl::{Authorizer, Rules};
 use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
 use fetch_session::FetchSessionCache;
@@ -68,6 +68,8 @@ pub struct Broker {
     has_rack_selector: bool,
     /// This core's own copy, so that requests share no reference count with other cores.
     authorizer: Option<Arc<Authorizer>>,
+    /// Those of the last request.
+    rules: RefCell<Option<Rc<Rules>>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: early_batches::EarlyBatches,
@@ -83,6 +85,7 @@ impl Broker {
         Self {
             has_rack_selector: shard.partitions().config().cluster().has_rack_selector,
             authorizer: shard.security().authorizer().cloned().map(Arc::new),
+            rules: RefCell::default(),
             shard,
             control,
             listener: None,
@@ -101,6 +104,7 @@ impl Broker {
             listener: Some(name.into()),
             has_rack_selector: self.has_rack_selector,
             authorizer: self.authorizer.clone(),
+            rules: RefCell::default(),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),
@@ -117,6 +121,19 @@ impl Broker {
 
     fn shard(&self) -> &Shard {
         &self.shard
+    }
+
+    /// With the current ACLs. `None` on a node without an authorizer.
+    fn rules(&self) -> Option<Rc<Rules>> {
+        let authorizer = self.authorizer.as_ref()?;
+        let (image, mut rules) = (self.shard.security_image(), self.rules.borrow_mut());
+        if !rules.as_ref().is_some_and(|it| it.has_acls(&image.acls)) {
+            *rules = Some(Rc::new(Rules::new(
+                Arc::clone(authorizer),
+                Arc::clone(&image.acls),
+            )));
+        }
+        Option::clone(&rules)
     }
 
     /// The settings in force.

@@ -3,6 +3,7 @@
 mod authorizer;
 mod filter;
 mod host;
+mod rules;
 mod set;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use crate::base::text::printable;
 pub(crate) use authorizer::Authorizer;
 pub(crate) use filter::{AclFilter, PatternFilter};
 pub(crate) use host::check_host;
+pub(crate) use rules::Rules;
 pub(crate) use set::AclSet;
 
 /// The name of the one cluster resource.
