@@ -153,7 +153,7 @@ impl ListenerSecurity {
             }
         };
         // TLS first: SASL may wait for an OAuth issuer.
-        report("TLS certificates", self.update_tls());
+        report("certificates", self.update_tls());
         report("SASL settings", self.update_sasl());
         *last_failures = failures;
     }
