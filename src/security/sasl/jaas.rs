@@ -58,6 +58,15 @@ impl Entry {
     }
 
     fn parse(text: &str) -> Result<Self, &'static str> {
+        // Java reads these as letters. They come with text that is copied from a web page.
+        let has_unicode_space = text.contains(|it: char| it.is_whitespace() && !it.is_ascii());
+        Self::parse_tokens(text).map_err(|problem| match has_unicode_space {
+            true => "it is malformed, and has a no-break or other Unicode space; use plain spaces between its parts",
+            false => problem,
+        })
+    }
+
+    fn parse_tokens(text: &str) -> Result<Self, &'static str> {
         let mut tokens = Tokens(text.chars().peekable());
         let Some(Token::Text(module)) = tokens.read()? else {
             return Err("it must start with the name of a login module");
@@ -200,6 +209,7 @@ mod tests {
         let table = [
             ("/* hunter2", "name of a login module"),
             ("M hunter2;", "followed by required"),
+            ("M\u{a0}required a=hunter2;", "no-break"),
             ("M required a=hunter2", "end with a semicolon"),
             ("M required hunter2;", "has no value"),
             ("M required a=;", "has no value"),
