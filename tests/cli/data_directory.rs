@@ -118,6 +118,22 @@ fn a_lost_identity_or_metadata_is_refused_until_restored() {
 }
 
 #[test]
+fn a_checkpoint_whose_generation_would_overflow_is_refused() {
+    let home = temp_dir();
+    let dir = home.path().join("data");
+    Settings::default().data_dir(&dir).start().stop();
+    let path = dir.join("core-000/checkpoint");
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[12..20].fill(0xff);
+    let checksum = crc32c::crc32c(&bytes[12..]);
+    bytes[8..12].copy_from_slice(&checksum.to_be_bytes());
+    fs::write(&path, bytes).unwrap();
+    let ended = run_to_end(Settings::default().command_without_config(&dir));
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+    assert!(ended.stderr.contains("impossible generation"), "{ended:?}");
+}
+
+#[test]
 fn an_interrupted_first_startup_can_be_repeated() {
     for steps_undone in 0..4 {
         let home = temp_dir();
