@@ -41,7 +41,13 @@ pub(super) fn shown_key(key: &str) -> String {
     let is_in_key = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-');
     let ends = secret_names().filter_map(|name| Some(key.find(name)? + name.len()));
     match ends.chain(key.find(|c| !is_in_key(c))).min() {
-        Some(end) if end < key.len() => format!("{}...", &key[..end]),
+        Some(end) if end < key.len() => match key[end..].chars().next() {
+            // It looks like a plain space, but is part of the key.
+            Some(space) if space.is_whitespace() && !space.is_ascii() => {
+                format!("{}<U+{:04X}>...", &key[..end], u32::from(space))
+            }
+            _ => format!("{}...", &key[..end]),
+        },
         _ => key.to_owned(),
     }
 }
@@ -65,4 +71,14 @@ impl fmt::Debug for Redacted<'_> {
 fn secret_names() -> impl Iterator<Item = &'static str> {
     let secrets = table::broker_settings().filter(|it| it.kind == Kind::Password);
     secrets.map(|it| it.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_no_break_space_in_a_key_is_named() {
+        assert_eq!(shown_key("\u{a0}super.users"), "<U+00A0>...");
+    }
 }
