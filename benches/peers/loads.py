@@ -4,7 +4,6 @@ Each gives one run as a dictionary: what moved per second, what the broker spent
 milliseconds, and how much of the machine others took.
 """
 
-import re
 import subprocess
 from collections.abc import Callable
 
@@ -48,7 +47,7 @@ class Load:
         }
 
     def librdkafka(
-        self, system: System, topic: str, partitions: int, rate: int, seconds: int, *settings: str
+        self, system: System, topic: str, partitions: int, rate: int, seconds: float, *settings: str
     ) -> dict:
         shape = [str(partitions), str(rate), str(seconds), "1"]
         command = [
@@ -61,24 +60,6 @@ class Load:
         ]
         run = self.watched(system, lambda: run_json(command, f"{system.name}: client")["result"])
         return run | {"load": f"client {' '.join([*shape, *settings])}"}
-
-    def java_produce(self, system: System, topic: str, records: int, *settings: str) -> dict:
-        """kafka-producer-perf-test; the first half of the records warms the client up."""
-        words = ["--num-records", str(records), "--warmup-records", str(records // 2)]
-        words += ["--record-size", str(RECORD_BYTES), "--throughput", "-1"]
-        words += ["--command-property", "enable.idempotence=false", *settings]
-        where = ["--bootstrap-server", system.server.address, "--topic", topic]
-
-        def measure() -> dict:
-            text = self.java(system, "org.apache.kafka.tools.ProducerPerformance", *where, *words)
-            # The last line is of what came after the warm-up.
-            last = text.strip().splitlines()[-1]
-            rate = float(re.search(r"([\d.]+) records/sec", last)[1])
-            p99 = float(re.search(r"([\d.]+) ms 99th", last)[1])
-            return rates(records, rate) | {"latency_ms": {"p99": p99}}
-
-        run = self.watched(system, measure)
-        return run | {"load": f"kafka-producer-perf-test {' '.join(words)}"}
 
     def java_consume(self, system: System, topic: str, records: int) -> dict:
         """kafka-consumer-perf-test; its rate leaves out the time of joining the group."""

@@ -137,8 +137,7 @@ class Comparison:
             "produce 1 MB batches": self.producing(LARGE),
             "consume": self.consume,
         }
-        buffers = {"socket.send.buffer.bytes": -1, "socket.receive.buffer.bytes": -1}
-        settings = self.tls_settings | buffers | {"inter.broker.listener.name": "PLAINTEXT"}
+        settings = self.tls_settings | {"inter.broker.listener.name": "PLAINTEXT"}
         server = Kafka(self.tools, self.options.broker_core, KAFKA_JVM, settings)
         with (
             contextlib.closing(server),

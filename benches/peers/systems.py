@@ -7,6 +7,7 @@ import signal
 import socket
 import struct
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -31,9 +32,10 @@ KAFKA_SETTINGS = {
     # As in the config/server.properties that it ships.
     "num.network.threads": 3,
     "num.io.threads": 8,
-    "socket.send.buffer.bytes": 102400,
-    "socket.receive.buffer.bytes": 102400,
     "socket.request.max.bytes": 104857600,
+    # The kernel sizes them, as it does Ringmain's; the shipped 100 KiB slow large requests down.
+    "socket.send.buffer.bytes": -1,
+    "socket.receive.buffer.bytes": -1,
     # The default, which tests keep smaller.
     "log.cleaner.dedupe.buffer.size": 134217728,
     # So that the files of one run are gone before the next.
@@ -74,6 +76,20 @@ class Tools:
         run_or_fail(lambda: install(folder, HERE / source, words))
         return program
 
+    def chart_python(self) -> Path:
+        """The interpreter of a virtual environment that has matplotlib."""
+        venv, manifest = self.target / "charts-venv", HERE / "requirements.txt"
+        python = venv / "bin" / "python"
+        pip = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+        try:
+            if not (venv / "installed").exists():
+                subprocess.run([sys.executable, "-m", "venv", str(venv)], check=True)
+            with contextlib.redirect_stdout(sys.stderr):
+                install(venv, manifest, [*pip, "--requirement", str(manifest)])
+        except subprocess.SubprocessError as error:
+            raise Failed(f"cannot install matplotlib: {error}; on Debian it needs python3-venv") from error
+        return python
+
     def kafka_version(self) -> str:
         jar = next((self.target / "java").glob("kafka-clients-*.jar"))
         return jar.stem.removeprefix("kafka-clients-")
@@ -81,7 +97,8 @@ class Tools:
 
 def run_or_fail(step: Callable[[], None]) -> None:
     try:
-        step()
+        with contextlib.redirect_stdout(sys.stderr):
+            step()
     except (subprocess.CalledProcessError, FileNotFoundError) as error:
         needs = (
             "java, mvn, rustc, cc and librdkafka-dev (on Debian: default-jdk-headless, maven, gcc)"
@@ -204,14 +221,16 @@ class System:
         if isinstance(self.server, Floor):
             yield name
             return
-        settings = [word for setting in self.topic_settings for word in ("--config", setting)]
-        timeout = ["--timeout", "120"]
-        self.ringmain("topic", "create", name, "--partitions", str(partitions), *settings, *timeout)
+        self.create_topic(name, partitions)
         try:
             self.write_to_each_partition(name, partitions)
             yield name
         finally:
-            self.ringmain("topic", "delete", name, "--yes", *timeout)
+            self.ringmain("topic", "delete", name, "--yes", "--timeout", "120")
+
+    def create_topic(self, name: str, partitions: int) -> None:
+        settings = [word for setting in self.topic_settings for word in ("--config", setting)]
+        self.ringmain("topic", "create", name, "--partitions", str(partitions), *settings, "--timeout", "120")
 
     def write_to_each_partition(self, topic: str, partitions: int) -> None:
         """Kafka names leaders that do not know it yet: for a moment they refuse."""

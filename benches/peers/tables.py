@@ -1,4 +1,4 @@
-"""The Markdown tables of what `run` measured."""
+"""The Markdown tables of the parts start, consume, clients and guarantees, and number formats."""
 
 import json
 import statistics
@@ -27,6 +27,8 @@ class Runs:
             run = json.loads(line)
             if "environment" in run:
                 runs.environment = run["environment"]
+            elif "cores" in run:
+                continue  # of the steady state, which results.py reads
             elif "failed" in run:
                 runs.failures.append(f"{run['part']}, {run['cell']}: {run['failed']}")
             else:
@@ -93,28 +95,9 @@ class Target:
     key: str
     other: str
     bound: float
-    at_least: bool = False
 
 
-SMALL = ("1 record, 100 partitions", "16 KiB, 100 partitions")
-LARGE = ("1 MiB, 8 partitions", "1 MiB, 100 partitions")
-FIXED = ("1,000/s", "5,000/s", "20,000/s")
-P99 = "latency_ms.p99"
 TARGETS = (
-    Target("produce, small batches", "produce", SMALL, RATE, "kafka", 2, True),
-    Target("produce, large batches", "produce", LARGE, RATE, "kafka", 1, True),
-    Target(
-        "produce against a flush per message",
-        "produce",
-        SMALL + LARGE,
-        RATE,
-        "kafka-flush",
-        5,
-        True,
-    ),
-    Target("p99 at a fixed rate", "latency", FIXED, P99, "kafka", 1 / 2),
-    Target("processor time, large batches", "produce", LARGE, CPU, "kafka", 1 / 2),
-    Target("processor time, small batches", "produce", SMALL, CPU, "kafka", 1 / 3),
     Target("resident memory, idle", "start", ("start",), MEMORY, "kafka", 1 / 5),
     Target(
         "resident memory, idle, Kafka with 1 GB of heap",
@@ -124,7 +107,6 @@ TARGETS = (
         "kafka-1g",
         1 / 5,
     ),
-    Target("resident memory under load", "produce", SMALL + LARGE, MEMORY, "kafka", 1 / 5),
     Target("start", "start", ("start",), "start_seconds", "kafka", 1 / 10),
 )
 
@@ -137,8 +119,8 @@ def targets(runs: Runs) -> list[str]:
             if not ratios:
                 continue
             found = statistics.median(ratios)
-            met = found >= target.bound if target.at_least else found <= target.bound
-            wanted = f"{'at least' if target.at_least else 'at most'} {short(target.bound)}"
+            met = found <= target.bound
+            wanted = f"at most {short(target.bound)}"
             verdict = "yes" if met else "**no**"
             lines.append(f"| {target.what} | {cell} | {middle(ratios)} | {wanted} | {verdict} |")
     return lines
@@ -153,33 +135,13 @@ def throughput(runs: Runs) -> list[str]:
     costs = "| CPU-s/GB | Kafka | Kafka flushing | floor | floor flushing |"
     lines = [f"| | MB/s {ratios}{costs}", f"|---|{'---|' * 10}"]
     for part, cell in runs.by_cell:
-        if part not in ("produce", "consume", "clients"):
+        if part not in ("consume", "clients"):
             continue
         shown = [f"{part}, {cell}", median(runs.values(part, cell, "ringmain", RATE))]
         shown += [middle(runs.ratios(part, cell, other, RATE)) for other in OTHERS[:2]]
         shown += [median(runs.ratios(part, cell, other, RATE)) for other in OTHERS[2:]]
         shown += [median(runs.values(part, cell, system, CPU)) for system in ("ringmain", *OTHERS)]
         lines.append(f"| {' | '.join(shown)} |")
-    return lines
-
-
-def latencies(runs: Runs) -> list[str]:
-    systems = ("ringmain", *OTHERS)
-    lines = [f"| p50 / p99 / p99.9, ms | {' | '.join(systems)} |", f"|---|{'---|' * len(systems)}"]
-    for part, cell in runs.by_cell:
-        if part != "latency":
-            continue
-        names = ("end_to_end_ms", "ack_ms") if cell.startswith("end to end") else ("latency_ms",)
-        for name in names:
-            shown = []
-            for system in systems:
-                points = [
-                    runs.values(part, cell, system, f"{name}.{point}")
-                    for point in ("p50", "p99", "p99_9")
-                ]
-                shown.append(" / ".join(median(point) for point in points))
-            what = f"{cell}, acknowledged" if name == "ack_ms" else cell
-            lines.append(f"| {what} | {' | '.join(shown)} |")
     return lines
 
 
@@ -203,15 +165,12 @@ def guarantees(runs: Runs) -> list[str]:
 
 
 def starts(runs: Runs) -> list[str]:
-    lines = ["| | start, s | idle, MB | under load, MB |", "|---|---|---|---|"]
+    lines = ["| | start, s | idle, MB |", "|---|---|---|"]
     for system in ("ringmain", "kafka", "kafka-1g"):
         seconds = runs.values("start", "start", system, "start_seconds")
         idle = [held / 1e6 for held in runs.values("start", "start", system, MEMORY)]
-        produced = [
-            run for run in runs.all() if run["part"] == "produce" and run["system"] == system
-        ]
-        loaded = [run[MEMORY] / 1e6 for run in produced]
-        lines.append(f"| {system} | {middle(seconds)} | {middle(idle)} | {middle(loaded)} |")
+        if seconds:
+            lines.append(f"| {system} | {middle(seconds)} | {middle(idle)} |")
     return lines
 
 
@@ -219,16 +178,11 @@ def losses(runs: Runs) -> str:
     """Where Kafka as it ships is ahead."""
     lost = []
     for part, cell in runs.by_cell:
-        for key, more_is_better in ((RATE, True), (CPU, False), (P99, False)):
-            if (
-                part == "start"
-                or (part == "latency") != (key == P99)
-                or cell.startswith("end to end")
-            ):
-                continue
+        if part not in ("consume", "clients", "guarantees"):
+            continue
+        for key, name, more_is_better in ((RATE, "throughput", True), (CPU, "processor time", False)):
             ratios = runs.ratios(part, cell, "kafka", key)
             if ratios and (statistics.median(ratios) < 1) == more_is_better:
-                name = {RATE: "throughput", CPU: "processor time", P99: "p99"}[key]
                 lost.append(f"{part} {cell}: {name} {middle(ratios)} times Kafka's")
     return "; ".join(lost) or "nothing of what was measured"
 
@@ -237,7 +191,7 @@ def markdown(path: Path) -> str:
     runs = Runs.read(path)
     machine, every = runs.environment, runs.all()
     if not every:
-        return "Nothing was measured."
+        return "Failed: " + "; ".join(runs.failures) if runs.failures else ""
     rounds = {run["round"] for run in every}
     disturbed = [run for run in every if "steal_share" in run]
     noise = [
@@ -250,7 +204,8 @@ def markdown(path: Path) -> str:
         f"Records of 1 KiB. Medians (lowest to highest) of {len(rounds)} rounds. During a run the "
         f"hypervisor took {noise[0]} % of the machine, and other processes {noise[1]} %."
     )
-    blocks = [[head], targets(runs), throughput(runs), latencies(runs), guarantees(runs), starts(runs)]
+    found = [targets(runs), throughput(runs), guarantees(runs), starts(runs)]
+    blocks = [[head], *(table for table in found if len(table) > 2)]
     blocks.append([f"Where Kafka as it ships is ahead: {losses(runs)}."])
     if runs.failures:
         blocks.append(["Failed: " + "; ".join(runs.failures)])

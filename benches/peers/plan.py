@@ -1,0 +1,168 @@
+"""What the steady-state comparison measures, in which order, and how long that takes."""
+
+import argparse
+import dataclasses
+import functools
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+import workloads
+from producers import LEAD_IN_SECONDS, RUN_BYTES_MAX, Producers, Run
+from systems import System
+from workloads import Workload
+
+PARTS = ("produce", "latency", "perf-test", "disk", "sustained")
+# The order within a round. Ringmain runs between the two systems that it is compared with most.
+ORDER = ("kafka-flush", "kafka", "ringmain", "baseline", "ringmain-relaxed", "floor-direct", "floor")
+BROKERS = ORDER[:5]
+# Up to 16 GB for 100 partitions: several times the dirty data that Linux allows on a small machine.
+RETENTION = ("segment.bytes=50331648", "retention.bytes=100663296")
+SUSTAINED_BYTES = 24 << 30
+DISK_TEST_BYTES = 8 << 30
+
+# Allowances for the estimate, in seconds.
+KAFKA_START_SECONDS = 25.0
+RUN_OVERHEAD_SECONDS = 0.15
+CLEANUP_SECONDS = 4.0
+KAFKA_SECONDS_PER_PARTITION = 0.05
+JAVA_CLIENT_START_SECONDS = 3.0
+# The JVM's first warm-up, in units of --warm-up.
+FIRST_WARM_UP = 16
+
+
+@dataclass(frozen=True)
+class Step:
+    """One load on one core count: a warm-up, then rounds in which each system runs once."""
+
+    part: str
+    name: str
+    cores: int
+    systems: tuple[str, ...]
+    rounds: int
+    setup_seconds: float
+    round_seconds: float
+    bytes_max: int
+    partitions: int = 0
+    measure: Callable[[Producers, System, str], Run] | None = None
+    # Warms up without a slow client's start, or a long run's length.
+    warm_up: Workload | None = None
+    topic_settings: tuple[str, ...] = ()
+
+    def seconds(self, rounds: int) -> float:
+        return self.setup_seconds + rounds * self.round_seconds
+
+
+class Plan:
+    def __init__(self, options: argparse.Namespace):
+        self.options = options
+        loads = workloads.throughput(options.partitions)
+        # Topics of many partitions come last: Kafka is slow to delete them, and idle ones cost it CPU time.
+        wide = [it for it in loads if it.partitions >= 1000]
+        narrow = [it for it in loads if it not in wide]
+        steps = [step for cores in options.core_counts for step in self.candidates(cores, narrow)]
+        for load in wide:
+            first, *others = (self.generated("produce", load, cores) for cores in options.core_counts)
+            creating = load.partitions * KAFKA_SECONDS_PER_PARTITION * ("kafka" in first.systems)
+            steps += [dataclasses.replace(first, setup_seconds=first.setup_seconds + creating), *others]
+        self.steps = [it for it in steps if it.part in options.only and (it.systems or it.part == "disk")]
+
+    def seconds(self, steps: list[Step], rounds_max: int, is_kafka_warm: bool) -> float:
+        total = sum(step.seconds(min(step.rounds, rounds_max)) for step in steps)
+        if not is_kafka_warm and any(name.startswith("kafka") for step in steps for name in step.systems):
+            total += KAFKA_START_SECONDS + FIRST_WARM_UP * self.options.warm_up
+        return total
+
+    def candidates(self, cores: int, loads: list[Workload]) -> Iterator[Step]:
+        """The most important first. All but the standard loads run only on the first core count."""
+        is_first = cores == self.options.core_counts[0]
+        yield from (self.generated("produce", it, cores) for it in loads)
+        rates = workloads.RATES if is_first and not self.options.quick else workloads.RATES[:1]
+        yield from (self.generated("latency", workloads.paced(rate), cores) for rate in rates)
+        if is_first:
+            yield self.perf_test(cores)
+            yield from self.librdkafka(cores)
+            seconds = self.options.sustained_seconds / 6
+            yield Step("disk", "write limit", cores, (), 1, 2 * CLEANUP_SECONDS, seconds, DISK_TEST_BYTES)
+            yield from self.sustained(cores)
+
+    def systems(self, *default: str) -> tuple[str, ...]:
+        """Systems that --systems names take part in everything."""
+        chosen = self.options.systems or default
+        has_baseline = self.options.baseline and ("baseline" in default or "baseline" in chosen)
+        return tuple(it for it in ORDER if (has_baseline if it == "baseline" else it in chosen))
+
+    def rounds(self, cores: int) -> int:
+        return int(self.options.repeats if cores == 1 else self.options.two_core_repeats)
+
+    def step(
+        self,
+        part: str,
+        name: str,
+        cores: int,
+        systems: tuple[str, ...],
+        warm_up: Workload,
+        measure: Callable[[Producers, System, str], Run],
+        run_seconds: float,
+        rounds: int,
+    ) -> Step:
+        seconds = self.options.seconds
+        # An unflushed run at full speed is followed by a sync.
+        sync = seconds / 2 if "kafka" in systems and not warm_up.rate else 0
+        setup = self.options.warm_up + sync + len(systems) * (seconds / 2 + RUN_OVERHEAD_SECONDS)
+        setup += 1 if warm_up.rate else 1 + CLEANUP_SECONDS
+        each = len(systems) * (run_seconds + RUN_OVERHEAD_SECONDS) + sync
+        runs = len(systems) * (rounds + 1) + self.options.warm_up / seconds
+        run_bytes = min(RUN_BYTES_MAX, seconds * (warm_up.rate * 8192 if warm_up.rate else 400e6))
+        space = int(runs * run_bytes)
+        return Step(
+            part, name, cores, systems, rounds, setup, each, space, warm_up.partitions, measure, warm_up
+        )
+
+    def generated(self, part: str, workload: Workload, cores: int) -> Step:
+        seconds = self.options.seconds
+        systems = self.systems(*BROKERS, "floor-direct") if workload.rate else self.systems(*BROKERS)
+        measure = functools.partial(Producers.generate, workload=workload, seconds=seconds)
+        length = seconds + LEAD_IN_SECONDS
+        return self.step(part, workload.name, cores, systems, workload, measure, length, self.rounds(cores))
+
+    def perf_test(self, cores: int) -> Step:
+        seconds, load = self.options.seconds, workloads.TYPICAL
+        name = workloads.with_partitions("kafka-producer-perf-test", load.partitions)
+        # The floor has no idempotent producers.
+        systems = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
+        measure = functools.partial(Producers.perf_test, seconds=seconds)
+        length = JAVA_CLIENT_START_SECONDS + 6 * seconds
+        return self.step("perf-test", name, cores, systems, load, measure, length, self.rounds(2))
+
+    def librdkafka(self, cores: int) -> Iterator[Step]:
+        seconds, systems = self.options.seconds, self.systems(*ORDER)
+        batching = ("batch.size=16384", "queue.buffering.max.messages=100000", "linger.ms=5", "acks=all")
+        for label, load, settings in (
+            ("librdkafka, 16 KiB batches", workloads.MEDIUM, batching),
+            ("librdkafka to a consumer, 1,000 records/s", workloads.paced(1000), ("linger.ms=0",)),
+        ):
+
+            def measure(
+                it: Producers,
+                system: System,
+                topic: str,
+                load: Workload = load,
+                words: tuple[str, ...] = settings,
+            ) -> Run:
+                return it.librdkafka(system, topic, load.partitions, load.rate or 0, seconds, *words)
+
+            name = workloads.with_partitions(label, load.partitions)
+            yield self.step("clients", name, cores, systems, load, measure, seconds + 2, self.rounds(cores))
+
+    def sustained(self, cores: int) -> Iterator[Step]:
+        """A step for each system, so that each starts on an empty disk."""
+        seconds, load = self.options.sustained_seconds, workloads.TYPICAL
+        measure = functools.partial(Producers.sustain, workload=load, seconds=seconds)
+        for name in self.systems("ringmain", "kafka"):
+            if name in BROKERS:
+                is_kafka = name.startswith("kafka")
+                setup = 3 * CLEANUP_SECONDS + (self.options.warm_up if is_kafka else self.options.seconds)
+                shape = (load.partitions, measure, load, RETENTION)
+                yield Step(
+                    "sustained", load.name, cores, (name,), 1, setup, seconds + 3, SUSTAINED_BYTES, *shape
+                )

@@ -1,0 +1,190 @@
+"""The Markdown tables of the steady-state comparison, as docs/performance.md has them."""
+
+from collections.abc import Callable, Iterable
+
+from results import NAMES, Cell, Figure, Results
+from tables import CPU, MEMORY, RATE, middle, short
+
+P50, P99, P99_9 = (f"latency_ms.{point}" for point in ("p50", "p99", "p99_9"))
+AMPLIFICATION = "write_amplification"
+BASELINE_TOLERANCE = 0.05
+MEMORY_SHARE_MAX = 0.25
+NONE = "-"
+
+
+def markdown(results: Results) -> str:
+    blocks = [introduction(results)] if results.cells else []
+    for title, lines in (
+        ("Ringmain with fsync / Kafka without", against_kafka(results)),
+        ("At equal durability", like_for_like(results)),
+        ("Throughput and disk use", absolute(results)),
+        ("Sustained load", sustained(results)),
+        ("Latency at a fixed rate", latencies(results)),
+        ("Ringmain / the baseline", against_baseline(results)),
+    ):
+        if lines:
+            blocks += [f"#### {title}", "\n".join(lines)]
+    gaps = [f"- {it['cell']}, {it['cores']} core(s), {it['system']}: {it['failed']}" for it in results.gaps]
+    if gaps:
+        blocks += ["Not measured:", "\n".join(gaps)]
+    return "\n\n".join(blocks)
+
+
+def introduction(results: Results) -> str:
+    machine, runs = results.environment, results.all()
+    text = (
+        f"{machine['date'][:10]}, revision {machine['revision']}, Apache Kafka {machine['kafka']}, "
+        f"Linux {machine['kernel']}, {machine['cores']} cores of {machine['processor']}.\n"
+        f"{sum(run['disturbed'] for run in runs)} of {len(runs)} runs were disturbed; "
+        f"steal time was {middle([100 * run['steal_share'] for run in runs])} %. "
+        "† marks a figure that includes disturbed runs."
+    )
+    if kafka := results.all("kafka"):
+        capped = sum(not it["settled"] for it in results.warm_ups)
+        compiling = middle([100 * run["compiler_share"] for run in kafka])
+        text += (
+            f"\n{capped} of Kafka's {len(results.warm_ups)} warm-ups ended at the time cap. "
+            f"In measured runs, its JIT compiler took {compiling} % of its CPU time."
+        )
+    return text
+
+
+def table(head: list[str], rows: Iterable[list[str]], labels: int = 2) -> list[str]:
+    """Without the rows and columns that have no figure."""
+    filled = [row for row in rows if any(it != NONE for it in row[labels:])]
+    columns = [at for at in range(len(head)) if any(row[at] != NONE for row in filled)]
+    lines = [f"| {' | '.join(row[at] for at in columns)} |" for row in (head, *filled)]
+    return [lines[0], "|---" * len(columns) + "|", *lines[1:]] if filled else []
+
+
+def show(figure: Figure | None, unit: float = 1) -> str:
+    return short(figure.median / unit) + "†" * figure.is_disturbed if figure else NONE
+
+
+def show_ratio(figure: Figure | None, is_loss: Callable[[float], bool], has_range: bool = False) -> str:
+    if figure is None:
+        return NONE
+
+    def digits(ratio: float) -> str:
+        return f"{ratio:.2f}" if ratio < 2 else short(ratio)
+
+    text = f"**{digits(figure.median)}**" if is_loss(figure.median) else digits(figure.median)
+    text += "†" * figure.is_disturbed
+    if has_range and len(figure.values) > 1:
+        text += f" ({digits(min(figure.values))} to {digits(max(figure.values))})"
+    return text
+
+
+def compare(results: Results, cell: Cell, ours: str, other: str, tolerance: float = 0) -> list[str]:
+    """The ratios of throughput, CPU per GB and p99."""
+    rate, cpu, p99 = (results.ratio(cell, ours, other, key) for key in (RATE, CPU, P99))
+    throughput = show_ratio(rate, lambda it: it < 1 - tolerance, has_range=True)
+    if rate and results.rate(cell) and not any(results.fell_behind(cell, it) for it in (ours, other)):
+        throughput = "fixed"
+    return [throughput, *(show_ratio(it, lambda ratio: ratio > 1 + tolerance) for it in (cpu, p99))]
+
+
+def short_runs(results: Results) -> list[Cell]:
+    cells = [cell for cell in results.cells if cell.part not in ("disk", "sustained")]
+    return sorted(cells, key=lambda cell: (cell.cores, results.rate(cell)))
+
+
+def label(cell: Cell) -> list[str]:
+    return [cell.name, str(cell.cores)]
+
+
+def memory_ratio(results: Results, cell: Cell) -> str:
+    return show_ratio(results.ratio(cell, "ringmain", "kafka", MEMORY), lambda it: it > MEMORY_SHARE_MAX)
+
+
+def against_kafka(results: Results) -> list[str]:
+    def row(cell: Cell) -> list[str]:
+        name = f"{cell.name}, sustained" if cell.part == "sustained" else cell.name
+        rounds = len(results.runs(cell, "ringmain").keys() & results.runs(cell, "kafka").keys())
+        ratios = [*compare(results, cell, "ringmain", "kafka"), memory_ratio(results, cell)]
+        return [name, str(cell.cores), str(rounds), *ratios]
+
+    cells = [cell for cell in results.cells if cell.part == "sustained"] + short_runs(results)
+    head = ["Load", "Cores", "Rounds", "Throughput", "CPU per GB", "p99 latency", "Memory"]
+    return table(head, map(row, cells), labels=3)
+
+
+def like_for_like(results: Results) -> list[str]:
+    head = ["Load", "Cores", "Both fsync: throughput", "CPU per GB", "p99"]
+    head += ["Neither does: throughput", "CPU per GB", "p99"]
+    rows = (
+        label(cell)
+        + compare(results, cell, "ringmain", "kafka-flush")
+        + compare(results, cell, "ringmain-relaxed", "kafka")
+        for cell in short_runs(results)
+    )
+    return table(head, rows)
+
+
+def disk_limit(results: Results) -> Figure | None:
+    return next((results.figure(cell, "disk", RATE) for cell in results.cells if cell.part == "disk"), None)
+
+
+def disk_share(results: Results, cell: Cell, system: str) -> str:
+    """What the device wrote, duplicates and padding included, as a share of its limit."""
+    limit = disk_limit(results)
+    rate, amplification = (results.figure(cell, system, key) for key in (RATE, AMPLIFICATION))
+    if not (limit and rate and amplification):
+        return NONE
+    mark = "†" * (limit.is_disturbed or rate.is_disturbed)
+    return f"{100 * rate.median * amplification.median / limit.median:.0f} %{mark}"
+
+
+def absolute(results: Results) -> list[str]:
+    systems = [it for it in NAMES if it != "baseline"]
+
+    def row(cell: Cell) -> list[str]:
+        rates = [show(results.figure(cell, it, RATE)) for it in systems]
+        written = [
+            show(results.figure(cell, it, AMPLIFICATION)) for it in ("ringmain", "ringmain-relaxed", "kafka")
+        ]
+        return [*label(cell), *rates, *written, disk_share(results, cell, "ringmain")]
+
+    head = ["Load", "Cores", *(f"{NAMES[it]}, MB/s" for it in systems)]
+    head += ["Write amplification: Ringmain", "Relaxed", "Kafka", "Ringmain's disk use"]
+    lines = table(head, (row(cell) for cell in short_runs(results) if not results.rate(cell)))
+    if limit := disk_limit(results):
+        lines = [f"The disk's limit was {show(limit)} MB/s.", *([""] if lines else []), *lines]
+    return lines
+
+
+def sustained(results: Results) -> list[str]:
+    def row(cell: Cell, system: str) -> list[str]:
+        figures = [
+            show(results.figure(cell, system, key)) for key in ("seconds", RATE, CPU, P99, AMPLIFICATION)
+        ]
+        memory = show(results.figure(cell, system, MEMORY), 1e6)
+        return [NAMES[system], str(cell.cores), *figures, disk_share(results, cell, system), memory]
+
+    head = ["System", "Cores", "Measured, s", "MB/s", "CPU-s/GB", "p99, ms", "Write amplification"]
+    rows = (row(cell, system) for cell in results.cells if cell.part == "sustained" for system in NAMES)
+    return table([*head, "Disk use", "Memory, MB"], rows)
+
+
+def latencies(results: Results) -> list[str]:
+    def percentiles(cell: Cell, system: str) -> str:
+        figures = [it for key in (P50, P99, P99_9) if (it := results.figure(cell, system, key))]
+        text = " / ".join(short(it.median) for it in figures) + "†" * any(it.is_disturbed for it in figures)
+        return f"{text} (fell behind)" if results.fell_behind(cell, system) else text or NONE
+
+    def row(cell: Cell) -> list[str]:
+        floor = [results.ratio(cell, "ringmain", "floor-direct", key) for key in (P50, P99)]
+        ratios = [show_ratio(it, lambda _: False) for it in floor]
+        return [*label(cell), *(percentiles(cell, it) for it in systems), *ratios]
+
+    systems = [it for it in NAMES if it != "baseline"]
+    head = ["p50 / p99 / p99.9, ms", "Cores", *(NAMES[it] for it in systems), "Ringmain / floor: p50", "p99"]
+    return table(head, (row(cell) for cell in short_runs(results) if results.rate(cell)))
+
+
+def against_baseline(results: Results) -> list[str]:
+    rows = (
+        label(cell) + compare(results, cell, "ringmain", "baseline", BASELINE_TOLERANCE)
+        for cell in short_runs(results)
+    )
+    return table(["Load", "Cores", "Throughput", "CPU per GB", "p99 latency"], rows)
