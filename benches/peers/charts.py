@@ -17,8 +17,8 @@ matplotlib = importlib.import_module("matplotlib")
 pyplot = importlib.import_module("matplotlib.pyplot")
 
 PANELS = {
-    "fsync before acknowledging": ("ringmain", "kafka-flush", "floor-direct"),
-    "no fsync": ("ringmain-relaxed", "kafka", "floor"),
+    "with fsync": ("ringmain", "kafka-flush", "floor-direct"),
+    "without fsync": ("ringmain-relaxed", "kafka", "floor"),
 }
 # On a transparent background, these have enough contrast against both white and near-black.
 INK = "#777f89"
@@ -70,7 +70,8 @@ def throughput(results: Results) -> Any:
             axes.set_xticks(range(len(loads)), ticks, fontsize=8)
             axes.set_title(f"{core_count(cores)}, {durability}")
             axes.margins(y=0.25)
-            finish(axes, has_legend=True)
+            axes.grid(axis="y")
+            add_legend(axes, loc="upper left")
         row[0].set_ylabel("MB/s")
     figure.suptitle("Produce throughput by batch size" + " († includes disturbed runs)" * is_marked)
     return figure
@@ -102,7 +103,8 @@ def latency(results: Results) -> Any:
             axes.set_xticks(range(len(cells)), [f"{results.rate(cell):,}" for cell in cells])
             axes.set_title(f"{point}, {durability}")
             axes.margins(x=0.1, y=0.15)
-            finish(axes, has_legend=point == "p50")
+            axes.grid(axis="y")
+        add_legend(row[-1], loc="center left", bbox_to_anchor=(1, 0.5))
         row[0].set_ylabel("ms")
     figure.supxlabel(
         "Records per second" + " († includes disturbed runs, * fell behind)" * is_marked, fontsize=10
@@ -115,10 +117,9 @@ def core_count(cores: int) -> str:
     return "One core" if cores == 1 else "Two cores"
 
 
-def finish(axes: Any, has_legend: bool) -> None:
-    axes.grid(axis="y")
-    if has_legend and axes.get_legend_handles_labels()[0]:
-        axes.legend(loc="upper left", fontsize=9)
+def add_legend(axes: Any, **place: Any) -> None:
+    if axes.get_legend_handles_labels()[0]:
+        axes.legend(fontsize=9, **place)
 
 
 def main(raw: Path, directory: Path) -> None:

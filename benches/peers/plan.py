@@ -15,16 +15,17 @@ PARTS = ("produce", "latency", "perf-test", "disk", "sustained")
 # The order within a round. Ringmain runs between the two systems that it is compared with most.
 ORDER = ("kafka-flush", "kafka", "ringmain", "baseline", "ringmain-relaxed", "floor-direct", "floor")
 BROKERS = ORDER[:5]
-# Up to 16 GB for 100 partitions: several times the dirty data that Linux allows on a small machine.
-RETENTION = ("segment.bytes=50331648", "retention.bytes=100663296")
-SUSTAINED_BYTES = 24 << 30
+# 7 to 10 GB for 100 partitions: more than the dirty data that Linux allows on a small machine.
+RETENTION = (f"segment.bytes={32 << 20}", f"retention.bytes={64 << 20}")
+SUSTAINED_BYTES = 16 << 30
 DISK_TEST_BYTES = 8 << 30
+MANY_PARTITIONS = 1000
 
 # Allowances for the estimate, in seconds.
 KAFKA_START_SECONDS = 25.0
 RUN_OVERHEAD_SECONDS = 0.15
 CLEANUP_SECONDS = 4.0
-KAFKA_SECONDS_PER_PARTITION = 0.05
+KAFKA_SECONDS_PER_PARTITION = 0.035
 JAVA_CLIENT_START_SECONDS = 3.0
 # The JVM's first warm-up, in units of --warm-up.
 FIRST_WARM_UP = 16
@@ -57,7 +58,7 @@ class Plan:
         self.options = options
         loads = workloads.throughput(options.partitions)
         # Topics of many partitions come last: Kafka is slow to delete them, and idle ones cost it CPU time.
-        wide = [it for it in loads if it.partitions >= 1000]
+        wide = [it for it in loads if it.partitions >= MANY_PARTITIONS]
         narrow = [it for it in loads if it not in wide]
         steps = [step for cores in options.core_counts for step in self.candidates(cores, narrow)]
         for load in wide:
@@ -119,7 +120,8 @@ class Plan:
         )
 
     def generated(self, part: str, workload: Workload, cores: int) -> Step:
-        seconds = self.options.seconds
+        # Ringmain copies to segments only when a partition has 128 KiB, which takes longer with many.
+        seconds = self.options.seconds * (2 if workload.partitions >= MANY_PARTITIONS else 1)
         systems = self.systems(*BROKERS, "floor-direct") if workload.rate else self.systems(*BROKERS)
         measure = functools.partial(Producers.generate, workload=workload, seconds=seconds)
         length = seconds + LEAD_IN_SECONDS

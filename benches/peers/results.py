@@ -18,7 +18,7 @@ NAMES = {
     "baseline": "Baseline",
 }
 # Below this share of a fixed rate, the latency is that of a growing queue.
-KEPT_RATE_SHARE = 0.95
+KEPT_RATE_SHARE = 0.9
 
 
 class Cell(NamedTuple):
