@@ -19,6 +19,22 @@ use crate::io::memlock;
 /// Completions without an operation: those of cancellations.
 const NO_OPERATION: u64 = u64::MAX;
 
+/// Each fsync occupies a kernel worker, and only fsyncs that run at the same time share a cache flush of the device.
+const WORKERS_MIN: u32 = 32;
+
+/// The kernel's own limit.
+const WORKERS_PER_CPU: u32 = 4;
+
+/// Raises the limit of the ring's workers for files on a small machine. They start on demand.
+fn allow_workers(ring: &IoUring) {
+    // SAFETY: the call has no preconditions.
+    let cpus = unsafe { libc::sysconf(libc::_SC_NPROCESSORS_ONLN) };
+    if u32::try_from(cpus).is_ok_and(|cpus| cpus < WORKERS_MIN / WORKERS_PER_CPU) {
+        // Zero leaves the limit for sockets as it is. If the kernel refuses, fewer fsyncs overlap.
+        let _ = (ring.submitter()).register_iowq_max_workers(&mut [WORKERS_MIN, 0]);
+    }
+}
+
 pub(super) struct State {
     ring: IoUring,
     slots: Slab<Slot>,
@@ -66,6 +82,7 @@ impl State {
             .build(size.submissions)
             .map_err(memlock::explain)?;
         ring.submitter().register_eventfd(eventfd.as_raw_fd())?;
+        allow_workers(&ring);
         ring.completion().disable_eventfd();
         Ok(Self {
             ring,
