@@ -147,6 +147,11 @@ pub trait DiskFile: 'static {
     /// ([`BlockBuffer::share`](super::blocks::BlockBuffer::share)), one behind the other and without
     /// copying them. Resolves as [`write_at`](Self::write_at).
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()>;
+    /// The same through the page cache. The bytes outlive the process, and all reads see them; the device has them
+    /// after [`sync_data`](Self::sync_data) at the latest, which also reports a failure to write them back.
+    async fn write_cached_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
+        self.write_pieces_at(pieces, position).await
+    }
     /// Any position and length; fewer bytes come back only at the end of the file.
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Self::Bytes>;
     /// Resolves when all writes that completed before the call, and the size, are on stable media.

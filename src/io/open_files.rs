@@ -6,7 +6,7 @@ use crate::base::limits::{
     OTHER_FILES_PER_PROCESS,
 };
 
-/// A segment that is read has one for direct I/O, and one to splice from.
+/// A segment has one for direct I/O, and may have one for the page cache.
 const DESCRIPTORS_PER_SEGMENT: usize = 2;
 
 /// How many may be open, by kind. The rest of the process's descriptors is for commit logs, rings, pipes, and

@@ -14,7 +14,8 @@
 //!   puts it into the segment later, in whole blocks, without a flush of its own.
 //! - *direct*: where much is waiting, the writer puts all that is pending into the segment at once
 //!   and flushes it, which makes it durable. The commit log takes a reference within a second: a start
-//!   then knows damage from a torn tail.
+//!   then knows damage from a torn tail. A commit log that is behind sends logs with less this way too, as a
+//!   [direct group](super::commit::direct_group).
 //!
 //! The durable offset is what acknowledgements and reads go by. A log without a commit log, or one
 //! whose `flush.messages` relaxes flushing, has the writer alone.
@@ -60,6 +61,7 @@ use std::task::Waker;
 use super::budget::Budget;
 use super::checkpoint::PartitionCheckpoint;
 use super::commit::CommitLog;
+use super::commit::direct_group::DirectTicket;
 use super::commit::format::{Entry, EntryPlace, Reference};
 use super::derived::DerivedState;
 use super::error::{LogError, OpenError};
@@ -248,7 +250,7 @@ pub struct LogConfig {
     /// Whether `cleanup.policy` has `compact`: the keys of what is appended are noted then.
     pub is_compacted: bool,
     /// `flush.messages`: a flush is due after so many records. One: before each acknowledgement.
-    /// More: an acknowledgement means that the device has the write.
+    /// More: an acknowledgement means that the device or the page cache has the write.
     pub flush_messages: u64,
     /// `flush.ms`: so long such a log's records wait for a flush.
     pub flush_ms: i64,
@@ -423,6 +425,8 @@ struct CommitState {
     again_from: Offset,
     /// What is durable below it is to be put into the segment, however little it is.
     stage_through: Option<Offset>,
+    /// From joining a direct group until the writer has written for it.
+    ticket: Option<DirectTicket>,
 }
 
 /// See [`LogInner`] for the order.

@@ -23,7 +23,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        such as `0-3` or `0,2`. If not set, a CPU quota or little memory can mean fewer executors."],
     ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ReadOnly, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
-       its segment, in bytes. `ringmain tune profile` recommends a value."],
+       its segment, in bytes. While the commit log has a backlog, a sixth of it is enough. `ringmain tune profile` recommends a value."],
     ["ringmain.memory.bytes", Long, "0", AtLeast(0), High, ReadOnly, Effective,
       "Memory for the whole broker, in bytes. The budgets that are not set shrink to fit it. 0 means \
        the control group's limit, or else the machine's memory."],

@@ -41,7 +41,7 @@ impl RealFile {
         let descriptor = opened.await.map_err(|error| with_path(path, error))?;
         Ok(Self(Arc::new(SharedFile {
             descriptor: Arc::new(descriptor),
-            splice_source: OnceLock::new(),
+            cached: OnceLock::new(),
         })))
     }
 
@@ -137,17 +137,19 @@ pub struct RealShared(Arc<SharedFile>);
 struct SharedFile {
     descriptor: Arc<OwnedFd>,
     /// Opened at the first use; nothing where that failed.
-    splice_source: OnceLock<Option<SpliceSource>>,
+    cached: OnceLock<Option<SpliceSource>>,
 }
 
 impl SharedFile {
-    /// The same file once more, without O_DIRECT: only such a descriptor is spliced from the page
-    /// cache. Nothing of the file is read by it.
-    fn open_splice_source(&self) -> io::Result<SpliceSource> {
-        let path = format!("/proc/self/fd/{}", self.descriptor.as_raw_fd());
-        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-        let descriptor = rustix::fs::open(path, flags, Mode::empty())?;
-        Ok(SpliceSource::new(descriptor))
+    /// The same file once more, without O_DIRECT, for splices from the page cache and writes into it.
+    fn cached(&self) -> Option<SpliceSource> {
+        let open = || {
+            let path = format!("/proc/self/fd/{}", self.descriptor.as_raw_fd());
+            let flags = OFlags::RDWR | OFlags::CLOEXEC;
+            let descriptor = rustix::fs::open(path, flags, Mode::empty()).ok()?;
+            Some(SpliceSource::new(descriptor))
+        };
+        self.cached.get_or_init(open).clone()
     }
 }
 
@@ -196,6 +198,16 @@ impl DiskFile for RealFile {
         check_written(written?, wanted, position)
     }
 
+    async fn write_cached_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
+        let Some(descriptor) = self.0.cached() else {
+            return self.write_pieces_at(pieces, position).await;
+        };
+        let wanted = pieces.iter().map(Bytes::len).sum();
+        let ring = ring::current()?;
+        let (written, _) = ring.writev_at(descriptor, pieces, position).await;
+        check_written(written?, wanted, position)
+    }
+
     async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
         let block = DISK_BLOCK_BYTES as u64;
         let first = position - position % block;
@@ -236,10 +248,7 @@ impl DiskFile for RealFile {
     }
 
     fn splice_source(shared: &RealShared) -> Option<SpliceSource> {
-        let source = &shared.0.splice_source;
-        source
-            .get_or_init(|| shared.0.open_splice_source().ok())
-            .clone()
+        shared.0.cached()
     }
 
     fn from_shared(shared: &RealShared) -> io::Result<Self> {

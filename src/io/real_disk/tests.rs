@@ -55,6 +55,24 @@ fn unaligned_reads_bring_exactly_the_bytes_asked_for_and_fewer_at_the_end() {
 }
 
 #[test]
+fn cached_and_direct_writes_of_a_block_replace_each_other() {
+    on_an_executor(|dir| async move {
+        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let file = disk.open(&dir.join("a"), OpenMode::Create).await.unwrap();
+        file.preallocate(1 << 16).await.unwrap();
+        let pool = crate::io::blocks::BlockPool::new(1 << 20);
+        let block = |byte: u8| vec![pool.padded(&[byte; 100]).unwrap()];
+        file.write_cached_at(block(1), 4096).await.unwrap();
+        assert_eq!(&*file.read_at(4096, 100).await.unwrap(), [1; 100]);
+        file.write_cached_at(block(2), 4096).await.unwrap();
+        file.write_pieces_at(block(3), 4096).await.unwrap();
+        file.sync_data().await.unwrap();
+        assert_eq!(&*file.read_at(4096, 100).await.unwrap(), [3; 100]);
+        assert_eq!(std::fs::read(dir.join("a")).unwrap()[4096..4196], [3; 100]);
+    });
+}
+
+#[test]
 fn a_shared_file_is_read_by_another_executor() {
     on_an_executor(|dir| async move {
         let disk = RealDisk::new(&dir.join("probe")).await.unwrap();

@@ -133,6 +133,8 @@ impl Node {
         }
         for core in &cores {
             core.logs.start_commit_log().await?;
+            let commit_log = core.storage.commit_log().unwrap();
+            commit_log.set_direct_group_bytes_min(1_500);
         }
         let owner = cores.len() - 1;
         match cores[owner].logs.get(KEY).unwrap() {

@@ -201,6 +201,8 @@ impl Broker {
         }
         for core in self.cores() {
             core.logs.start_commit_log().await.unwrap();
+            let commit_log = core.storage.commit_log().unwrap();
+            commit_log.set_direct_group_bytes_min(core.storage.direct_bytes_min() / 2);
         }
         // Recovery reads through extents too, but no consumer has those.
         self.disk.forget_fetches();

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_lite::future::yield_now;
 
+use super::direct_group::{Backlog, DirectTicket};
 use super::files;
 use super::format::{Entry, EntryPlace, FileHeader, GroupWriter};
 use crate::base::Offset;
@@ -32,6 +33,9 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 /// clients are answered and send their next batches within some ten microseconds: without a turn, the first few of
 /// them have a group of their own, and the others wait for its flush.
 const GATHERING_TURNS: usize = 2;
+
+/// A backlog of so many full groups means that the device is the bottleneck: see [`super::direct_group`].
+const BACKLOG_GROUPS: usize = 2;
 
 /// So many full files are emptied together: a member writes and flushes once for what it has in all of them.
 const RELEASED_FILES_MIN: usize = files::FILE_COUNT / 2;
@@ -56,6 +60,14 @@ pub trait CommitMember {
     fn no_room(self: Rc<Self>);
     /// Resolves when no entry of the file `number`, or of one before it, is needed any more.
     fn release(self: Rc<Self>, number: u64) -> LocalResult<()>;
+    /// The bytes that wait, if they are enough for a write of their own in a direct group.
+    #[doc(hidden)]
+    fn direct_bytes(&self) -> Option<usize> {
+        None
+    }
+    /// Writes what waits to its segment, and holds the ticket until that is flushed or has failed.
+    #[doc(hidden)]
+    fn write_directly(self: Rc<Self>, _ticket: DirectTicket) {}
 }
 
 /// What a member hears when its group is flushed.
@@ -176,6 +188,7 @@ pub struct CommitLog<D: Disk> {
     between_groups: Gate,
     /// Whether a batch arrived since the last group was formed.
     has_arrivals: Cell<bool>,
+    backlog: Backlog,
     counters: Counters,
 }
 
@@ -245,6 +258,7 @@ impl<D: Disk> CommitLog<D> {
             idle: Gate::opened(),
             between_groups: Gate::opened(),
             has_arrivals: Cell::default(),
+            backlog: Backlog::new(BACKLOG_GROUPS * group_bytes_max),
             counters: Counters::default(),
         }))
     }
@@ -273,6 +287,17 @@ impl<D: Disk> CommitLog<D> {
     /// A member got a batch that it is to log, and whose producer waits.
     pub fn note_arrival(&self) {
         self.has_arrivals.set(true);
+    }
+
+    /// A member got a batch, whichever route it takes.
+    pub(crate) fn note_append(&self, bytes: usize) {
+        self.backlog.note_append(bytes);
+    }
+
+    /// Lets a simulation with few partitions form direct groups.
+    #[cfg(test)]
+    pub(crate) fn set_direct_group_bytes_min(&self, bytes: usize) {
+        self.backlog.bytes_min.set(bytes);
     }
 
     /// The member has something to log. It calls again only after its `fill`.
@@ -347,21 +372,35 @@ impl<D: Disk> CommitLog<D> {
                 }
                 self.has_arrivals.set(false);
             }
-            let Some(mut group) = self.next_group(&mut buffer).await else {
-                *self.buffer.borrow_mut() = Some(buffer);
-                return Ok(());
-            };
-            if group.len > 0 {
-                is_awaited = self.write_when_there_is_space(&mut group, &buffer).await?;
+            let direct = self.backlog.choose(&self.state.borrow().waiting);
+            let direct_ended = (!direct.is_empty()).then(|| DirectTicket::start(direct));
+            match self.next_group(&mut buffer).await {
+                Some(group) => is_awaited = self.commit(group, &buffer).await?,
+                None if direct_ended.is_some() => {}
+                None => {
+                    *self.buffer.borrow_mut() = Some(buffer);
+                    return Ok(());
+                }
             }
-            for (member, ack) in group.answers.acks {
-                member.committed(ack);
-            }
-            for done in group.answers.controls {
-                // Whoever asked may have gone.
-                let _ = done.send(());
+            // What arrives meanwhile must add up to the next direct group, not trickle through the commit log.
+            if let Some(ended) = direct_ended {
+                ended.pass().await;
             }
         }
+    }
+
+    /// Writes a group and tells its members. Returns whether readers waited for the write.
+    async fn commit(&self, mut group: FormedGroup, buffer: &Rc<Buffer<D>>) -> io::Result<bool> {
+        let is_awaited =
+            group.len > 0 && self.write_when_there_is_space(&mut group, buffer).await?;
+        for (member, ack) in group.answers.acks {
+            member.committed(ack);
+        }
+        for done in group.answers.controls {
+            // Whoever asked may have gone.
+            let _ = done.send(());
+        }
+        Ok(is_awaited)
     }
 
     /// The next group, as soon as a file has room for it; nothing where there is none.

@@ -2,8 +2,9 @@
 //! partitions. One flush makes a group of appends durable, whatever number of partitions it is for;
 //! the batches go to their segments later, in large writes.
 //!
-//! Reading order: the bytes ([`format`]), the files ([`files`]), the running log ([`log`]), and what
-//! the next start makes of it ([`replay`]; [`kept`], where it cannot make anything of it yet).
+//! Reading order: the bytes ([`format`]), the files ([`files`]), the running log ([`log`]), its relief under
+//! load ([`direct_group`]), and what the next start makes of it ([`replay`]; [`kept`], where it cannot make
+//! anything of it yet).
 //!
 //! ```text
 //!   append -> pending in memory -> group -> write -> flush -> acknowledged
@@ -18,6 +19,7 @@
 //! - A file is used again when all its entries are in flushed segments, or logged once more, and a
 //!   checkpoint says so. Until then appends wait: they neither fail nor make the log grow.
 
+pub(crate) mod direct_group;
 pub mod files;
 pub mod format;
 #[cfg(fuzzing)]

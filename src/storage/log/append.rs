@@ -99,6 +99,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .as_ref()
             .map_or(usize::MAX, |log| log.inline_bytes_max());
         let route = state.note_unlogged(len, inline_bytes_max);
+        if let Some(commit_log) = &commit_log {
+            commit_log.note_append(len);
+        }
         if let Some(commit_log) = commit_log
             && route == Route::Inline
         {

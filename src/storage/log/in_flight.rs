@@ -47,6 +47,11 @@ impl InFlight {
         };
         self.free.acquire(bytes.saturating_mul(weight)).await
     }
+
+    /// The same for a write of a direct group, for which the commit log waits anyway.
+    pub async fn begin_in_group(&self, bytes: usize) -> Permit {
+        self.free.acquire(bytes).await
+    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::carried::FORMER_FILES;
 use super::{CommitState, Condition, LogIdentity, LogInner, LogState, Route};
 use crate::base::{LeaderEpoch, Offset};
 use crate::io::disk::{Disk, DiskFile};
+use crate::storage::commit::direct_group::DirectTicket;
 use crate::storage::commit::format::{Entry, EntryKind, EntryPlace, HeadersChecksum, Reference};
 use crate::storage::commit::log::Ack;
 use crate::storage::commit::{CommitMember, Group};
@@ -19,6 +20,9 @@ use crate::storage::tail::TailBatch;
 
 /// A log goes back to the inline way where less waits than this part of what made it leave it.
 const LEAVE_DIRECT_PART: usize = 2;
+
+/// A log joins a direct group with more than this part of `direct_bytes_min`: by default, from two 16 KiB batches.
+const DIRECT_GROUP_PART: usize = 6;
 
 /// So many pending bytes are logged once more rather than written, when their commit file is to be
 /// free: a write and a flush for a few kibibytes cost more than the bytes do.
@@ -359,6 +363,25 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
         }
     }
 
+    fn direct_bytes(&self) -> Option<usize> {
+        let state = self.state.borrow();
+        let bytes = state.commit.unlogged_bytes;
+        let may_join = state.commit.route == Route::Inline
+            && state.condition == Condition::Open
+            && state.is_strict()
+            && !state.drains;
+        (may_join && bytes > state.config.direct_bytes_min / DIRECT_GROUP_PART).then_some(bytes)
+    }
+
+    fn write_directly(self: Rc<Self>, ticket: DirectTicket) {
+        {
+            let commit = &mut self.state.borrow_mut().commit;
+            commit.route = Route::Direct;
+            commit.ticket = Some(ticket);
+        }
+        self.wake_writer();
+    }
+
     fn out_of_space(&self) {
         self.durable_waiters.wake_all();
     }
@@ -408,6 +431,7 @@ impl CommitState {
             logged_again: (Offset::ZERO, 0),
             again_from: Offset::ZERO,
             stage_through: None,
+            ticket: None,
             stages_all: false,
             due_acks: 0,
             stale_acks: 0,
@@ -447,6 +471,7 @@ impl<F: DiskFile> LogState<F> {
             && !self.drains
             && self.is_strict()
             && !commit.has_unlogged_writes
+            && commit.ticket.is_none()
             && commit.unlogged_bytes < direct_bytes_min / LEAVE_DIRECT_PART
     }
 }

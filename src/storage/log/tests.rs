@@ -2,6 +2,7 @@
 
 mod compaction;
 mod crash;
+mod direct_groups;
 mod node;
 mod real;
 mod recovery;

@@ -11,6 +11,8 @@
 //! when the write that it covers is complete and the flush before it has ended, so acknowledgements
 //! are in order.
 //!
+//! In a [direct group](crate::storage::commit::direct_group) the flush also waits for the writes of the other members.
+//!
 //! What is in the commit log is only *staged*: written in whole blocks, without a flush, when enough
 //! is there. What is left of the last block stays pending and in the commit log.
 
@@ -32,6 +34,9 @@ use crate::storage::derived::DerivedState;
 use crate::storage::error::is_full;
 use crate::storage::tail::Chunk;
 
+/// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
+const CACHED_BYTES_MAX: u64 = 2 * BLOCK;
+
 /// Writes and flushes until nothing is pending.
 pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S>>) {
     let result = loop {
@@ -47,6 +52,7 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
         let mut state = inner.state.borrow_mut();
         state.writer_runs = false;
         state.writer_waker = None;
+        state.commit.ticket = None;
         let fills = matches!(&result, Err(error) if is_full(error));
         let is_news = fills && state.condition == Condition::Open;
         if is_news {
@@ -120,7 +126,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 continue;
             };
             let flushed = Cell::new(false);
+            let ticket = self.state.borrow_mut().commit.ticket.take();
             let flush = async {
+                let _ticket = match ticket {
+                    Some(ticket) => Some(ticket.wait_for_writes().await),
+                    None => None,
+                };
                 let result = self.flush(&written).await;
                 flushed.set(true);
                 if result.is_ok() {
@@ -260,7 +271,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let commit_log = self.core.commit_log();
         let groups = commit_log.map_or(0, |log| log.counters().groups.get());
         let write_bytes = (end_block - first_block) as usize;
-        let _turn = self.core.in_flight.begin(write_bytes, groups).await;
+        let (is_in_group, is_relaxed) = {
+            let state = self.state.borrow();
+            (state.commit.ticket.is_some(), !state.is_strict())
+        };
+        let _turn = match is_in_group {
+            true => self.core.in_flight.begin_in_group(write_bytes).await,
+            false => self.core.in_flight.begin(write_bytes, groups).await,
+        };
         let head_bytes = (group.start - first_block) as usize;
         let head = self.tail_block(&file.file, first_block, head_bytes).await?;
         let stretch = group.start..group.end;
@@ -269,7 +287,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let (pieces, last_block) = blocks.ok_or(io::ErrorKind::InvalidData)?;
         #[cfg(test)]
         let pieces = self.leave_out(group, pieces);
-        file.file.write_pieces_at(pieces, first_block).await?;
+        if is_relaxed && group.end - group.start < CACHED_BYTES_MAX {
+            file.file.write_cached_at(pieces, first_block).await?;
+        } else {
+            file.file.write_pieces_at(pieces, first_block).await?;
+        }
         if end_block > segment.allocated_bytes.get() {
             segment.allocated_bytes.set(end_block);
         }

@@ -277,6 +277,13 @@ impl Node {
         Ok(())
     }
 
+    /// A few partitions seldom make the backlog that a direct group takes otherwise.
+    pub fn favor_direct_groups(&self) {
+        for commit_log in self.cores.iter().flat_map(|it| it.storage.commit_log()) {
+            commit_log.set_direct_group_bytes_min(3_000);
+        }
+    }
+
     /// What a shard does now and then.
     pub fn tick(&self) {
         self.ticks.update(|ticks| ticks + 1);

@@ -227,6 +227,9 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
                 Err(error) if is_injected(&error) => return Ok(()),
                 started => started?,
             };
+            if (seed + life) % 2 == 1 {
+                node.favor_direct_groups();
+            }
             stage.set("checking");
             let check = async |held: &Held| match held.check().await {
                 Err(error) if is_injected(&error) => Ok(()),
