@@ -87,7 +87,7 @@ const COUNTERS: [(&str, &str, Read); 35] = [
     }),
     (
         "connections_rejected",
-        "Connections rejected by max.connections.per.ip, its overrides, or an address's limits on its connection rate and unfinished log-ins",
+        "Connections rejected by max.connections.per.ip, its overrides or an address's connection rate",
         |m| m.connections_rejected.get(),
     ),
     (

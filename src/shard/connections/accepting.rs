@@ -62,7 +62,17 @@ impl<S: Service<File>> Acceptor<S> {
             }
             match listener.accept().await {
                 Ok(socket) => {
-                    Rc::clone(&self).begin(Rc::new(socket), takes_peers).await;
+                    let (this, socket) = (Rc::clone(&self), Rc::new(socket));
+                    let is_secured = self.security.protocol() != SecurityProtocol::Plaintext;
+                    let pending = match takes_peers || is_secured {
+                        true => Some(self.pending.enter(&socket).await),
+                        false => None,
+                    };
+                    if takes_peers {
+                        executor::spawn_local(this.accept_peer_or_client(socket, pending)).detach();
+                    } else {
+                        this.accept_client(socket, None, pending).await;
+                    }
                     // Others have their turn while a thousand connect.
                     executor::yield_if_needed().await;
                 }
@@ -77,25 +87,6 @@ impl<S: Service<File>> Acceptor<S> {
                     executor::sleep(PAUSE_AFTER_FAILURE).await;
                 }
             }
-        }
-    }
-
-    /// Waits while a limit asks for further connections to stay in the backlog.
-    async fn begin(self: Rc<Self>, socket: Rc<Socket>, takes_peers: bool) {
-        let is_secured = self.security.protocol() != SecurityProtocol::Plaintext;
-        if is_secured && !self.pending.make_room_for(socket.peer().ip()) {
-            debug!(peer = %socket.peer(), "closing a connection: too many of its address have not logged in");
-            self.connections.shard.metrics().connection_rejected();
-            return socket.shutdown();
-        }
-        let pending = match takes_peers || is_secured {
-            true => Some(self.pending.enter(&socket).await),
-            false => None,
-        };
-        if takes_peers {
-            executor::spawn_local(self.accept_peer_or_client(socket, pending)).detach();
-        } else {
-            self.accept_client(socket, None, pending).await;
         }
     }
 

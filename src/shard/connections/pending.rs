@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -12,8 +11,6 @@ use crate::io::socket::Socket;
 
 /// Further ones wait in the listener's backlog.
 const PENDING_CONNECTIONS_MAX: usize = 512;
-/// Further ones of the address are closed: in the backlog, they would keep other addresses waiting behind them.
-const PENDING_PER_ADDRESS_MAX: usize = 384;
 /// While others wait, the oldest is closed at this age. Closing younger ones would let no handshake of a storm finish.
 const CROWDED_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -38,24 +35,6 @@ impl Pending {
             sockets: RefCell::default(),
             next_id: Cell::new(0),
         })
-    }
-
-    /// Whether the address may have another connection. At its limit, its oldest makes way if that is overdue.
-    pub fn make_room_for(&self, address: IpAddr) -> bool {
-        let mut sockets = self.sockets.borrow_mut();
-        let own = sockets
-            .iter()
-            .filter(|(_, (_, socket))| socket.peer().ip() == address);
-        match room(own.map(|(id, (since, _))| (*id, *since)), Instant::now()) {
-            Room::Free => true,
-            Room::Taken => false,
-            Room::InsteadOf(id) => {
-                if let Some((_, socket)) = sockets.remove(&id) {
-                    socket.shutdown();
-                }
-                true
-            }
-        }
     }
 
     pub async fn enter(self: &Rc<Self>, socket: &Rc<Socket>) -> PendingPermit {
@@ -92,43 +71,5 @@ impl Pending {
 impl Drop for PendingPermit {
     fn drop(&mut self) {
         self.pending.sockets.borrow_mut().remove(&self.id);
-    }
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Room {
-    Free,
-    InsteadOf(u64),
-    Taken,
-}
-
-/// `own` has the pending connections of one address, the oldest first.
-fn room(mut own: impl Iterator<Item = (u64, Instant)>, now: Instant) -> Room {
-    let oldest = own.next();
-    match oldest.filter(|_| 1 + own.count() >= PENDING_PER_ADDRESS_MAX) {
-        None => Room::Free,
-        Some((id, since)) if now.duration_since(since) >= CROWDED_TIME_MAX => Room::InsteadOf(id),
-        Some(_) => Room::Taken,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_at_its_limit_can_only_replace_an_overdue_connection() {
-        let start = Instant::now();
-        let room = |count, age| room((7..).take(count).map(|id| (id, start)), start + age);
-        assert_eq!(room(0, Duration::ZERO), Room::Free);
-        assert_eq!(
-            room(PENDING_PER_ADDRESS_MAX - 1, CROWDED_TIME_MAX),
-            Room::Free
-        );
-        assert_eq!(room(PENDING_PER_ADDRESS_MAX, Duration::ZERO), Room::Taken);
-        assert_eq!(
-            room(PENDING_PER_ADDRESS_MAX, CROWDED_TIME_MAX),
-            Room::InsteadOf(7)
-        );
     }
 }
