@@ -2,9 +2,8 @@
 //! the executor's helper thread, where it cannot stall the core. All flushes go through the ring, so that they
 //! overlap and the file system can merge them.
 //!
-//! Absent: buffered writes to segments; buffered reads are spliced only ([`splice`](super::splice)).
-//! Small files (indexes, checkpoints) go through the page cache
-//! and are flushed before their call resolves.
+//! Segments use the page cache only for small writes under relaxed flushing, and for reads that are
+//! [spliced](super::splice). Small files (indexes, checkpoints) go through it and are flushed before their call resolves.
 
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};

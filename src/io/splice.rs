@@ -9,7 +9,7 @@
 //! the page cache and are dropped from it behind the reader: catching up with a large log neither
 //! fills the memory nor evicts what others need, and the same few pages are used again and again.
 //!
-//! Segments are written directly, past the page cache. A cached page is never older than the write
+//! Most writes to segments are direct, past the page cache. Still, a cached page is never older than the write
 //! that made its bytes visible: the kernel drops the pages of a range when a direct write to it is
 //! complete, held by a pipe or not, and before that write resolves. (A pipe keeps the page that it
 //! has, whose visible bytes are the same.)

@@ -257,7 +257,7 @@ impl PartitionState {
     }
 
     /// Everything before `durable` is on stable media, or, where the flush settings are relaxed,
-    /// with the device. The new high watermark, if it moved.
+    /// written. The new high watermark, if it moved.
     pub fn flushed(&mut self, durable: Offset) -> Option<Offset> {
         assert!(durable <= self.log_end, "a flush covered what is not there");
         self.durable = self.durable.max(durable);

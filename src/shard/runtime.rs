@@ -39,6 +39,9 @@ use crate::security::node::NodeSecurity;
 use crate::storage::CoreStorage;
 use crate::storage::log_manager::StartupReader;
 
+/// A commit log entry has 24 bits for the generation. A clean stop writes the one after its run's.
+const GENERATION_MAX: u64 = (1 << 24) - 1;
+
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
     pub config: Arc<BrokerConfig>,
@@ -348,8 +351,7 @@ impl ShardSeed {
             .then(|| folders_of(&self.image, config.node_id));
         let mut found = across_threads(self.reader.read(&disk, self.shard, replicas)).await?;
         drop(self.reader);
-        // A clean stop writes the generation after this run's.
-        let generation = found.generation().checked_add(1).filter(|it| *it < u64::MAX).ok_or_else(|| {
+        let generation = found.generation().checked_add(1).filter(|it| *it < GENERATION_MAX).ok_or_else(|| {
             "a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()
         })?;
         let budgets = config.internal_budgets(self.addresses.len());

@@ -9,7 +9,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use ring::pbkdf2;
 
 use crate::clients;
-use crate::harness::node::Node;
+use crate::harness::node::{ADMIN_PORT, Node};
 use crate::harness::security::{
     APP, NODE, Operation, PeerListener, Peers, Resource, log_in, password,
 };
@@ -38,10 +38,20 @@ fn check(peers: Peers) {
     assert_eq!(cluster.write(TOPIC, "first"), 0);
     changes_at_one_node_hold_on_the_others(&cluster);
     a_transaction_commits(&cluster);
+    a_node_can_probe_the_others(&cluster);
     cluster[3].stop();
     a_voter_needs_cluster_action(&mut cluster);
     a_replica_needs_cluster_action(&mut cluster);
     cluster.stop_and_compare(&[]);
+}
+
+fn a_node_can_probe_the_others(cluster: &Cluster) {
+    let admin = cluster[1].address(ADMIN_PORT);
+    let line = format!("cluster status --can-stop 3 --admin {admin}");
+    wait_for(&line, || {
+        let output = cluster.command(&line).output().unwrap();
+        output.status.success().then_some(()).ok_or(output)
+    });
 }
 
 fn changes_at_one_node_hold_on_the_others(cluster: &Cluster) {

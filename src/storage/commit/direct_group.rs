@@ -23,21 +23,22 @@ const BYTES_MAX_FACTOR: usize = 8;
 /// Decides when the backlog of a commit log becomes a direct group.
 pub(super) struct Backlog {
     pub bytes_min: Cell<usize>,
-    /// At least what the waiting members could write directly. It spares most groups a look at each member.
-    bytes_bound: Cell<usize>,
+    /// What members could write directly at the last look, plus the appends since. It spares most groups a look at each
+    /// member.
+    bytes_estimate: Cell<usize>,
 }
 
 impl Backlog {
     pub fn new(bytes_min: usize) -> Self {
         Self {
             bytes_min: Cell::new(bytes_min),
-            bytes_bound: Cell::new(0),
+            bytes_estimate: Cell::new(0),
         }
     }
 
     pub fn note_append(&self, bytes: usize) {
-        let bound = self.bytes_bound.get().saturating_add(bytes);
-        self.bytes_bound.set(bound);
+        let estimate = self.bytes_estimate.get().saturating_add(bytes);
+        self.bytes_estimate.set(estimate);
     }
 
     /// The members of a direct group, in their order of waiting; none while the commit log keeps up.
@@ -47,7 +48,7 @@ impl Backlog {
     ) -> Vec<Rc<dyn CommitMember>> {
         let bytes_min = self.bytes_min.get();
         let mut chosen = Vec::new();
-        if self.bytes_bound.get() < bytes_min {
+        if self.bytes_estimate.get() < bytes_min {
             return chosen;
         }
         let mut total = 0;
@@ -58,15 +59,15 @@ impl Backlog {
             chosen.push(Rc::clone(member));
             total += bytes;
             if total >= bytes_min * BYTES_MAX_FACTOR {
-                // The bound stays: more may be waiting.
+                // The estimate stays: more may be waiting.
                 return chosen;
             }
         }
         if total < bytes_min {
-            self.bytes_bound.set(total);
+            self.bytes_estimate.set(total);
             return Vec::new();
         }
-        self.bytes_bound.set(0);
+        self.bytes_estimate.set(0);
         chosen
     }
 }

@@ -68,9 +68,9 @@ pub struct Segment<F: DiskFile> {
     pub has_untimed: Cell<Option<bool>>,
     /// Bytes of batches, pending ones included.
     pub size_bytes: Cell<u64>,
-    /// Bytes of batches that the device has whole.
+    /// Bytes of batches that the file has whole.
     pub written_bytes: Cell<u64>,
-    /// Bytes that the device has: a part of the next batch may be among them.
+    /// Bytes that the file has: a part of the next batch may be among them.
     pub staged_bytes: Cell<u64>,
     /// The file's size on the device; 0 while there is no file.
     pub allocated_bytes: Cell<u64>,

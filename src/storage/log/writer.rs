@@ -111,9 +111,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     false => None,
                 };
                 if let Some([segment, next]) = self.segment_to_finish() {
+                    self.leave_direct_group();
                     self.finish_segment(&segment, &next).await?;
                 } else if let Some(group) = self.take_group() {
                     unflushed = self.write_group(group).await?;
+                    if unflushed.is_none() {
+                        // The flush rule was relaxed meanwhile.
+                        self.leave_direct_group();
+                    }
                 } else if let Some(mark) = self.requested_flush() {
                     unflushed = Some(Written {
                         file: self.open_active(mark).await?,
@@ -150,6 +155,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             flush_result?;
             unflushed = write_result?;
         }
+    }
+
+    /// The whole core waits for a direct group, so a member leaves it before anything but a write and its flush. File
+    /// creation, for one, queues behind deletions on the helper thread.
+    fn leave_direct_group(&self) {
+        self.state.borrow_mut().commit.ticket = None;
     }
 
     async fn flush(&self, written: &Written<D::File>) -> io::Result<()> {
@@ -352,6 +363,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if segment.exists.get() {
             return segment.open(core, &self.dir, OpenMode::Existing).await;
         }
+        self.leave_direct_group();
         let snapshot = segment.snapshot.borrow().clone();
         if let Some(snapshot) = snapshot.filter(|snapshot| !snapshot.is_empty()) {
             self.save_snapshot(segment.base, &snapshot).await?;
@@ -403,6 +415,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if end <= allocated_bytes || self.state.borrow().drains {
             return Ok(());
         }
+        self.leave_direct_group();
         let wanted = {
             let config = &self.state.borrow().config;
             let step = end.clamp(

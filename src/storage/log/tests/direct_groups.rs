@@ -1,5 +1,7 @@
 //! Several partitions behind one commit log, with and without a backlog.
 
+use futures_lite::future::yield_now;
+
 use super::node::{Held, Node};
 use super::*;
 use crate::io::sim_disk::SimDisk;
@@ -22,16 +24,24 @@ async fn start(disk: &SimDisk, executor: &SimExecutor) -> Node {
         |_, _| {},
     )
     .await;
-    started.unwrap()
+    let node = started.unwrap();
+    for held in &node.partitions {
+        held.log().set_config(roomy(1));
+    }
+    node
 }
 
 /// Returns the new end of the log.
-fn append_burst(held: &Held) -> Offset {
+fn append(held: &Held, bytes: usize) -> Offset {
     let log = held.log();
     let end = log.log_end_offset();
-    let batch = batch_at(end, 1, BURST_BYTES);
+    let batch = batch_at(end, 1, bytes);
     log.append(batch, TimestampMs(1_000)).unwrap();
     end.next()
+}
+
+fn append_burst(held: &Held) -> Offset {
+    append(held, BURST_BYTES)
 }
 
 /// Appends to the first `count` partitions at once. Returns the bytes that the commit log wrote until all were durable.
@@ -52,7 +62,8 @@ fn only_a_backlog_bypasses_the_commit_log() {
         let node = start(&disk, &executor).await;
         assert_eq!(logged_bytes(&node, PARTITIONS).await, 0);
         assert!(logged_bytes(&node, 4).await >= 4 * BURST_BYTES as u64);
-        assert_eq!(logged_bytes(&node, PARTITIONS).await, 0);
+        // Only the references to the first group.
+        assert!(logged_bytes(&node, PARTITIONS).await <= BLOCK);
     });
     assert!(finished.is_some(), "the run stalled");
 }
@@ -63,6 +74,8 @@ fn a_power_loss_during_a_direct_group_loses_nothing_acknowledged() {
         let (disk, executor) = (SimDisk::new(operation), SimExecutor::new(operation));
         let node = executor.run(start(&disk, &executor)).unwrap();
         let finished = executor.run(async {
+            // Creates the files, and leaves some batches in the commit log only.
+            logged_bytes(&node, PARTITIONS).await;
             logged_bytes(&node, 4).await;
             disk.crash_at(disk.operations() + operation);
             logged_bytes(&node, PARTITIONS).await
@@ -76,7 +89,7 @@ fn a_power_loss_during_a_direct_group_loses_nothing_acknowledged() {
             assert!(end >= acknowledged, "{operation}: {}", held.describe());
         }
         if finished.is_some() {
-            assert!(operation > 2 * PARTITIONS as u64);
+            assert!(operation >= 2 * PARTITIONS as u64);
             return;
         }
     }
@@ -84,10 +97,15 @@ fn a_power_loss_during_a_direct_group_loses_nothing_acknowledged() {
 
 #[test]
 fn a_member_that_fails_does_not_hold_up_the_others() {
-    for operation in 1..=3 * PARTITIONS as u64 {
+    for operation in 1..=2 * PARTITIONS as u64 {
         let (disk, executor) = (SimDisk::new(operation), SimExecutor::new(operation));
         let finished = executor.run(async {
             let node = start(&disk, &executor).await;
+            logged_bytes(&node, PARTITIONS).await;
+            // Logs the references now, so that the failure does not hit the commit log.
+            for held in &node.partitions {
+                held.log().wait_durable(append(held, 100)).await.unwrap();
+            }
             disk.fail_at(disk.operations() + operation, io::ErrorKind::Other);
             let ends: Vec<_> = node.partitions.iter().map(append_burst).collect();
             let mut sound = Vec::new();
@@ -100,5 +118,47 @@ fn a_member_that_fails_does_not_hold_up_the_others() {
             sound[0].log().wait_durable(end).await.unwrap();
         });
         assert!(finished.is_some(), "operation {operation}: the run stalled");
+    }
+}
+
+#[test]
+fn a_member_whose_flush_rule_is_relaxed_does_not_hold_up_the_others() {
+    let met = (0..20).filter(|seed| {
+        let (disk, executor) = (SimDisk::new(*seed), SimExecutor::new(*seed));
+        let relaxed = async { relax_a_busy_member(&start(&disk, &executor).await).await };
+        executor.run(relaxed).expect("the run stalled")
+    });
+    assert!(met.count() > 0);
+}
+
+/// False if the member had written before it could be relaxed.
+async fn relax_a_busy_member(node: &Node) -> bool {
+    let (busy, other) = (&node.partitions[0], node.partitions[1].log());
+    logged_bytes(node, PARTITIONS).await;
+    let ends: Vec<_> = node.partitions.iter().map(append_burst).collect();
+    while busy.log().inner.state.borrow().commit.ticket.is_none() {
+        if busy.log().durable_offset() == ends[0] {
+            return false;
+        }
+        yield_now().await;
+    }
+    busy.log().set_config(roomy(u64::MAX));
+    for _ in 0..500 {
+        if other.durable_offset() == ends[1] {
+            return true;
+        }
+        append(busy, 100);
+        yield_now().await;
+    }
+    panic!("{}", busy.describe());
+}
+
+/// A log that must roll or preallocate leaves its group.
+fn roomy(flush_messages: u64) -> LogConfig {
+    LogConfig {
+        flush_messages,
+        direct_bytes_min: super::node::config().direct_bytes_min,
+        preallocate_bytes_min: 256 << 10,
+        ..LogConfig::default()
     }
 }

@@ -565,7 +565,7 @@ fn offsets_are_found_by_time() {
 }
 
 #[test]
-fn a_relaxed_flush_rule_acknowledges_what_the_device_has() {
+fn a_relaxed_flush_rule_acknowledges_what_is_written() {
     live(|life| async move {
         let config = LogConfig {
             flush_messages: u64::MAX,
