@@ -103,8 +103,9 @@ fn a_member_that_fails_does_not_hold_up_the_others() {
             let node = start(&disk, &executor).await;
             logged_bytes(&node, PARTITIONS).await;
             // Logs the references now, so that the failure does not hit the commit log.
-            for held in &node.partitions {
-                held.log().wait_durable(append(held, 100)).await.unwrap();
+            node.tick();
+            for _ in 0..1_000 {
+                yield_now().await;
             }
             disk.fail_at(disk.operations() + operation, io::ErrorKind::Other);
             let ends: Vec<_> = node.partitions.iter().map(append_burst).collect();
