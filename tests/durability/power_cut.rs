@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use crate::power::Random;
 use crate::power::device::{Device, Event, Loss, Recording, holds};
 use crate::power::filesystem::{Kind, Mounted, is_unavailable};
-use crate::power::workload::Model;
-use crate::support::{Broker, Settings, lacks_own_process, two_cores};
+use crate::power::workload::{KnownTopic, Model};
+use crate::support::{Broker, Settings, eventually, lacks_own_process, two_cores};
 
 const DEVICE_BYTES: usize = 192 << 20;
 /// Cuts of one workload; the next one goes on where the last cut left the disk.
@@ -136,6 +136,46 @@ fn no_acknowledged_record_is_lost_by_a_power_cut() {
         let (next_image, next_model) = left.expect("at least one cut a workload");
         (image, model) = (Some(next_image), next_model);
     }
+}
+
+#[test]
+fn a_power_cut_loses_nothing_that_direct_groups_acknowledged() {
+    const PARTITIONS: usize = 48;
+    const REQUESTS: usize = 6;
+    // Too little for a partition to bypass the commit log alone.
+    const RECORD_BYTES: usize = 30_000;
+    if is_skipped("a_power_cut_loses_nothing_that_direct_groups_acknowledged") {
+        return;
+    }
+    let mut random = Random::new(1);
+    let device = Device::attach(vec![0; DEVICE_BYTES], random.fork()).expect("FUSE");
+    let clock = device.clock();
+    let (topic, cut) = {
+        let mounted = Mounted::new(&device.file(), Kind::Fresh, true);
+        let cores = two_cores();
+        let mut broker = start(&mounted, cores.split(',').next().expect("a core"));
+        let mut wire = broker.wire();
+        let mut topic = KnownTopic::create(&mut wire, "wide", PARTITIONS as i32, || clock.now());
+        for _ in 0..REQUESTS {
+            topic.produce_to_all(&mut wire, RECORD_BYTES, || clock.now());
+        }
+        let cut = clock.now();
+        // The metric lags, so wait for its next change.
+        let logged_bytes = || broker.metric("commit_log_bytes_total");
+        let before = logged_bytes();
+        topic.produce_to_all(&mut wire, 100, || usize::MAX);
+        let patience = Duration::from_secs(30);
+        eventually("a commit group", patience, || logged_bytes() > before);
+        assert!(logged_bytes() < (REQUESTS * PARTITIONS * RECORD_BYTES) as u64);
+        broker.kill();
+        (topic, cut)
+    };
+    let recording = device.into_recording();
+    let image = recording.image_after_cut(cut, Loss::All, &mut random);
+    let model = Model {
+        topics: vec![topic],
+    };
+    recover(image, model, cut, &mut random);
 }
 
 /// A workload's recording, and from when on a cut is worth while.

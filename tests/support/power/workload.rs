@@ -18,8 +18,8 @@ use super::Random;
 use super::device::Clock;
 use crate::support::batch::Batch;
 use crate::support::calls::{
-    EARLIEST, LATEST, create_topic, create_topics, delete_topic, describe_topic, fetch_all,
-    list_offsets, name, produce,
+    EARLIEST, LATEST, PRODUCE_BY_NAME, create_topic, create_topics, delete_topic, describe_topic,
+    fetch_all, list_offsets, name, produce, produce_request,
 };
 use crate::support::wire::Wire;
 
@@ -180,6 +180,27 @@ impl KnownTopic {
     pub fn create(wire: &mut Wire, name: &str, partitions: i32, now: impl Fn() -> usize) -> Self {
         let id = create_topic(wire, name, partitions);
         Self::created(name, id, partitions, now())
+    }
+
+    /// Sends one record to each partition in one request, and notes when that was acknowledged.
+    pub fn produce_to_all(&mut self, wire: &mut Wire, value_bytes: usize, now: impl Fn() -> usize) {
+        let requests = self.partitions.iter().map(|it| {
+            let value = value(&self.name, it.partition, it.sent_end, value_bytes);
+            produce_request(&self.name, it.partition, -1, Batch::of(&[&value]).build())
+        });
+        let request = requests.reduce(|mut all, mut next| {
+            let partitions = &mut next.topic_data[0].partition_data;
+            all.topic_data[0].partition_data.append(partitions);
+            all
+        });
+        let response = wire.call(PRODUCE_BY_NAME, &request.expect("a partition"));
+        let time = now();
+        for answer in &response.responses[0].partition_responses {
+            let known = &mut self.partitions[answer.index as usize];
+            assert_eq!((answer.error_code, answer.base_offset), (0, known.sent_end));
+            known.sent_end += 1;
+            known.acknowledged.push((known.sent_end, time));
+        }
     }
 
     fn created(name: &str, id: Uuid, partitions: i32, created: usize) -> Self {
