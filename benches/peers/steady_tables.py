@@ -33,7 +33,7 @@ def markdown(results: Results) -> str:
 def introduction(results: Results) -> str:
     machine, runs = results.environment, results.all()
     text = (
-        f"{machine['date'][:10]}, revision {machine['revision']}, Apache Kafka {machine['kafka']}, "
+        f"Apache Kafka {machine['kafka']}, "
         f"Linux {machine['kernel']}, {machine['cores']} cores of {machine['processor']}.\n"
         f"{sum(run['disturbed'] for run in runs)} of {len(runs)} runs were disturbed; "
         f"steal time was {middle([100 * run['steal_share'] for run in runs])} %. "
