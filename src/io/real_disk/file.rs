@@ -5,7 +5,7 @@
 
 use std::io;
 use std::ops::{Deref, DerefMut};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -64,6 +64,17 @@ fn bypass_page_cache(descriptor: &OwnedFd) -> io::Result<()> {
         Err(Errno::INVAL) if is_tmpfs() => Ok(()),
         set => Ok(set?),
     }
+}
+
+async fn write_pieces(
+    descriptor: impl AsFd + 'static,
+    pieces: Vec<Bytes>,
+    position: u64,
+) -> io::Result<()> {
+    let wanted = pieces.iter().map(Bytes::len).sum();
+    let ring = ring::current()?;
+    let (written, _) = ring.writev_at(descriptor, pieces, position).await;
+    check_written(written?, wanted, position)
 }
 
 fn check_written(written: usize, wanted: usize, position: u64) -> io::Result<()> {
@@ -191,21 +202,14 @@ impl DiskFile for RealFile {
     }
 
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
-        let wanted = pieces.iter().map(Bytes::len).sum();
-        let descriptor = self.descriptor();
-        let ring = ring::current()?;
-        let (written, _) = ring.writev_at(descriptor, pieces, position).await;
-        check_written(written?, wanted, position)
+        write_pieces(self.descriptor(), pieces, position).await
     }
 
     async fn write_cached_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
-        let Some(descriptor) = self.0.cached() else {
-            return self.write_pieces_at(pieces, position).await;
-        };
-        let wanted = pieces.iter().map(Bytes::len).sum();
-        let ring = ring::current()?;
-        let (written, _) = ring.writev_at(descriptor, pieces, position).await;
-        check_written(written?, wanted, position)
+        match self.0.cached() {
+            Some(descriptor) => write_pieces(descriptor, pieces, position).await,
+            None => self.write_pieces_at(pieces, position).await,
+        }
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
