@@ -1,0 +1,231 @@
+// The JSON of the /v1 API, as docs/api.md describes it. Times are Unix milliseconds.
+
+/** Offsets can exceed 2^53 only in theory; producer ids and offsets are JSON numbers. */
+export type Offset = number;
+
+/** The body of every response with a status of 400 or more. `message` says what to do. */
+export interface ApiFailure {
+  error: { code: string; message: string };
+}
+
+/** GET /v1/session (needs no log-in), POST /v1/session {user, password} or {token}, DELETE /v1/session. */
+export interface Session {
+  node_id: number;
+  version: string;
+  login: "none" | "password" | "token" | "password_or_token" | "certificate";
+  /** Null until logged in, and where there is no authentication. */
+  principal: string | null;
+  /** Why this caller gets no records and changes, and what to do; null if it gets them. */
+  restricted: string | null;
+}
+
+/** Columns of equal length. Null is a gap. */
+export interface History {
+  time_ms: number[];
+  in_bytes_per_second: (number | null)[];
+  out_bytes_per_second: (number | null)[];
+  in_records_per_second: (number | null)[];
+  produce_p50_seconds: (number | null)[];
+  produce_p99_seconds: (number | null)[];
+}
+
+export interface Problem {
+  severity: "critical" | "warning";
+  kind: string;
+  summary: string;
+  action: string;
+  topic: string | null;
+  group: string | null;
+  node_id: number | null;
+}
+
+export interface NodeSummary {
+  id: number;
+  address: string;
+  rack: string | null;
+  state: "active" | "shutting_down" | "fenced";
+  is_controller: boolean;
+  leaders: number;
+  replicas: number;
+  /** Why `stats` is null. */
+  error: string | null;
+  stats: {
+    version: string;
+    uptime_seconds: number;
+    cores: number;
+    /** 0 to 1, the mean of its cores. */
+    load: number;
+    connections: number;
+    in_bytes_per_second: number;
+    out_bytes_per_second: number;
+    disk_free_bytes: number | null;
+    disk_total_bytes: number | null;
+    resident_bytes: number;
+  } | null;
+}
+
+/** GET /v1/overview?window_seconds=900 (at most 3600). */
+export interface Overview {
+  cluster_id: string;
+  health: "healthy" | "degraded" | "critical";
+  topics: number;
+  partitions: number;
+  nodes: NodeSummary[];
+  problems: Problem[];
+  history: History;
+  /** The ten with most traffic. */
+  hot_topics: { topic: string; in_bytes_per_second: number; out_bytes_per_second: number }[];
+}
+
+export interface Core {
+  core: number;
+  partitions: number;
+  connections: number;
+  in_bytes_per_second: number;
+  out_bytes_per_second: number;
+  /** One value for each of the node's `time_ms`; load is 0 to 1. */
+  load: (number | null)[];
+  flush_seconds: (number | null)[];
+  /** At most five. */
+  hottest: { topic: string; partition: number; in_bytes_per_second: number; out_bytes_per_second: number }[];
+}
+
+/** What the node uses now, and what `ringmain bench` measured, if it has. */
+export interface Limit {
+  used_bytes_per_second: number;
+  limit_bytes_per_second: number | null;
+  measured_at_ms: number | null;
+  /** The command that measures it. */
+  command: string;
+}
+
+/** GET /v1/cores: the last two minutes. */
+export interface Cores {
+  nodes: { id: number; error: string | null; time_ms: number[]; cores: Core[]; disk: Limit | null; network: Limit | null }[];
+}
+
+/** Lists take `search`, `offset` and `limit` (default 50, at most 500). */
+export interface Page<T> {
+  total: number;
+  items: T[];
+}
+
+/** GET /v1/topics?internal=false gives a Page of these. */
+export interface TopicSummary {
+  name: string;
+  is_internal: boolean;
+  partitions: number;
+  replication_factor: number;
+  under_replicated: number;
+  offline: number;
+  /** Of one replica of each partition. Null without the permission to see it. */
+  size_bytes: number | null;
+}
+
+export interface Partition {
+  partition: number;
+  leader: number | null;
+  replicas: number[];
+  isr: number[];
+  start_offset: Offset | null;
+  end_offset: Offset | null;
+  size_bytes: number | null;
+}
+
+/**
+ * GET /v1/topics/{name}?offset=0&limit=500 (pages the partitions).
+ * POST /v1/topics {name, partitions?, replication_factor?, configs?: Record<string, string>}.
+ * PATCH /v1/topics/{name} {partitions?, configs?: Record<string, string | null>} (null resets).
+ * DELETE /v1/topics/{name}. The three answer {name}.
+ */
+export interface Topic {
+  name: string;
+  id: string;
+  is_internal: boolean;
+  partitions: Page<Partition>;
+  /** Null without the permission to see them. */
+  configs: { name: string; value: string | null; source: "topic" | "broker" | "cluster" | "file" | "default" }[] | null;
+}
+
+/** The first bytes of a key, value or header value. Null stands for Kafka's null. */
+export type Data = { base64: string; size: number } | null;
+
+export interface KafkaRecord {
+  partition: number;
+  offset: Offset;
+  timestamp_ms: number;
+  key: Data;
+  value: Data;
+  headers: { key: string; value: Data }[];
+}
+
+/**
+ * GET /v1/topics/{name}/records with `partition` (default: all), `from` (`start`, `end`, `latest` for the last `limit`
+ * records, or an offset) or `from_time_ms` or `cursor`, `filter` (a substring of key, value or header), `limit` (default
+ * 50, at most 500) and `wait_ms` (at most 5000, to follow).
+ * POST {partition?, key, value, headers?: {key, value}[], encoding?: "text" | "base64"} answers {partition, offset}.
+ */
+export interface Records {
+  records: KafkaRecord[];
+  /** Continues after what was scanned. */
+  cursor: string;
+  scanned: number;
+  at_end: boolean;
+  /** Partitions that could not be read. */
+  errors: { partition: number; message: string }[];
+}
+
+/** GET /v1/groups gives a Page of these, the highest lag first. */
+export interface GroupSummary {
+  id: string;
+  state: string;
+  protocol: string;
+  members: number | null;
+  lag: number | null;
+}
+
+/** GET /v1/group?id=ID. The id is a query parameter, since it can be any text, such as `..`. */
+export interface Group {
+  id: string;
+  state: string;
+  protocol: string;
+  coordinator: number | null;
+  members: { id: string; instance_id: string | null; client_id: string; host: string; assignment: { topic: string; partitions: number[] }[] }[];
+  offsets: { topic: string; partition: number; committed: Offset | null; end_offset: Offset | null; lag: number | null; member_id: string | null }[];
+}
+
+/** GET /v1/group/lag?id=ID. */
+export interface LagHistory {
+  time_ms: number[];
+  lag: (number | null)[];
+}
+
+/** POST /v1/group/reset?id=ID. Nothing changes unless `execute` is true. */
+export interface ResetRequest {
+  topic: string;
+  partitions?: number[];
+  to: "earliest" | "latest" | "offset" | "time" | "shift" | "offsets";
+  /** The offset, the time or the shift. */
+  value?: number;
+  /** For `offsets`: executes exactly what a preview showed. */
+  offsets?: { partition: number; offset: Offset }[];
+  execute: boolean;
+}
+
+export interface Reset {
+  executed: boolean;
+  partitions: { topic: string; partition: number; current: Offset | null; target: Offset }[];
+}
+
+/**
+ * GET /v1/transactions/hanging?older_than_ms=900000.
+ * POST /v1/transactions/abort {topic, partition, start_offset} answers {}.
+ */
+export interface HangingTransactions {
+  items: { topic: string; partition: number; producer_id: number; producer_epoch: number; start_offset: Offset; last_timestamp_ms: number }[];
+}
+
+/** GET /v1/reassignments. */
+export interface Reassignments {
+  items: { topic: string; partition: number; replicas: number[]; adding: number[]; removing: number[]; copied_bytes: number | null; total_bytes: number | null }[];
+}
