@@ -29,6 +29,7 @@ pub(crate) mod listeners;
 pub mod load;
 pub(crate) mod memory;
 pub(crate) mod network;
+pub(crate) mod observability;
 mod pinned;
 mod properties;
 mod providers;

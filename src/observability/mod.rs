@@ -11,6 +11,7 @@ pub mod executor_usage;
 pub mod health;
 pub mod logging;
 pub mod process;
+pub(crate) mod rate_limit;
 pub mod registry;
 pub mod shard_metrics;
 

@@ -5,13 +5,13 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tracing::{info, warn};
 
 use super::acl::{Caller, Operation, ResourceType};
 use crate::base::text::printable;
+use crate::observability::rate_limit::RateLimit;
 
 const EVENTS_PER_SECOND_MAX: u32 = 100;
 /// Enough for any topic name.
@@ -19,8 +19,8 @@ const NAME_BYTES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 8192;
 
 /// One each, so that a flood of denials does not hide an attack on passwords.
-static DENIALS: RateLimit = RateLimit::new();
-static FAILED_LOGINS: RateLimit = RateLimit::new();
+static DENIALS: RateLimit = RateLimit::per_second(EVENTS_PER_SECOND_MAX);
+static FAILED_LOGINS: RateLimit = RateLimit::per_second(EVENTS_PER_SECOND_MAX);
 
 /// `via` is the API's name, or what else the caller has used.
 pub(crate) fn denied(
@@ -30,7 +30,7 @@ pub(crate) fn denied(
     resource: ResourceType,
     name: &str,
 ) {
-    if let Some(suppressed) = DENIALS.admit(Instant::now()) {
+    if let Some(admitted) = DENIALS.admit(Instant::now()) {
         warn!(
             target: "audit",
             principal = shorten(caller.principal),
@@ -39,7 +39,7 @@ pub(crate) fn denied(
             ?operation,
             resource_type = ?resource,
             resource = shorten(name),
-            suppressed = (suppressed > 0).then_some(suppressed),
+            suppressed = admitted.suppressed,
             "denied"
         );
     }
@@ -52,7 +52,7 @@ pub(crate) fn login_failed(
     user: Option<&str>,
     reason: &str,
 ) {
-    if let Some(suppressed) = FAILED_LOGINS.admit(Instant::now()) {
+    if let Some(admitted) = FAILED_LOGINS.admit(Instant::now()) {
         warn!(
             target: "audit",
             user = user.map(shorten),
@@ -60,7 +60,7 @@ pub(crate) fn login_failed(
             listener,
             mechanism = shorten(mechanism),
             reason = cut(reason, 2 * NAME_BYTES_MAX),
-            suppressed = (suppressed > 0).then_some(suppressed),
+            suppressed = admitted.suppressed,
             "log-in failed"
         );
     }
@@ -91,57 +91,9 @@ fn cut(text: &str, bytes_max: usize) -> String {
     }
 }
 
-struct RateLimit(Mutex<Window>);
-
-struct Window {
-    started: Option<Instant>,
-    admitted: u32,
-    suppressed: u64,
-}
-
-impl RateLimit {
-    const fn new() -> Self {
-        Self(Mutex::new(Window {
-            started: None,
-            admitted: 0,
-            suppressed: 0,
-        }))
-    }
-
-    /// If the event may be logged, the number suppressed since the last one that was.
-    fn admit(&self, now: Instant) -> Option<u64> {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_over = |started| now.duration_since(started) >= Duration::from_secs(1);
-        if window.started.is_none_or(is_over) {
-            window.started = Some(now);
-            window.admitted = 0;
-        }
-        if window.admitted == EVENTS_PER_SECOND_MAX {
-            window.suppressed += 1;
-            return None;
-        }
-        window.admitted += 1;
-        Some(std::mem::take(&mut window.suppressed))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn events_over_the_limit_are_counted_and_reported_once() {
-        let (limit, start) = (RateLimit::new(), Instant::now());
-        for _ in 0..EVENTS_PER_SECOND_MAX {
-            assert_eq!(limit.admit(start), Some(0));
-        }
-        for ms in [0, 500, 999] {
-            assert_eq!(limit.admit(start + Duration::from_millis(ms)), None);
-        }
-        let later = start + Duration::from_secs(1);
-        assert_eq!(limit.admit(later), Some(3));
-        assert_eq!(limit.admit(later), Some(0));
-    }
 
     #[test]
     fn names_are_escaped_and_cut_between_characters() {

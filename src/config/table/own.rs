@@ -12,6 +12,11 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.commit.log.bytes", Long, "268435456", AtLeast(4194304), Medium, ReadOnly, Effective,
       "Size of each core's commit log (write-ahead log), in bytes. It is preallocated at first \
        startup and when the size changes. The default shrinks to fit the disk and the memory."],
+    ["ringmain.console.allow.remote", Boolean, "false", Any, High, ReadOnly, Effective,
+      "Whether a console without a log-in serves records and accepts changes from other hosts. If false, \
+       only loopback callers may read records or change anything."],
+    ["ringmain.console.allowed.hosts", List, "", Any, Medium, ReadOnly, Effective,
+      "Further host names that the console accepts in the `Host` header, such as that of a reverse proxy."],
     ["ringmain.coordinator.bytes", Long, "268435456", AtLeast(1048576), Medium, ReadOnly, Effective,
       "Memory limit per core for groups, members and committed offsets, in bytes. Above it, new \
        members and offsets get COORDINATOR_NOT_AVAILABLE."],
@@ -24,9 +29,19 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ReadOnly, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
        its segment, in bytes. While the commit log has a backlog, a sixth of it is enough. `ringmain tune profile` recommends a value."],
+    ["ringmain.log.format", String, "text", OneOfIgnoringCase(&["text", "json"]), Medium, ReadOnly, Effective,
+      "The format of the log on stderr: text, or one JSON object per line."],
+    ["ringmain.log.slow.request.ms", Long, "1000", AtLeast(0), Low, ReadOnly, Effective,
+      "A request that takes longer than this is logged, in milliseconds; 0 logs none."],
     ["ringmain.memory.bytes", Long, "0", AtLeast(0), High, ReadOnly, Effective,
       "Memory for the whole broker, in bytes. The budgets that are not set shrink to fit it. 0 means \
        the control group's limit, or else the machine's memory."],
+    ["ringmain.metrics.max.groups", Int, "5000", AtLeast(0), Low, ReadOnly, Effective,
+      "The most pairs of a consumer group and a topic that have their own series in `/metrics`."],
+    ["ringmain.metrics.max.partitions", Int, "10000", AtLeast(0), Low, ReadOnly, Effective,
+      "The most partitions that have their own series in `/metrics`."],
+    ["ringmain.metrics.max.topics", Int, "1000", AtLeast(0), Low, ReadOnly, Effective,
+      "The most topics that have their own series in `/metrics`."],
     ["ringmain.network.in.bytes", Long, "134217728", AtLeast(1048576), Medium, ReadOnly, Effective,
       "Memory limit per core for requests being read or processed, in bytes. At the limit, one \
        more request is read and the others wait."],
