@@ -2,20 +2,18 @@
 
 mod delete_offsets;
 mod describe;
-mod lag;
 mod list;
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
 use serde_json::json;
 
 use super::Failure;
 use super::options::{ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions};
 use super::output::{Column, Listing, confirm, counted, print_json, print_line, print_lines};
-use super::when::{When, offsets_at, parse_when, ranges};
+use super::when::{When, parse_when};
 use crate::client::Cluster;
 use crate::client::groups::{GroupInfo, GroupOffsets};
-use crate::client::topics::all_of;
+use crate::client::offset_reset::{self, PlanError, Reset};
 
 /// List, describe, reset and delete consumer groups.
 #[derive(Debug, Args)]
@@ -123,14 +121,6 @@ fn topics_of(places: &[(String, i32)]) -> Vec<String> {
     topics
 }
 
-#[derive(Debug, Serialize)]
-struct Reset {
-    topic: String,
-    partition: i32,
-    old_offset: Option<i64>,
-    new_offset: i64,
-}
-
 fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let group = args.group.as_str();
@@ -150,19 +140,13 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     for name in &topics {
         let topic = cluster.topic(name)?;
         let partitions = select_partitions(&topic, args.partition.as_ref())?;
-        let ranges = all_of(ranges(&mut cluster, &topic, &partitions, false)?);
-        let ranges = ranges.map_err(|error| {
-            Failure::run(format!(
+        let planned = offset_reset::plan(&mut cluster, &topic, &partitions, &offsets, args.to);
+        resets.extend(planned.map_err(|error| match error {
+            PlanError::Unavailable(error) => Failure::run(format!(
                 "{error}; to reset the others, name them with --partition"
-            ))
-        })?;
-        let new = offsets_at(&mut cluster, &topic, &ranges, args.to)?;
-        resets.extend(new.into_iter().map(|(partition, new_offset)| Reset {
-            topic: name.clone(),
-            partition,
-            old_offset: offsets.get(&(name.clone(), partition)).copied(),
-            new_offset,
-        }));
+            )),
+            PlanError::Place(error) => error.into(),
+        })?);
     }
     let printed = match args.json {
         true => print_json(&resets),
@@ -171,8 +155,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     if args.dry_run {
         return printed;
     }
-    let info = cluster.ask_coordinator(group, |coordinator| coordinator.group(group))?;
-    let members = info.map_or(0, |info| info.members.len());
+    let members = offset_reset::member_count(&mut cluster, group)?;
     if members > 0 {
         return Err(Failure::run(format!(
             "group `{group}` has {}, who would not notice; stop its consumers first",
@@ -182,18 +165,12 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     if !args.yes && !confirm(|| format!("Set group `{}` to these offsets?", args.group))? {
         return Err(Failure::run("no offset was changed"));
     }
-    let new: GroupOffsets = resets
-        .into_iter()
-        .map(|reset| ((reset.topic, reset.partition), reset.new_offset))
-        .collect();
-    cluster.ask_coordinator(group, |coordinator| {
-        coordinator.commit_offsets(group, ("", -1), &new)
-    })?;
+    let count = offset_reset::apply(&mut cluster, group, &resets)?;
     match args.json {
         true => printed,
         false => printed.and(print_line(&format!(
             "set {}",
-            counted(new.len() as u64, "offset")
+            counted(count as u64, "offset")
         ))),
     }
 }

@@ -1,27 +1,13 @@
 //! Places in a partition as people name them: offsets, and times such as `-1h`.
 
-use std::collections::BTreeMap;
-
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ZonedDateTime};
 
 use super::Failure;
 use crate::base::TimestampMs;
-use crate::client::topics::{EARLIEST, LATEST, PerPartition, all_of};
-use crate::client::{ClientError, Cluster, TopicInfo};
-
-/// A place in each partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum When {
-    Start,
-    End,
-    Offset(i64),
-    /// So many records before the end of each partition.
-    Last(i64),
-    /// The first record that is not older.
-    Time(TimestampMs),
-}
+use crate::client::positions::PlaceError;
+pub(super) use crate::client::positions::{When, offsets_at, ranges};
 
 /// For clap: the error is shown behind the option's name.
 pub fn parse_when(text: &str) -> Result<When, String> {
@@ -92,88 +78,6 @@ pub fn show_time(timestamp: TimestampMs, zone: &TimeZone) -> String {
             .to_string(),
         _ => "-".to_owned(),
     }
-}
-
-/// First offset, and the one behind the last record, of each partition.
-pub type Ranges = BTreeMap<i32, (i64, i64)>;
-
-/// Where each partition begins and ends at present. [`all_of`] them are [`Ranges`].
-pub fn ranges(
-    cluster: &mut Cluster,
-    topic: &TopicInfo,
-    partitions: &[i32],
-    read_committed: bool,
-) -> Result<PerPartition<(i64, i64)>, ClientError> {
-    let first = cluster.offsets(topic, partitions, EARLIEST, false)?;
-    let mut ends = cluster.offsets(topic, partitions, LATEST, read_committed)?;
-    let both = first.into_iter().filter_map(|(partition, first)| {
-        let end = ends.remove(&partition)?;
-        let range = first.and_then(|first| end.map(|end| (first, end)));
-        Some((partition, range))
-    });
-    Ok(both.collect())
-}
-
-/// The offset of a place in each of the partitions that `ranges` has.
-///
-/// # Errors
-/// The cluster fails, or a partition has no such offset: then the error says which it has.
-pub fn offsets_at(
-    cluster: &mut Cluster,
-    topic: &TopicInfo,
-    ranges: &Ranges,
-    when: When,
-) -> Result<BTreeMap<i32, i64>, PlaceError> {
-    let mut times = BTreeMap::new();
-    if let When::Time(TimestampMs(time)) = when {
-        let partitions: Vec<i32> = ranges.keys().copied().collect();
-        times = all_of(cluster.offsets(topic, &partitions, time, false)?)?;
-    }
-    let place = |(partition, (first, end)): (&i32, &(i64, i64))| {
-        let (partition, first, end) = (*partition, *first, *end);
-        let offset = match when {
-            When::Start => first,
-            When::End => end,
-            When::Last(count) => end.saturating_sub(count).max(first),
-            When::Offset(offset) if (first..=end).contains(&offset) => offset,
-            When::Offset(offset) => {
-                return Err(PlaceError::Outside {
-                    topic: topic.name.clone(),
-                    offset,
-                    partition,
-                    first,
-                    end,
-                });
-            }
-            // -1 where no record is as new.
-            When::Time(_) => match times.get(&partition) {
-                Some(offset) if *offset >= 0 => (*offset).min(end),
-                _ => end,
-            },
-        };
-        Ok((partition, offset))
-    };
-    ranges.iter().map(place).collect()
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum PlaceError {
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    #[error(
-        "offset {offset} is outside of partition {partition} of `{topic}`, {}; choose another, or other partitions with --partition",
-        match .end == .first {
-            true => format!("which is empty and goes on at {end}"),
-            false => format!("which has {first} to {}", .end.saturating_sub(1)),
-        }
-    )]
-    Outside {
-        topic: String,
-        offset: i64,
-        partition: i32,
-        first: i64,
-        end: i64,
-    },
 }
 
 impl From<PlaceError> for Failure {

@@ -6,11 +6,11 @@ use clap::Args;
 use serde::Serialize;
 
 use super::find;
-use super::lag::{self, LagReader};
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
 use crate::cli::output::{Column, Listing, counted, print_json, print_lines, printable};
 use crate::client::groups::MemberInfo;
+use crate::client::lag::{self, LagReader};
 
 /// Show a group's members, committed offsets and lag.
 #[derive(Debug, Args)]

@@ -3,10 +3,10 @@
 use clap::Args;
 use serde::Serialize;
 
-use super::lag::{self, LagReader, PartitionLag};
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
 use crate::cli::output::{Column, Listing, print_json, print_line, print_lines, tell};
+use crate::client::lag::{self, LagReader, PartitionLag};
 use crate::client::{ClientError, Cluster};
 
 /// List consumer groups with their lag.

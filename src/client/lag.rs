@@ -1,15 +1,15 @@
-//! How many records a group has not read, for `group describe` and `group list`.
+//! How many records a group has not read.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cli::when::ranges;
-use crate::client::groups::{GroupOffsets, MemberInfo};
-use crate::client::{ClientError, Cluster};
+use super::groups::{GroupOffsets, MemberInfo};
+use super::positions::ranges;
+use super::{ClientError, Cluster};
 
 /// A group's position in one partition.
 #[derive(Debug)]
-pub(super) struct PartitionLag {
+pub(crate) struct PartitionLag {
     pub topic: String,
     pub partition: i32,
     pub committed: Option<i64>,
@@ -26,13 +26,13 @@ impl PartitionLag {
 }
 
 /// The sum of the lags that are known.
-pub(super) fn total<'a>(partitions: impl IntoIterator<Item = &'a PartitionLag>) -> i64 {
+pub(crate) fn total<'a>(partitions: impl IntoIterator<Item = &'a PartitionLag>) -> i64 {
     let lags = partitions.into_iter().filter_map(PartitionLag::lag);
     lags.fold(0, i64::saturating_add)
 }
 
 /// How many partitions [`total`] leaves out.
-pub(super) fn unknown_count(partitions: &[PartitionLag]) -> usize {
+pub(crate) fn unknown_count(partitions: &[PartitionLag]) -> usize {
     partitions.iter().filter(|it| it.range.is_none()).count()
 }
 
@@ -40,7 +40,7 @@ type TopicRanges = BTreeMap<i32, Option<(i64, i64)>>;
 
 /// Looks up each topic once, however many groups read it.
 #[derive(Debug, Default)]
-pub(super) struct LagReader {
+pub(crate) struct LagReader {
     topics: BTreeMap<String, TopicRanges>,
 }
 

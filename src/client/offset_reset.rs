@@ -1,0 +1,72 @@
+//! Plans and applies a reset of a group's committed offsets.
+
+use serde::Serialize;
+
+use super::groups::GroupOffsets;
+use super::positions::{PlaceError, When, offsets_at, ranges};
+use super::topics::all_of;
+use super::{ClientError, Cluster, TopicInfo};
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Reset {
+    pub topic: String,
+    pub partition: i32,
+    pub old_offset: Option<i64>,
+    pub new_offset: i64,
+}
+
+#[derive(Debug)]
+pub(crate) enum PlanError {
+    /// The start or the end of a partition is not known. The others could be reset without it.
+    Unavailable(ClientError),
+    Place(PlaceError),
+}
+
+impl From<PlaceError> for PlanError {
+    fn from(error: PlaceError) -> Self {
+        Self::Place(error)
+    }
+}
+
+/// The new offsets in `partitions` of a group that has `committed`. Changes nothing.
+pub(crate) fn plan(
+    cluster: &mut Cluster,
+    topic: &TopicInfo,
+    partitions: &[i32],
+    committed: &GroupOffsets,
+    to: When,
+) -> Result<Vec<Reset>, PlanError> {
+    let ranges = ranges(cluster, topic, partitions, false).map_err(PlaceError::from)?;
+    let ranges = all_of(ranges).map_err(PlanError::Unavailable)?;
+    let old = |partition| committed.get(&(topic.name.clone(), partition)).copied();
+    let new = offsets_at(cluster, topic, &ranges, to)?;
+    let resets = new.into_iter().map(|(partition, new_offset)| Reset {
+        topic: topic.name.clone(),
+        partition,
+        old_offset: old(partition),
+        new_offset,
+    });
+    Ok(resets.collect())
+}
+
+/// A group can be reset only while this is 0.
+pub(crate) fn member_count(cluster: &mut Cluster, group: &str) -> Result<usize, ClientError> {
+    let info = cluster.ask_coordinator(group, |coordinator| coordinator.group(group))?;
+    Ok(info.map_or(0, |info| info.members.len()))
+}
+
+/// Returns the number of offsets that were set.
+pub(crate) fn apply(
+    cluster: &mut Cluster,
+    group: &str,
+    resets: &[Reset],
+) -> Result<usize, ClientError> {
+    let new: GroupOffsets = resets
+        .iter()
+        .map(|reset| ((reset.topic.clone(), reset.partition), reset.new_offset))
+        .collect();
+    cluster.ask_coordinator(group, |coordinator| {
+        coordinator.commit_offsets(group, ("", -1), &new)
+    })?;
+    Ok(new.len())
+}
