@@ -1,7 +1,5 @@
 //! `ringmain txn`: which transactions there are, and how to end those that nobody ends.
 
-use std::collections::BTreeSet;
-
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
 use serde::Serialize;
@@ -13,8 +11,8 @@ use super::output::{
 };
 use super::when::{parse_time, show_time};
 use crate::base::TimestampMs;
-use crate::client::transactions::{OpenWriter, TransactionInfo};
-use crate::client::{ClientError, Cluster, TopicInfo};
+use crate::client::transactions::TransactionInfo;
+use crate::client::{Cluster, hanging};
 
 /// List, describe and abort transactions.
 #[derive(Debug, Args)]
@@ -247,16 +245,6 @@ fn find(cluster: &mut Cluster, id: &str) -> Result<TransactionInfo, Failure> {
     })
 }
 
-#[derive(Debug, Serialize)]
-struct HangingTransaction {
-    topic: String,
-    partition: i32,
-    start_offset: i64,
-    producer_id: i64,
-    producer_epoch: i16,
-    last_written_ms: i64,
-}
-
 fn find_hanging(args: &HangingArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let topics = match args.topic.is_empty() {
@@ -266,27 +254,7 @@ fn find_hanging(args: &HangingArgs) -> Result<(), Failure> {
             topics.collect::<Result<_, _>>()?
         }
     };
-    let mut open = Vec::new();
-    for topic in &topics {
-        let writers = open_writers(&mut cluster, topic)?;
-        let writers = writers.into_iter();
-        let old = writers.filter(|writer| writer.last_timestamp_ms < args.before.0);
-        open.extend(old.map(|writer| (topic.name.clone(), writer)));
-    }
-    let known = known_places(&mut cluster, &open)?;
-    let hanging = open.into_iter().filter(|(topic, writer)| {
-        !known.contains(&(writer.producer_id, topic.clone(), writer.partition))
-    });
-    let hanging: Vec<HangingTransaction> = hanging
-        .map(|(topic, writer)| HangingTransaction {
-            topic,
-            partition: writer.partition,
-            start_offset: writer.first_offset,
-            producer_id: writer.producer_id,
-            producer_epoch: writer.producer_epoch,
-            last_written_ms: writer.last_timestamp_ms,
-        })
-        .collect();
+    let hanging = hanging::find(&mut cluster, &topics, args.before, &mut |it| tell(&it))?;
     if args.json {
         return print_json(&hanging);
     }
@@ -313,47 +281,6 @@ fn find_hanging(args: &HangingArgs) -> Result<(), Failure> {
         ]);
     }
     print_lines(&listing.text())
-}
-
-fn open_writers(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Vec<OpenWriter>, Failure> {
-    let partitions: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
-    if let Ok(writers) = cluster.open_writers(topic, &partitions) {
-        return Ok(writers);
-    }
-    // One of them cannot be asked; the others can.
-    let mut writers = Vec::new();
-    for partition in partitions {
-        match cluster.open_writers(topic, &[partition]) {
-            Ok(more) => writers.extend(more),
-            Err(error @ ClientError::Refused { .. }) => {
-                tell(&format!("{}-{partition} is left out: {error}", topic.name));
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(writers)
-}
-
-/// Producer, topic and partition of the transactions that a coordinator will end.
-fn known_places(
-    cluster: &mut Cluster,
-    open: &[(String, OpenWriter)],
-) -> Result<BTreeSet<(i64, String, i32)>, Failure> {
-    let mut places = BTreeSet::new();
-    if open.is_empty() {
-        return Ok(places);
-    }
-    let states = ["Ongoing", "PrepareCommit", "PrepareAbort"].map(str::to_owned);
-    for transaction in cluster.transactions(&states, -1)? {
-        let writes = |(_, writer): &(_, OpenWriter)| writer.producer_id == transaction.producer_id;
-        if open.iter().any(writes)
-            && let Some(info) = cluster.transaction(&transaction.id)?
-        {
-            let partitions = info.partitions.into_iter();
-            places.extend(partitions.map(|(topic, it)| (info.producer_id, topic, it)));
-        }
-    }
-    Ok(places)
 }
 
 fn abort(args: &AbortArgs) -> Result<(), Failure> {
@@ -385,8 +312,7 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
         ));
     };
     let topic = cluster.topic(topic)?;
-    let writers = cluster.open_writers(&topic, &[partition])?;
-    let writer = writers.into_iter().find(|it| it.first_offset == offset);
+    let writer = hanging::writer_at(&mut cluster, &topic, partition, offset)?;
     let writer = writer.ok_or_else(|| {
         Failure::run(format!(
             "no transaction begins at offset {offset} of {}-{partition}; `ringmain txn find-hanging` shows those that hang",

@@ -25,6 +25,7 @@ mod deletions;
 pub mod error;
 pub mod fetched;
 pub mod groups;
+pub(crate) mod hanging;
 pub(crate) mod lag;
 pub mod member;
 pub mod metadata;

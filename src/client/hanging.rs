@@ -1,0 +1,103 @@
+//! Finds transactions that are open in a partition, but that no coordinator will end.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::transactions::OpenWriter;
+use super::{ClientError, Cluster, TopicInfo};
+use crate::base::TimestampMs;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct HangingTransaction {
+    pub topic: String,
+    pub partition: i32,
+    pub start_offset: i64,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub last_written_ms: i64,
+}
+
+/// Those with no write since `before`. `warn` is told of partitions that are left out.
+pub(crate) fn find(
+    cluster: &mut Cluster,
+    topics: &[TopicInfo],
+    before: TimestampMs,
+    warn: &mut dyn FnMut(String),
+) -> Result<Vec<HangingTransaction>, ClientError> {
+    let mut open = Vec::new();
+    for topic in topics {
+        let writers = open_writers(cluster, topic, warn)?;
+        open.extend(writers.into_iter().map(|it| (topic.name.clone(), it)));
+    }
+    open.retain(|(_, writer)| writer.last_timestamp_ms < before.0);
+    let known = known_places(cluster, &open)?;
+    let hanging = open.into_iter().filter(|(topic, writer)| {
+        !known.contains(&(writer.producer_id, topic.clone(), writer.partition))
+    });
+    let hanging = hanging.map(|(topic, writer)| HangingTransaction {
+        topic,
+        partition: writer.partition,
+        start_offset: writer.first_offset,
+        producer_id: writer.producer_id,
+        producer_epoch: writer.producer_epoch,
+        last_written_ms: writer.last_timestamp_ms,
+    });
+    Ok(hanging.collect())
+}
+
+/// The open transaction that begins at an offset, for [`Cluster::abort_writer`].
+pub(crate) fn writer_at(
+    cluster: &mut Cluster,
+    topic: &TopicInfo,
+    partition: i32,
+    offset: i64,
+) -> Result<Option<OpenWriter>, ClientError> {
+    let writers = cluster.open_writers(topic, &[partition])?;
+    Ok(writers.into_iter().find(|it| it.first_offset == offset))
+}
+
+fn open_writers(
+    cluster: &mut Cluster,
+    topic: &TopicInfo,
+    warn: &mut dyn FnMut(String),
+) -> Result<Vec<OpenWriter>, ClientError> {
+    let partitions: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    if let Ok(writers) = cluster.open_writers(topic, &partitions) {
+        return Ok(writers);
+    }
+    // One of them cannot be asked; the others can.
+    let mut writers = Vec::new();
+    for partition in partitions {
+        match cluster.open_writers(topic, &[partition]) {
+            Ok(more) => writers.extend(more),
+            Err(error @ ClientError::Refused { .. }) => {
+                warn(format!("{}-{partition} is left out: {error}", topic.name));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(writers)
+}
+
+/// Producer, topic and partition of the transactions that a coordinator will end.
+fn known_places(
+    cluster: &mut Cluster,
+    open: &[(String, OpenWriter)],
+) -> Result<BTreeSet<(i64, String, i32)>, ClientError> {
+    let mut places = BTreeSet::new();
+    if open.is_empty() {
+        return Ok(places);
+    }
+    let states = ["Ongoing", "PrepareCommit", "PrepareAbort"].map(str::to_owned);
+    for transaction in cluster.transactions(&states, -1)? {
+        let writes = |(_, writer): &(_, OpenWriter)| writer.producer_id == transaction.producer_id;
+        if open.iter().any(writes)
+            && let Some(info) = cluster.transaction(&transaction.id)?
+        {
+            let partitions = info.partitions.into_iter();
+            places.extend(partitions.map(|(topic, it)| (info.producer_id, topic, it)));
+        }
+    }
+    Ok(places)
+}
