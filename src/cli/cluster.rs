@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_lines, printable};
-use super::reassign::report::{Move, running_text};
-use super::reassign::watch;
+use super::reassign::report::running_text;
+use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
 use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
 use admin_client::AdminClient;
@@ -182,7 +182,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         None => (None, Vec::new(), None),
     };
     let mut report = report(&info, node, offline, running.as_ref());
-    report.reassignments = running.map(|it| watch::progress(&cluster, &info.brokers, &it));
+    report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
     }

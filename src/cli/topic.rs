@@ -16,8 +16,9 @@ use super::units::show_bytes;
 use super::when::ranges;
 use crate::base::TopicId;
 use crate::client::configs::{ConfigChange, ConfigEntry};
+use crate::client::topic_description::{DescribedPartition, describe_partitions};
 use crate::client::topics::all_of;
-use crate::client::{ClientError, Cluster, NewTopic, PartitionInfo, TopicInfo};
+use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
 
 mod delete_records;
 mod replication_factor;
@@ -291,22 +292,6 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     print_lines(&listing.text())
 }
 
-/// All that `describe` shows of one partition.
-#[derive(Debug, Serialize)]
-struct DescribedPartition {
-    partition: i32,
-    /// None while it has no leader.
-    leader: Option<i32>,
-    replicas: Vec<i32>,
-    in_sync: Vec<i32>,
-    offline: Vec<i32>,
-    /// None where the leader does not serve it.
-    start_offset: Option<i64>,
-    end_offset: Option<i64>,
-    /// On the leader's disk; none where the broker does not tell.
-    size_bytes: Option<u64>,
-}
-
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let topic = cluster.topic(&args.topic)?;
@@ -320,31 +305,6 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         return print_json(&object);
     }
     print_lines(&describe_text(&topic, &partitions, &configs, args.all))
-}
-
-fn describe_partitions(
-    cluster: &mut Cluster,
-    topic: &TopicInfo,
-) -> Result<Vec<DescribedPartition>, ClientError> {
-    let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
-    let ranges = ranges(cluster, topic, &indexes, false)?;
-    let sizes = cluster.leader_sizes(topic, &indexes)?;
-    let described = |partition: &PartitionInfo| {
-        let range = ranges.get(&partition.index);
-        let range = range.and_then(|range| range.as_ref().ok());
-        let size = sizes.get(&(topic.name.clone(), partition.index));
-        DescribedPartition {
-            partition: partition.index,
-            leader: partition.leader.is_some().then_some(partition.leader_id),
-            replicas: partition.replicas.clone(),
-            in_sync: partition.in_sync.clone(),
-            offline: partition.offline.clone(),
-            start_offset: range.map(|(start, _)| *start),
-            end_offset: range.map(|(_, end)| *end),
-            size_bytes: size.copied(),
-        }
-    };
-    Ok(topic.partitions.iter().map(described).collect())
 }
 
 fn configs_json(configs: &[ConfigEntry]) -> Value {

@@ -10,6 +10,7 @@ use crate::cli::reassign::report::running_text;
 use crate::cli::reassign::throttle::{self, Rate};
 use crate::cli::reassign::{elect, submit, watch};
 use crate::client::Cluster;
+use crate::client::reassignment_progress::progress;
 
 /// List, watch, throttle or cancel running replica moves.
 #[derive(Debug, Args)]
@@ -64,7 +65,7 @@ pub(super) fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
         elect(&mut cluster, &running.keys().cloned().collect::<Vec<_>>())?;
     }
     let brokers = cluster.with_failover(Cluster::live_brokers)?;
-    let moves = watch::progress(&cluster, &brokers, &running);
+    let moves = progress(&cluster, &brokers, &running);
     let rate = throttle::get(&mut cluster)?;
     let ended = args
         .cancel

@@ -10,39 +10,10 @@ use crate::cli::Failure;
 use crate::cli::output::{Column, Listing, counted, print_json, print_lines};
 use crate::cli::topic::joined;
 use crate::cli::units::show_bytes;
-use crate::client::reassignments::{Reassignment, TopicPartition};
+use crate::client::reassignment_progress::Move;
 
 /// Moves in the text; JSON has all.
 const ROWS_MAX: usize = 40;
-
-#[derive(Debug, Serialize)]
-pub struct Move {
-    pub topic: String,
-    pub partition: i32,
-    pub from: Vec<i32>,
-    pub to: Vec<i32>,
-    /// For all new replicas together.
-    pub copy_bytes: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub copied_bytes: Option<u64>,
-}
-
-impl Move {
-    pub fn new(
-        (topic, partition): &TopicPartition,
-        change: &Reassignment,
-        size_bytes: u64,
-    ) -> Self {
-        Self {
-            topic: topic.clone(),
-            partition: *partition,
-            from: change.original.clone(),
-            to: change.target.clone(),
-            copy_bytes: size_bytes.saturating_mul(change.adding().count() as u64),
-            copied_bytes: None,
-        }
-    }
-}
 
 pub fn moves_text(moves: &[Move]) -> String {
     let mut listing = Listing::new(&[

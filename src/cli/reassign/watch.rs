@@ -1,24 +1,21 @@
 //! Follows running moves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::report::Move;
 use crate::cli::output::{counted, is_watched, tell};
 use crate::cli::{Failure, interrupt};
+use crate::client::reassignment_progress::progress;
 use crate::client::reassignments::{Reassignments, TopicPartition};
-use crate::client::topics::PartitionSizes;
-use crate::client::{BrokerInfo, Client, ClientError, Cluster};
+use crate::client::{Client, ClientError, Cluster};
 
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A broker that is cut off would list the same moves forever.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
-/// Sizes only show progress, so a broker that is slow to tell them is skipped.
-const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// For so long nothing may be copied or finished before the user is told.
 const STALL_NOTICE_AFTER: Duration = Duration::from_secs(10);
@@ -143,39 +140,6 @@ fn progress_bar() -> ProgressBar {
         Ok(style) if is_watched() => ProgressBar::new(0).with_style(style),
         _ => ProgressBar::hidden(),
     }
-}
-
-/// Compares the size of each new replica with that of the partition's largest.
-pub fn progress(cluster: &Cluster, brokers: &[BrokerInfo], moves: &Reassignments) -> Vec<Move> {
-    let involved: BTreeSet<&i32> = moves
-        .values()
-        .flat_map(|it| it.original.iter().chain(&it.target))
-        .collect();
-    let connector = cluster.connector().with_timeout(SIZES_TIMEOUT);
-    let sizes: BTreeMap<i32, PartitionSizes> = brokers
-        .iter()
-        .filter(|it| involved.contains(&it.id))
-        .filter_map(|it| {
-            Some((
-                it.id,
-                connector.connect(&it.address).ok()?.log_dirs().ok()??.sizes,
-            ))
-        })
-        .collect();
-    let size = |node: i32, name: &TopicPartition| sizes.get(&node)?.get(name).copied();
-    let described = moves.iter().map(|(name, it)| {
-        let largest = it
-            .original
-            .iter()
-            .chain(&it.target)
-            .filter_map(|node| size(*node, name))
-            .max();
-        Move {
-            copied_bytes: Some(it.adding().filter_map(|node| size(node, name)).sum()),
-            ..Move::new(name, it, largest.unwrap_or(0))
-        }
-    });
-    described.collect()
 }
 
 /// Fails if a move has ended somewhere else than at its target.
