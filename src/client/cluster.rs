@@ -193,7 +193,8 @@ impl Cluster {
     /// Tries the present `home` last: it may hang, or be cut off and have stale metadata.
     fn reconnect(&mut self) -> Result<(), ClientError> {
         let mut addresses: Vec<&str> = self.bootstrap.split(',').map(str::trim).collect();
-        if self.known.len() > 1 {
+        // A console stays with its own node.
+        if self.known.len() > 1 && self.connector.dialer().is_none() {
             addresses.extend(self.known.iter().map(String::as_str));
         }
         self.home =
@@ -201,6 +202,12 @@ impl Cluster {
                 .home;
         self.others.clear();
         Ok(())
+    }
+
+    /// Prepares a value that was set aside for another use. `None` if `home` has become unusable.
+    pub(crate) fn reused(mut self) -> Option<Self> {
+        self.others.retain(|_, client| client.is_reusable());
+        self.home.is_reusable().then_some(self)
     }
 
     /// Like [`Cluster::connect`], but tries `suspect` only if no other broker answers.

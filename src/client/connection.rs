@@ -62,6 +62,8 @@ pub struct Client {
     last_asked: Option<(ApiKey, i16)>,
     /// Response frames that were read before the caller asked for them, oldest first.
     early: VecDeque<Bytes>,
+    /// Requests whose responses have not been read.
+    in_flight: usize,
 }
 
 /// A request whose response is due.
@@ -97,6 +99,7 @@ impl Client {
             throttled_until: None,
             last_asked: None,
             early: VecDeque::new(),
+            in_flight: 0,
         };
         let hint = match connector.has_tls() {
             true => {
@@ -253,6 +256,7 @@ impl Client {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = correlation_id.wrapping_add(1);
         let frame = encode_request(api, version, correlation_id, self.client_id(), request)?;
+        self.in_flight += 1;
         self.write_frame(&frame)?;
         Ok(Asked {
             api,
@@ -315,6 +319,11 @@ impl Client {
     }
 
     fn read_frame(&mut self) -> Result<Bytes, ClientError> {
+        if let Some(dialer) = self.connector.dialer() {
+            dialer
+                .await_response(&self.address, &self.stream)
+                .map_err(|reason| ClientError::security(&self.address, reason))?;
+        }
         let mut length = [0; 4];
         self.stream
             .read_exact(&mut length)
@@ -342,7 +351,13 @@ impl Client {
         if frame.len() < len {
             return Err(self.broken(io::ErrorKind::UnexpectedEof.into()));
         }
+        self.in_flight = self.in_flight.saturating_sub(1);
         Ok(frame.into())
+    }
+
+    /// Whether it is still open, and no response is due.
+    pub(super) fn is_reusable(&self) -> bool {
+        self.in_flight == 0 && self.early.is_empty() && !self.stream.has_input()
     }
 
     fn broken(&self, source: io::Error) -> ClientError {

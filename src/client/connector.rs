@@ -14,11 +14,20 @@ use crate::security::SecurityError;
 use crate::security::sasl::SaslClient;
 use crate::security::tls::ClientTls;
 
+/// Opens connections that need no further log-in, for the console. Its errors are not retried.
+pub(crate) trait Dialer: Send + Sync {
+    fn dial(&self, address: &str) -> Result<Stream, String>;
+
+    /// Returns when `stream` has input, or fails when the broker is found not to respond.
+    fn await_response(&self, address: &str, stream: &Stream) -> Result<(), String>;
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Connector {
     pub options: ConnectOptions,
     tls: Option<Arc<ClientTls>>,
     sasl: Option<Arc<SaslClient>>,
+    dialer: Option<Arc<dyn Dialer>>,
 }
 
 impl Connector {
@@ -37,7 +46,20 @@ impl Connector {
             options: ConnectOptions::default(),
             tls: tls.transpose()?.map(Arc::new),
             sasl: sasl.transpose()?.map(Arc::new),
+            dialer: None,
         })
+    }
+
+    pub fn through(dialer: Arc<dyn Dialer>, options: ConnectOptions) -> Self {
+        Self {
+            options,
+            dialer: Some(dialer),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn dialer(&self) -> Option<&dyn Dialer> {
+        self.dialer.as_deref()
     }
 
     pub fn with_options(&self, options: ConnectOptions) -> Self {
@@ -70,6 +92,11 @@ impl Connector {
     }
 
     pub(super) fn open_stream(&self, address: &str) -> Result<Stream, ClientError> {
+        if let Some(dialer) = self.dialer() {
+            return dialer
+                .dial(address)
+                .map_err(|reason| ClientError::security(address, reason));
+        }
         let socket = open_socket(address, self.options.timeout)?;
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(socket));
@@ -105,8 +132,19 @@ fn open_socket(address: &str, timeout: Duration) -> Result<TcpStream, ClientErro
             reason: error.to_string(),
         })?
         .collect();
+    connect_to_any(resolved, timeout).map_err(|source| ClientError::Connect {
+        address: address.to_owned(),
+        source,
+    })
+}
+
+/// `timeout` applies to each attempt, and then to each read and write.
+pub(crate) fn connect_to_any(
+    candidates: impl IntoIterator<Item = SocketAddr>,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
     let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for candidate in resolved {
+    for candidate in candidates {
         let opened = TcpStream::connect_timeout(&candidate, timeout).and_then(|stream| {
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(timeout))?;
@@ -118,8 +156,5 @@ fn open_socket(address: &str, timeout: Duration) -> Result<TcpStream, ClientErro
             Err(error) => failure = error,
         }
     }
-    Err(ClientError::Connect {
-        address: address.to_owned(),
-        source: failure,
-    })
+    Err(failure)
 }

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::ClientConnection;
@@ -60,8 +61,21 @@ impl Stream {
 
     /// Whether input is waiting. Does not block.
     pub fn has_input(&self) -> bool {
+        self.wait_for_input(Duration::ZERO)
+    }
+
+    /// Whether input, or the end of the connection, has come within `timeout`.
+    pub fn wait_for_input(&self, timeout: Duration) -> bool {
+        let timeout = Timespec::try_from(timeout).unwrap_or_default();
         let mut descriptors = [PollFd::new(self.socket(), PollFlags::IN)];
-        self.has_buffered_input() || poll(&mut descriptors, Some(&Timespec::default())) == Ok(1)
+        self.has_buffered_input() || poll(&mut descriptors, Some(&timeout)) == Ok(1)
+    }
+
+    pub fn tls_connection(&self) -> Option<&ClientConnection> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Tls(tls) => Some(&tls.connection),
+        }
     }
 }
 
