@@ -1,5 +1,10 @@
 //! Escaping of untrusted text, such as client ids, for terminals and logs.
 
+use std::borrow::Cow;
+
+/// Enough for any topic name.
+pub(crate) const NAME_BYTES_MAX: usize = 256;
+
 /// Whether a character can move the cursor, break a line or reorder text: the C0 and C1 controls,
 /// DEL, the line and paragraph separators, and Unicode's `Bidi_Control` characters.
 pub(crate) fn needs_escape(character: char) -> bool {
@@ -21,6 +26,19 @@ pub(crate) fn printable(text: &str) -> String {
         }
     }
     shown
+}
+
+/// A client's name for something, short enough for a log line.
+pub(crate) fn shortened(name: &str) -> Cow<'_, str> {
+    shortened_to(name, NAME_BYTES_MAX)
+}
+
+pub(crate) fn shortened_to(text: &str, bytes_max: usize) -> Cow<'_, str> {
+    let kept = &text[..text.floor_char_boundary(bytes_max)];
+    match kept.len() == text.len() {
+        true => text.into(),
+        false => format!("{kept}... ({} bytes)", text.len()).into(),
+    }
 }
 
 #[cfg(test)]

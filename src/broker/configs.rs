@@ -3,6 +3,7 @@
 mod cordon;
 mod group;
 mod listeners;
+mod loggers;
 mod security;
 
 use std::sync::Arc;
@@ -63,6 +64,11 @@ pub async fn describe_configs(
 ) -> DescribeConfigsResponse {
     let mut results = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
+        executor::yield_if_needed().await;
+        if resource.resource_type == BROKER_LOGGER {
+            results.push(loggers::describe(broker.node_id(), resource));
+            continue;
+        }
         let described = describe_resource(broker, &resource);
         let of_listeners = listeners::describe(
             broker,
@@ -97,7 +103,6 @@ pub async fn describe_configs(
                 .with_error_code(code.code())
                 .with_error_message(Some(text(&message))),
         });
-        executor::yield_if_needed().await;
     }
     DescribeConfigsResponse::default().with_results(results)
 }
@@ -182,6 +187,7 @@ struct Alteration {
 enum Edit {
     TopicOrBroker(ConfigChange),
     Group(ConfigEdit),
+    Loggers(loggers::LevelChanges),
 }
 
 /// What a request asks for one resource.
@@ -197,6 +203,10 @@ impl Alteration {
         let change = match kind {
             GROUP => {
                 group::check_id(name).map(|()| Edit::Group(group::edit(broker.config(), wish)))
+            }
+            // As in Kafka, AlterConfigs does not know this type.
+            BROKER_LOGGER if let Wish::Change(changes) = &wish => {
+                loggers::check(broker.node_id(), name, changes).map(Edit::Loggers)
             }
             BROKER if let Some(change) = cordon::alter(broker, name, &wish) => {
                 Ok(Edit::TopicOrBroker(change))
@@ -401,7 +411,8 @@ async fn alter_all(
         match &one.change {
             Ok(Edit::TopicOrBroker(change)) => changes.push(change.clone()),
             Ok(Edit::Group(edit)) => drop(group_edits.insert(one.name.clone(), edit.clone())),
-            Err(_) => {}
+            Ok(Edit::Loggers(changes)) if !validate_only => changes.apply(),
+            Ok(Edit::Loggers(_)) | Err(_) => {}
         }
     }
     let group_refusals = if group_edits.is_empty() {
@@ -429,6 +440,7 @@ async fn alter_all(
         .map(|one| {
             let refused = match (&one.change, &reply) {
                 (Err(refusal), _) => Some(refusal.clone()),
+                (Ok(Edit::Loggers(_)), _) => None,
                 (Ok(Edit::Group(_)), _) => match &group_refusals {
                     Ok(refusals) => refusals.get(&one.name).map(as_refusal),
                     Err(error) => Some(as_refusal(error)),
@@ -447,7 +459,7 @@ async fn alter_all(
         .collect()
 }
 
-/// The resources that have settings. Loggers and client metrics have none here.
+/// The resources that have settings. Client metrics have none here.
 pub fn list_config_resources(
     broker: &Broker,
     version: i16,
@@ -457,7 +469,7 @@ pub fn list_config_resources(
     // Version 0 could ask for client metrics only.
     let wanted = match version {
         0 => vec![CLIENT_METRICS],
-        _ if request.resource_types.is_empty() => vec![TOPIC, BROKER, GROUP],
+        _ if request.resource_types.is_empty() => vec![TOPIC, BROKER, BROKER_LOGGER, GROUP],
         _ => request.resource_types,
     };
     let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
@@ -475,9 +487,9 @@ pub fn list_config_resources(
     if wanted.contains(&TOPIC) {
         resources.extend(image.topics().map(|topic| resource(TOPIC, &topic.name)));
     }
-    if wanted.contains(&BROKER) {
-        let brokers = image.brokers();
-        resources.extend(brokers.map(|node| resource(BROKER, &node.id.to_string())));
+    for kind in [BROKER, BROKER_LOGGER] {
+        let brokers = image.brokers().filter(|_| wanted.contains(&kind));
+        resources.extend(brokers.map(|node| resource(kind, &node.id.to_string())));
     }
     if wanted.contains(&GROUP) {
         resources.extend(image.configured_groups().map(|(id, _)| resource(GROUP, id)));

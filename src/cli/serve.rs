@@ -64,7 +64,6 @@ pub struct ServeArgs {
 }
 
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
-    logging::init();
     end_with_first_panic();
     ignore_hangup()?;
     if let Some(parent) = args.stop_with_parent {
@@ -85,14 +84,25 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     };
     let (config, warnings) =
         BrokerConfig::load_with(overrides, &extra, is_single_node).map_err(one_line)?;
+    logging::init_with(config.log_format());
     for warning in warnings {
         warn!("{warning}");
     }
-    let host = Host::look(&config)?;
-    let fitted = host.fit(&config)?;
+    let ended = run_node(&config);
+    if let Err(Failure::Told { message, code }) = &ended {
+        logging::exit(*code, message);
+    }
+    logging::flush();
+    ended
+}
+
+fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
+    let host = Host::look(config)?;
+    let fitted = host.fit(config)?;
     if fitted.config.unpinned_shards().is_some() {
         confine_to(&host.cores)?;
     }
+    logging::start_thread().map_err(Failure::run)?;
     let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), fitted.shards.len());
     blocks::allow_advised_huge_pages();
     memlock::plan(fitted.shards.len());
@@ -154,6 +164,7 @@ fn stop_with_parent(parent: i32) -> Result<(), Failure> {
 fn end_with_first_panic() {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        logging::flush();
         tell(panic);
         eprintln!(
             "ringmain: this is a defect, and the broker ends; start it again, and report the lines above"

@@ -298,6 +298,7 @@ where
                 }
                 return Err(error);
             }
+            group.log_events();
             image = Arc::new(group.image.clone());
             publish(image.clone()).await;
         }

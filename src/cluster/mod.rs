@@ -21,6 +21,7 @@ pub(crate) mod quorum;
 pub mod store;
 
 pub mod control;
+mod events;
 pub(crate) mod plane;
 
 pub use control::{ControlHandle, control_channel};

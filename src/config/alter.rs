@@ -216,7 +216,7 @@ pub fn alter_broker(
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Operation<'a> {
+pub(crate) enum Operation<'a> {
     Set(&'a str),
     Delete,
     Append(&'a str),
@@ -224,7 +224,7 @@ pub(super) enum Operation<'a> {
 }
 
 /// The checks that Kafka makes before it looks at single settings.
-pub(super) fn checked_operations(
+pub(crate) fn checked_operations(
     changes: &[Change],
 ) -> Result<Vec<(&str, Operation<'_>)>, AlterError> {
     check_duplicates(changes.iter().map(|change| change.name.as_str()))?;

@@ -5,6 +5,7 @@ use std::fmt;
 use super::layers::Entries;
 use super::table;
 use super::value::Kind;
+use crate::base::text::shortened;
 
 pub(super) const HIDDEN: &str = "[hidden]";
 
@@ -56,6 +57,16 @@ pub(super) fn shown_value<'a>(key: &str, value: &'a str) -> &'a str {
     if is_secret(key) { HIDDEN } else { value }
 }
 
+/// The value of a topic's, group's or broker's setting as the log may show it.
+pub(crate) fn logged_value(key: &str, value: &str) -> String {
+    let is_broker_key =
+        table::topic_setting(key).is_none() && table::group::ROWS.iter().all(|it| it.name != key);
+    match is_broker_key && (is_secret(key) || assigns_secret(value)) {
+        true => HIDDEN.to_owned(),
+        false => shortened(value).into_owned(),
+    }
+}
+
 /// Prints entries without their secrets.
 pub(crate) struct Redacted<'a>(pub &'a Entries);
 
@@ -76,6 +87,20 @@ fn secret_names() -> impl Iterator<Item = &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_log_shows_no_secret() {
+        let table = [
+            ("retention.ms", "1000", "1000"),
+            ("log.retention.ms", "1000", "1000"),
+            ("listener.name.a.ssl.key.password", "x", HIDDEN),
+            ("listener.name.a.plain.sasl.jaas.config", "x", HIDDEN),
+            ("ssl.keystore.location", "/a ssl.key.password=x", HIDDEN),
+        ];
+        for (key, value, expected) in table {
+            assert_eq!(logged_value(key, value), expected, "{key}");
+        }
+    }
 
     #[test]
     fn a_no_break_space_in_a_key_is_named() {

@@ -22,6 +22,7 @@ use super::messages::{
     Caller, Decision, Event, GroupKind, JoinRequest, ListedGroup, Reply, Request, SyncRequest,
     Timer,
 };
+use super::notices::Rebalance;
 use super::offsets::{Offsets, Pending};
 use super::records::{GroupMetadata, Record};
 use super::{GroupError, Text};
@@ -75,6 +76,8 @@ pub struct GroupCoordinator {
     new_matches: Option<Matches>,
     /// Those of the next heartbeat's sender.
     sender_rights: Option<TopicRights>,
+    /// Those that the last event began.
+    rebalances: Vec<Rebalance>,
 }
 
 /// One group: what the log says of it, and what its members are doing.
@@ -135,6 +138,7 @@ impl GroupCoordinator {
             transactions: Transactions::default(),
             new_matches: None,
             sender_rights: None,
+            rebalances: Vec::new(),
         }
     }
 
@@ -215,6 +219,7 @@ impl GroupCoordinator {
     /// Decides what an event leads to. The decision's records have to be replayed before the next
     /// event.
     pub fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
+        self.rebalances.clear();
         let mut decision = Decision::default();
         match event {
             Event::Request { from, request } => {
@@ -232,6 +237,10 @@ impl GroupCoordinator {
         decision
     }
 
+    pub(crate) fn take_rebalances(&mut self) -> impl Iterator<Item = Rebalance> {
+        self.rebalances.drain(..)
+    }
+
     /// Has the classic part of a group deal with something.
     fn turn<T>(
         &mut self,
@@ -241,7 +250,7 @@ impl GroupCoordinator {
         act: impl FnOnce(&mut ClassicGroup, &mut Turn<'_>) -> T,
     ) -> Option<T> {
         let settings = Rc::clone(&self.settings);
-        self.on_group(id, |group| {
+        let (outcome, rebalance) = self.on_group(id, |group| {
             let mut turn = Turn {
                 now,
                 settings: &settings,
@@ -249,8 +258,11 @@ impl GroupCoordinator {
                 is_stored: group.stored.is_some(),
                 decision,
             };
-            act(&mut group.classic, &mut turn)
-        })
+            let outcome = act(&mut group.classic, &mut turn);
+            (outcome, group.classic.take_rebalance())
+        })?;
+        self.rebalances.extend(rebalance);
+        Some(outcome)
     }
 
     /// Has a group of the newer protocol deal with something.
@@ -272,10 +284,13 @@ impl GroupCoordinator {
                 decision,
             };
             let consumer = group.consumer.as_mut()?;
-            Some(act(consumer, &mut turn, &*topics))
+            let outcome = act(consumer, &mut turn, &*topics);
+            Some((outcome, consumer.take_rebalance()))
         });
+        let (outcome, rebalance) = outcome.flatten().unzip();
+        self.rebalances.extend(rebalance.flatten());
         self.downgrade_if_due(now, id, decision);
-        outcome.flatten()
+        outcome
     }
 
     fn answer(&mut self, now: TimestampMs, from: Caller, request: Request, out: &mut Decision) {

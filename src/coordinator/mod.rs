@@ -12,7 +12,8 @@
 //! formats), [`machine`] (all groups of one partition), [`group`] (the classic protocol),
 //! [`consumer`] (the newer protocol), [`embedded`] (what consumers say inside the
 //! classic one),
-//! [`offsets`] (committed offsets), [`memory`] (what all of it may take), [`transaction`].
+//! [`offsets`] (committed offsets), [`memory`] (what all of it may take), `notices` (for the event log),
+//! [`transaction`].
 //!
 //! **Invariant:** what the log says of a group changes in [`GroupCoordinator::replay`] only, in
 //! operation and when a partition is loaded alike.
@@ -27,6 +28,7 @@ pub mod group;
 pub mod machine;
 pub mod memory;
 pub mod messages;
+pub(crate) mod notices;
 pub mod offsets;
 pub mod records;
 pub mod transaction;

@@ -26,7 +26,7 @@ use crate::config::cluster::ClusterConfig;
 use crate::config::{BrokerConfig, format_cores};
 use crate::io::open_files::OpenFiles;
 use crate::net::connection_quotas::ConnectionQuotas;
-use crate::observability::ShardMetrics;
+use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::sweep::{mark_unassigned, sweep_data_dir};
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
@@ -233,6 +233,8 @@ impl Lifecycle {
             format_cores(&self.cores()),
             self.config.data_dir.display()
         );
+        // Whoever waits for this line finds the whole startup in the log.
+        logging::flush();
         let mut stdout = io::stdout().lock();
         // Nobody may be listening: that is no reason to stop.
         let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());

@@ -1,6 +1,6 @@
 //! The thread that runs the [`ControlPlane`] and its connections. It blocks on the metadata files and on nothing else.
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -18,6 +18,7 @@ use crate::cluster::reports::{BrokerEpoch, IsrChange};
 use crate::cluster::store::RealFiles;
 use crate::cluster::{ControlHandle, MetadataImage, control_channel};
 use crate::net::handshake_thread::HandshakeThread;
+use crate::observability::logging;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
@@ -213,8 +214,7 @@ impl QuorumThread {
             Action::MayStop { epoch } => progress.send_modify(|it| it.may_stop = Some(epoch)),
             Action::Fatal(message) => {
                 // A node that may have been replaced must not serve on. The logs recover as after a crash.
-                let _ = writeln!(io::stderr(), "ringmain: {message}");
-                std::process::exit(1);
+                logging::exit(1, &message);
             }
         }
     }

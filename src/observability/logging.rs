@@ -1,12 +1,22 @@
-//! Logs: one line an event, on stderr.
+//! The log: one line for each event, on stderr.
+//!
+//! `format` writes the lines, `levels` says which are wanted, and `output` takes them to stderr.
 
-use std::{fmt, io};
+mod format;
+pub(crate) mod levels;
+mod output;
 
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use std::io::{self, IsTerminal};
+use std::sync::OnceLock;
+
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer, reload};
 
 use crate::base::text::printable;
+use crate::config::observability::LogFormat;
+
+pub(crate) use output::{defer, flush, start_thread};
 
 /// The variable that says what is logged, as `tracing` writes filters: `debug`, or
 /// `info,ringmain::storage=trace`.
@@ -14,40 +24,51 @@ pub const LEVEL_VARIABLE: &str = "RINGMAIN_LOG";
 
 const LEVEL_DEFAULT: &str = "info";
 
+static FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
 /// Sends events to stderr, those of level info and above unless `RINGMAIN_LOG` says otherwise. A
 /// second call does nothing: tests of one process share the first one's.
 pub fn init() {
+    init_with(LogFormat::Text);
+}
+
+pub(crate) fn init_with(format: LogFormat) {
     let asked = std::env::var(LEVEL_VARIABLE).ok();
     let (filter, complaint) = filter(asked.as_deref());
-    let is_first = tracing_subscriber::fmt()
-        .compact()
-        .fmt_fields(EscapedFields)
-        .with_env_filter(filter)
-        .with_writer(io::stderr)
+    let directives = filter.to_string();
+    let (filter, handle) = reload::Layer::new(filter);
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(|| output::Output)
         // It would tell of them on stderr, which is what failed, and panic.
-        .log_internal_errors(false)
-        .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
-        .try_init()
-        .is_ok();
-    if let Some(complaint) = complaint.filter(|_| is_first) {
+        .log_internal_errors(false);
+    let lines = match format {
+        LogFormat::Text => lines
+            .compact()
+            .with_timer(format::Clock)
+            .fmt_fields(format::EscapedFields)
+            .with_ansi(io::stderr().is_terminal())
+            .boxed(),
+        LogFormat::Json => lines.event_format(format::Json).boxed(),
+    };
+    let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    if subscriber.try_init().is_err() {
+        return;
+    }
+    FORMAT.get_or_init(|| format);
+    levels::install(&directives, handle);
+    if let Some(complaint) = complaint {
         tracing::warn!("{complaint}");
     }
 }
 
-/// The default field format with control characters escaped. Messages and `%` fields can contain
-/// text from clients, which must not forge a log line or control the terminal.
-struct EscapedFields;
-
-impl<'writer> FormatFields<'writer> for EscapedFields {
-    fn format_fields<R: RecordFields>(
-        &self,
-        mut writer: Writer<'writer>,
-        fields: R,
-    ) -> fmt::Result {
-        let mut text = String::new();
-        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&printable(&text))
-    }
+/// Ends the process with a last line, which no log level hides.
+pub(crate) fn exit(code: u8, message: &str) -> ! {
+    let line = match FORMAT.get() {
+        Some(LogFormat::Json) => format::json_exit_line(message),
+        _ => format!("ringmain: {}\n", printable(message)),
+    };
+    output::write_last(line.as_bytes());
+    std::process::exit(code.into())
 }
 
 /// The filter that was asked for, or the default and what was wrong.

@@ -33,6 +33,7 @@ use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId}
 use crate::config::TopicConfig;
 use crate::io::disk::{Disk, DiskFile, Extent};
 use crate::storage::commit::format::Entry;
+use crate::storage::log::Expiry;
 use crate::storage::log_manager::salvage;
 use crate::storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
@@ -495,10 +496,18 @@ impl<D: Disk> Partition<D> {
     /// # Errors
     /// A file is damaged, or the device failed or is full.
     pub async fn expire_records(&self, now: TimestampMs) -> std::io::Result<()> {
+        self.apply_retention(now).await.map(drop)
+    }
+
+    /// [`Partition::expire_records`], and what it deleted.
+    pub(crate) async fn apply_retention(
+        &self,
+        now: TimestampMs,
+    ) -> std::io::Result<Option<Expiry>> {
         let retention = {
             let config = self.config.borrow();
             if !config.cleanup_policy.delete {
-                return Ok(());
+                return Ok(None);
             }
             Retention {
                 ms: config.retention_ms,
@@ -506,13 +515,14 @@ impl<D: Disk> Partition<D> {
             }
         };
         let visible_end = self.high_watermark();
-        let expired = self.log.expired_below(retention, visible_end, now).await?;
+        let expired = self.log.expiry(retention, visible_end, now).await?;
         // A follower takes its log start from its leader. It only looked in order to roll an expired segment.
-        if expired > self.log_start() && self.is_leader() {
-            self.delete_records(Some(expired))
-                .map_err(std::io::Error::other)?;
+        if expired.below <= self.log_start() || !self.is_leader() {
+            return Ok(None);
         }
-        Ok(())
+        self.delete_records(Some(expired.below))
+            .map_err(std::io::Error::other)?;
+        Ok(Some(expired))
     }
 
     /// Compacts the log where the topic asks for it and it is due. At most `keys_max` keys are noted.

@@ -10,12 +10,10 @@ use std::time::Instant;
 use tracing::{info, warn};
 
 use super::acl::{Caller, Operation, ResourceType};
-use crate::base::text::printable;
+use crate::base::text::{NAME_BYTES_MAX, printable, shortened_to};
 use crate::observability::rate_limit::RateLimit;
 
 const EVENTS_PER_SECOND_MAX: u32 = 100;
-/// Enough for any topic name.
-const NAME_BYTES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 8192;
 
 /// One each, so that a flood of denials does not hide an attack on passwords.
@@ -84,11 +82,7 @@ pub(crate) fn shorten(name: &str) -> String {
 }
 
 fn cut(text: &str, bytes_max: usize) -> String {
-    let kept = &text[..text.floor_char_boundary(bytes_max)];
-    match kept.len() == text.len() {
-        true => printable(text),
-        false => format!("{}... ({} bytes)", printable(kept), text.len()),
-    }
+    printable(&shortened_to(text, bytes_max))
 }
 
 #[cfg(test)]

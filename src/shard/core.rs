@@ -14,6 +14,7 @@ use super::coordinators::{
     GroupCoordinators, OFFSETS_TOPIC, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat,
     TransactionCoordinators, partition_of_group,
 };
+use super::events;
 use super::mailbox::{Router, Stopping};
 use super::markers::key_of;
 use super::messages::{
@@ -509,11 +510,14 @@ async fn delete_records(
         let answer = partition.and_then(|partition| {
             partition.check_leadership(LeaderEpoch::UNKNOWN)?;
             partition.check_deletable()?;
+            let from = partition.log_start();
             let start = partition.delete_records(before)?;
+            events::log_delete_records(partitions, key, from, start);
             moved.push(key);
             Ok(start)
         });
         answers.push(answer);
+        executor::yield_if_needed().await;
     }
     if moved.is_empty() {
         return answers;

@@ -7,7 +7,7 @@
 //! (the shard itself), `appends` (produced batches), `admission` (of new producers),
 //! [`openings`] (batches of transactions), [`scatter`] (one request to many shards),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
-//! [`compaction`], [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
+//! [`compaction`], `events` (for the event log), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
 //! before the start). In a cluster also: `calls` (typed calls), `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `verification` (of transactions).
 //!
@@ -22,6 +22,7 @@ pub mod compaction;
 pub mod connections;
 pub mod coordinators;
 pub mod core;
+mod events;
 pub(crate) mod follower_reads;
 pub mod mailbox;
 pub mod markers;
@@ -93,10 +94,10 @@ fn end_process(reason: &str) {
         reason,
         "a write or flush failed; the broker ends so that recovery can decide what is on the disk"
     );
-    eprintln!(
-        "ringmain: a write or flush to the data directory failed ({reason}); check the disk, then start the broker again"
+    let message = format!(
+        "a write or flush to the data directory failed ({reason}); check the disk, then start the broker again"
     );
-    std::process::exit(1);
+    crate::observability::logging::exit(1, &message);
 }
 
 #[cfg(fuzzing)]

@@ -139,6 +139,11 @@ impl Partitions {
         Arc::clone(&self.0.config.borrow())
     }
 
+    pub(super) fn topic_name(&self, key: PartitionKey) -> Option<Arc<str>> {
+        let image = self.0.image.borrow();
+        Some(Arc::clone(&image.topic_by_id(key.topic_id)?.name))
+    }
+
     /// # Errors
     /// The partition is not here, or offline.
     pub fn get(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
+use super::events;
 use super::messages::PartitionKey;
 use super::partitions::Partitions;
 use crate::base::{Offset, TimestampMs};
@@ -93,9 +94,11 @@ impl Partitions {
         let known = self.doomed().segments();
         let mut due = Vec::new();
         for (key, partition) in self.online() {
-            if let Err(error) = partition.expire_records(now).await {
-                warn!(%error, topic_id = %key.topic_id, partition = key.partition,
-                    "cannot tell which records are too old; they are looked at again later");
+            match partition.apply_retention(now).await {
+                Ok(None) => {}
+                Ok(Some(expiry)) => events::log_expiry(self, key, &expiry),
+                Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
+                    "cannot tell which records are too old; they are looked at again later"),
             }
             let is_known = known.get(&key) == Some(&partition.log_start());
             if partition.has_old_segments() && !is_known {

@@ -87,6 +87,7 @@ pub use lifecycle::remove_doomed_dirs;
 pub use moving::LogParts;
 pub use reader::ReadOutcome;
 pub use recovery::RecoveryReport;
+pub(crate) use retention::Expiry;
 pub use retention::Retention;
 pub use space::RESERVE_PART;
 pub use times::TimestampedOffset;

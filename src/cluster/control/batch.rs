@@ -14,6 +14,7 @@ use crate::cluster::controller::{
     Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide, unregister,
 };
 use crate::cluster::entries::{MetadataEntry, encode_entries};
+use crate::cluster::events::Events;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
 use crate::cluster::records::MetadataRecord;
@@ -88,7 +89,7 @@ pub(crate) struct Batch {
     /// Counted apart from the bytes, because a change that has no effect still takes time to decide.
     security_changes: usize,
     answers: Vec<Respond>,
-    drafts: Vec<Drafts>,
+    events: Events,
 }
 
 impl Batch {
@@ -100,7 +101,7 @@ impl Batch {
             bytes: 0,
             security_changes: 0,
             answers: Vec::new(),
-            drafts: Vec::new(),
+            events: Events::default(),
         }
     }
 
@@ -186,8 +187,9 @@ impl Batch {
     }
 
     fn add_drafts(&mut self, drafts: Drafts) -> Answer<()> {
+        let before = self.image.clone();
         self.add(drafts.entries())?;
-        self.drafts.push(drafts);
+        self.events.add_partitions(&before, drafts);
         Ok(())
     }
 
@@ -202,20 +204,25 @@ impl Batch {
                 "The change takes {len} bytes of metadata, which is too many for one request."
             )));
         }
-        self.image = self.image.with_entries(&entries).map_err(|error| {
+        let image = self.image.with_entries(&entries).map_err(|error| {
             tracing::error!(%error, "the controller decided records that do not fit");
             ControllerErrorKind::UnknownServerError.with(error.to_string())
         })?;
+        self.events
+            .append(Events::of_entries(&self.image, &entries));
+        self.image = image;
         self.bytes += len;
         self.entries.extend(entries);
         Ok(())
     }
 
+    /// To be called when the entries are committed.
+    pub fn log_events(&mut self) {
+        std::mem::take(&mut self.events).log();
+    }
+
     /// To be called when the entries are durable and all shards have them.
     pub fn answer(self) {
-        for drafts in &self.drafts {
-            drafts.log(&self.image);
-        }
         for respond in self.answers {
             respond(None);
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tracing::{error, info};
+use tracing::error;
 
 use super::draft::Drafts;
 use super::elect_leaders::{self, ElectionType};
@@ -69,17 +69,8 @@ struct PendingRegistration {
 /// What to log once a decision is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    brokers: Vec<(NodeId, String)>,
-    partitions: Drafts,
-}
-
-impl Changes {
-    pub fn log(&self, image: &MetadataImage) {
-        for (node, change) in &self.brokers {
-            info!(%node, "{change}");
-        }
-        self.partitions.log(image);
-    }
+    pub brokers: Vec<(NodeId, String)>,
+    pub partitions: Drafts,
 }
 
 impl Controller {

@@ -2,29 +2,36 @@
 
 use std::collections::BTreeMap;
 
-use tracing::{debug, info, warn};
-
 use crate::base::{LeaderEpoch, NodeId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage, ReplicaStates, TopicImage};
 use crate::storage::log_manager::PartitionKey;
 
+mod outcome;
 mod repair;
 mod replicas;
 
-/// The partitions of one decision that get a log line each at INFO. The others are counted, and logged at DEBUG.
-const LOGGED_PARTITIONS_MAX: usize = 20;
+pub(crate) use outcome::PartitionOutcome;
+
 /// The controller leaves further partitions to its next decision, so that sending one entry to all nodes does not hold
 /// up the quorum's heartbeats.
 const PARTITIONS_PER_DECISION_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Election {
+pub(crate) enum Election {
     InSync,
     Preferred,
     Eligible,
     Crashed,
     Unclean,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReplicaChange {
+    ReassignmentStarted,
+    ReassignmentCompleted,
+    ReassignmentCancelled,
+    RebuildStarted,
 }
 
 #[derive(Debug, Clone)]
@@ -36,7 +43,7 @@ pub(super) struct PartitionDraft {
     former_epoch: LeaderEpoch,
     election: Option<Election>,
     /// What a reassignment or a repair did, for the log.
-    replica_change: Option<&'static str>,
+    replica_change: Option<ReplicaChange>,
 }
 
 impl PartitionDraft {
@@ -125,32 +132,6 @@ impl PartitionDraft {
         self.partition.leader = leader;
         self.partition.leader_epoch = LeaderEpoch(self.former_epoch.0.saturating_add(1));
     }
-
-    fn describe(&self) -> &'static str {
-        if let Some(change) = self
-            .replica_change
-            .filter(|_| !self.may_have_lost_records())
-        {
-            return change;
-        }
-        match self.election {
-            Some(Election::InSync) => "elected a leader from the ISR",
-            Some(Election::Preferred) => "elected the preferred leader",
-            Some(Election::Eligible) => "elected an eligible leader replica",
-            Some(Election::Crashed) => "elected an eligible leader replica that had crashed",
-            Some(Election::Unclean) => "unclean leader election: acknowledged records may be lost",
-            None if self.partition.leader != NO_LEADER => "ISR updated",
-            None if self.replica_states.eligible.is_empty() => {
-                "no leader, and no replica is known to be complete: an unclean election is needed"
-            }
-            None => "no leader until an eligible replica returns",
-        }
-    }
-
-    fn may_have_lost_records(&self) -> bool {
-        self.election == Some(Election::Unclean)
-            || (self.partition.leader == NO_LEADER && self.replica_states.eligible.is_empty())
-    }
 }
 
 /// The partitions that one decision changes.
@@ -191,41 +172,6 @@ impl Drafts {
             .iter()
             .map(|(key, it)| (*key, it.partition.clone(), it.replica_states.clone()));
         MetadataEntry::from_partitions(states)
-    }
-
-    /// To be called once the entries are applied. Possible losses are always named.
-    pub fn log(&self, image: &MetadataImage) {
-        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-        let mut unnamed = BTreeMap::<&str, usize>::new();
-        for (count, (key, draft)) in self.0.iter().enumerate() {
-            let line = || {
-                format!(
-                    "{} partition={}-{} leader={} leader_epoch={} isr={:?} elr={:?} replicas={:?}",
-                    draft.describe(),
-                    image
-                        .topic_by_id(key.topic_id)
-                        .map_or("", |it| &it.name)
-                        .escape_debug(),
-                    key.partition,
-                    draft.partition.leader,
-                    draft.partition.leader_epoch,
-                    ids(&draft.partition.isr),
-                    ids(&draft.replica_states.eligible),
-                    ids(&draft.partition.replicas),
-                )
-            };
-            if draft.may_have_lost_records() {
-                warn!("{}", line());
-            } else if count < LOGGED_PARTITIONS_MAX {
-                info!("{}", line());
-            } else {
-                debug!("{}", line());
-                *unnamed.entry(draft.describe()).or_default() += 1;
-            }
-        }
-        for (change, more_partitions) in unnamed {
-            info!(more_partitions, "{change}");
-        }
     }
 }
 

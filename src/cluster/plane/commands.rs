@@ -66,11 +66,14 @@ impl Commands {
     }
 
     pub fn handle_outcome(&mut self, outcome: Outcome) {
-        let Some((batch, requests)) = self.in_flight.take() else {
+        let Some((mut batch, requests)) = self.in_flight.take() else {
             return;
         };
         match outcome {
-            Outcome::Applied => self.applied = Some(batch),
+            Outcome::Applied => {
+                batch.log_events();
+                self.applied = Some(batch);
+            }
             // After an unknown outcome this does what the client's retry would do.
             Outcome::Conflict | Outcome::Unknown => return,
             Outcome::Refused(error) => {

@@ -13,6 +13,7 @@ use super::control::Request;
 use super::controller::active::{Changes, Controller, ControllerSettings};
 use super::controller::{ControllerContext, ControllerError, ControllerErrorKind};
 use super::entries::MetadataEntry;
+use super::events::Events;
 use super::identity::Identity;
 use super::image::{ELECTION_SETTINGS, MetadataImage};
 use super::quorum::{Outcome, Quorum, QuorumStatus};
@@ -128,7 +129,7 @@ pub(crate) struct ControlPlane<F: MetadataFiles> {
 struct ActiveController {
     term: u64,
     state: Controller,
-    in_flight: Option<Changes>,
+    in_flight: Option<Events>,
     backoff_until: Duration,
 }
 
@@ -415,11 +416,10 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn handle_outcome(&mut self, outcome: Outcome) -> Result<(), String> {
         if let Some(controller) = &mut self.controller
-            && let Some(changes) = controller.in_flight.take()
+            && let Some(events) = controller.in_flight.take()
         {
-            let image = self.quorum.image();
             match outcome {
-                Outcome::Applied => changes.log(image),
+                Outcome::Applied => events.log(),
                 Outcome::Conflict | Outcome::Unknown => {}
                 Outcome::Refused(error) if !self.settings.cluster.is_clustered() => {
                     return Err(format!("the broker cannot register: {error}"));
@@ -487,7 +487,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         let Some((entries, changes)) = decision else {
             return false;
         };
-        controller.in_flight = Some(changes);
+        controller.in_flight = Some(Events::of_decision(self.quorum.image(), &entries, changes));
         self.quorum.propose(&entries);
         true
     }

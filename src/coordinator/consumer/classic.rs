@@ -24,6 +24,7 @@ use crate::coordinator::group::{Turn, members};
 use crate::coordinator::messages::{
     Assigned, JoinRefusal, JoinRequest, Joined, LeavingMember, Membership, Protocol, SyncRequest,
 };
+use crate::coordinator::notices::RebalanceReason;
 use crate::coordinator::records::{GroupMetadata, MemberMetadata};
 use crate::coordinator::{GroupError, Text};
 
@@ -225,7 +226,12 @@ impl ConsumerGroup {
         let found: Vec<_> = leaving.iter().map(|one| find(one).cloned()).collect();
         let ids: BTreeSet<Text> = found.iter().flatten().cloned().collect();
         if !ids.is_empty() {
-            self.remove_members(turn, topics, &Vec::from_iter(ids));
+            self.remove_for(
+                turn,
+                topics,
+                &Vec::from_iter(ids),
+                RebalanceReason::MemberLeft,
+            );
         }
         found.into_iter().map(|found| found.map(drop)).collect()
     }

@@ -10,6 +10,7 @@ use super::state::{ConsumerGroup, Member, forgotten};
 use super::{Partitions, Topics};
 use crate::coordinator::group::Turn;
 use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, Membership};
+use crate::coordinator::notices::{Rebalance, RebalanceReason};
 use crate::coordinator::{ConsumerSettings, GroupError, Text};
 use crate::protocol::pattern::{Pattern, Subject};
 
@@ -90,6 +91,10 @@ impl ConsumerGroup {
             subscription,
             owned,
         } = update;
+        let reason = match former {
+            None => RebalanceReason::MemberJoined,
+            Some(_) => RebalanceReason::SubscriptionChanged,
+        };
         if let Some(former) = former.filter(|former| former != id) {
             self.succeed(turn, &former, &known, id);
         }
@@ -100,7 +105,7 @@ impl ConsumerGroup {
             let subscription = Some(Rc::new(subscription));
             self.store(turn, ConsumerRecord::Subscription(id.clone(), subscription));
         }
-        self.follow_topics(turn, topics, has_changed);
+        self.follow_topics(turn, topics, has_changed.then_some((reason, id)));
         if self.epoch.epoch > self.target_epoch {
             self.choose_targets(turn, topics);
         }
@@ -219,7 +224,12 @@ impl ConsumerGroup {
             );
             turn.end_step(id);
         } else {
-            self.remove_members(turn, topics, std::slice::from_ref(id));
+            self.remove_for(
+                turn,
+                topics,
+                std::slice::from_ref(id),
+                RebalanceReason::MemberLeft,
+            );
         }
         Ok(ConsumerBeat {
             member: id.clone(),
@@ -231,6 +241,16 @@ impl ConsumerGroup {
 
     /// Puts members out of the group. The next heartbeat of another one shares out what they had.
     pub fn remove_members(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics, ids: &[Text]) {
+        self.remove_for(turn, topics, ids, RebalanceReason::MemberLeft);
+    }
+
+    pub(super) fn remove_for(
+        &mut self,
+        turn: &mut Turn<'_>,
+        topics: &dyn Topics,
+        ids: &[Text],
+        reason: RebalanceReason,
+    ) {
         for id in ids {
             for record in forgotten(id) {
                 self.store(turn, record);
@@ -240,13 +260,18 @@ impl ConsumerGroup {
             self.called.remove(id);
         }
         self.forget_patterns(turn);
-        self.next_epoch(turn, topics);
+        self.next_epoch(turn, topics, reason, ids.first());
     }
 
     /// A member was silent for too long.
     pub fn session_timeout(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics, id: &Text) {
         if self.members.contains_key(id) {
-            self.remove_members(turn, topics, std::slice::from_ref(id));
+            self.remove_for(
+                turn,
+                topics,
+                std::slice::from_ref(id),
+                RebalanceReason::SessionTimeout,
+            );
         }
     }
 
@@ -256,7 +281,12 @@ impl ConsumerGroup {
             member.subscription.classic.is_some() || member.current.phase == Phase::Revoking
         };
         if self.members.get(id).is_some_and(is_late) {
-            self.remove_members(turn, topics, std::slice::from_ref(id));
+            self.remove_for(
+                turn,
+                topics,
+                std::slice::from_ref(id),
+                RebalanceReason::RebalanceTimeout,
+            );
         }
     }
 
@@ -275,24 +305,49 @@ impl ConsumerGroup {
     // --- topics and targets ------------------------------------------------------------------
 
     /// Begins a new epoch where members subscribe to something else, or topics are not as they were.
-    fn follow_topics(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics, has_changed: bool) {
-        if !has_changed && self.topics_version == Some(topics.version()) {
+    fn follow_topics(
+        &mut self,
+        turn: &mut Turn<'_>,
+        topics: &dyn Topics,
+        change: Option<(RebalanceReason, &Text)>,
+    ) {
+        if change.is_none() && self.topics_version == Some(topics.version()) {
             return;
         }
         self.forget_patterns(turn);
         let has_new_matches = self.store_matches(turn);
-        if has_changed || has_new_matches || self.topics_hash(topics) != self.epoch.topics_hash {
-            self.next_epoch(turn, topics);
+        if let Some((reason, member)) = change {
+            self.next_epoch(turn, topics, reason, Some(member));
+        } else if has_new_matches || self.topics_hash(topics) != self.epoch.topics_hash {
+            self.next_epoch(turn, topics, RebalanceReason::TopicsChanged, None);
         }
         self.topics_version = Some(topics.version());
     }
 
-    fn next_epoch(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) {
+    fn next_epoch(
+        &mut self,
+        turn: &mut Turn<'_>,
+        topics: &dyn Topics,
+        reason: RebalanceReason,
+        member: Option<&Text>,
+    ) {
         let epoch = GroupEpoch {
             epoch: self.epoch.epoch.saturating_add(1),
             topics_hash: self.topics_hash(topics),
         };
         self.store(turn, ConsumerRecord::Epoch(Some(epoch)));
+        self.unreported = Some(Box::new(Rebalance {
+            group: turn.group.clone(),
+            protocol: "consumer",
+            generation: self.epoch.epoch,
+            members: self.members.len(),
+            reason,
+            member: member.cloned(),
+        }));
+    }
+
+    pub(crate) fn take_rebalance(&mut self) -> Option<Rebalance> {
+        self.unreported.take().map(|it| *it)
     }
 
     /// FNV-1a of all that matters of the topics that members subscribe to.

@@ -11,6 +11,7 @@ use super::rights::MemberRights;
 use crate::base::{PartitionIndex, TopicId};
 use crate::coordinator::Text;
 use crate::coordinator::group::Turn;
+use crate::coordinator::notices::Rebalance;
 
 /// What a member costs beside its texts and partitions, in bytes.
 pub const MEMBER_OVERHEAD_BYTES: usize = 700;
@@ -47,6 +48,7 @@ pub struct ConsumerGroup {
     pub(super) resolution: Resolution,
     /// Not in the log: each heartbeat brings them.
     pub(super) rights: MemberRights,
+    pub(super) unreported: Option<Box<Rebalance>>,
 }
 
 #[derive(Debug, Clone, Default)]

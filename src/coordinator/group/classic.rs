@@ -9,6 +9,7 @@ use crate::base::TimestampMs;
 use crate::coordinator::messages::{
     Caller, Joined, JoinedMember, LeavingMember, Membership, Reply,
 };
+use crate::coordinator::notices::{Rebalance, RebalanceReason};
 use crate::coordinator::records::GroupMetadata;
 use crate::coordinator::{GroupError, Text};
 
@@ -59,6 +60,7 @@ pub struct ClassicGroup {
     pub(super) unsynced: BTreeSet<Text>,
     pub(super) first_rebalance: Option<FirstRebalance>,
     pub(super) state_since: TimestampMs,
+    unreported: Option<Box<Rebalance>>,
 }
 
 impl ClassicGroup {
@@ -75,6 +77,7 @@ impl ClassicGroup {
             unsynced: BTreeSet::new(),
             first_rebalance: None,
             state_since: now,
+            unreported: None,
         }
     }
 
@@ -152,11 +155,35 @@ impl ClassicGroup {
         // Without a leader, an assignment is still to come: the group was of the newer protocol before.
         let has_no_leader = self.leader.is_none() && !self.members.is_empty();
         if has_no_leader || self.members.len() > turn.settings.members_max {
+            self.note_rebalance(turn, RebalanceReason::CoordinatorLoaded, None);
             self.prepare_rebalance(turn);
         }
     }
 
     // --- rebalances --------------------------------------------------------------------------
+
+    /// Says why a rebalance is about to begin. The first reason of an event stands.
+    pub(crate) fn note_rebalance(
+        &mut self,
+        turn: &Turn<'_>,
+        reason: RebalanceReason,
+        member: Option<&Text>,
+    ) {
+        if self.unreported.is_none() {
+            self.unreported = Some(Box::new(Rebalance {
+                group: turn.group.clone(),
+                protocol: "classic",
+                generation: self.generation.checked_add(1).unwrap_or(1),
+                members: self.members.len(),
+                reason,
+                member: member.cloned(),
+            }));
+        }
+    }
+
+    pub(crate) fn take_rebalance(&mut self) -> Option<Rebalance> {
+        self.unreported.take().map(|it| *it)
+    }
 
     /// Asks all members to join again.
     pub fn prepare_rebalance(&mut self, turn: &mut Turn<'_>) {
@@ -197,10 +224,16 @@ impl ClassicGroup {
     }
 
     /// Somebody came, changed or went: a new generation is due.
-    pub(super) fn rebalance(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn rebalance(
+        &mut self,
+        turn: &mut Turn<'_>,
+        reason: RebalanceReason,
+        member: &Text,
+    ) {
         match self.state {
             State::PreparingRebalance => self.complete_join_if_all_are_there(turn),
             State::Empty | State::CompletingRebalance | State::Stable => {
+                self.note_rebalance(turn, reason, Some(member));
                 self.prepare_rebalance(turn);
             }
         }
@@ -375,8 +408,11 @@ impl ClassicGroup {
             .iter()
             .map(|one| self.leave_one(turn, one))
             .collect();
-        if answers.contains(&Ok(())) && self.state != State::Empty {
-            self.rebalance(turn);
+        let left = leaving.iter().zip(&answers).find(|(_, it)| it.is_ok());
+        if let Some((first, _)) = left.filter(|_| self.state != State::Empty) {
+            let instance = first.instance.as_ref().filter(|_| first.member.is_empty());
+            let name = instance.unwrap_or(&first.member);
+            self.rebalance(turn, RebalanceReason::MemberLeft, name);
         }
         answers
     }
@@ -427,7 +463,7 @@ impl ClassicGroup {
             return;
         }
         self.remove(turn, id);
-        self.rebalance(turn);
+        self.rebalance(turn, RebalanceReason::SessionTimeout, id);
     }
 
     /// Takes a member out, and tells whoever waits on its behalf.

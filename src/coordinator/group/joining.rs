@@ -5,6 +5,7 @@ use super::members::Member;
 use super::{Turn, classic};
 use crate::base::limits::MEMBER_ID_PREFIX_BYTES_MAX;
 use crate::coordinator::messages::{Caller, JoinRequest, Joined, Membership, Reply};
+use crate::coordinator::notices::RebalanceReason;
 use crate::coordinator::{GroupError, Text};
 
 impl JoinRequest {
@@ -89,7 +90,7 @@ impl ClassicGroup {
             first.has_newcomers = true;
         }
         turn.expect_member(&id, classic::NEW_MEMBER_TIMEOUT_MS);
-        self.rebalance(turn);
+        self.rebalance(turn, RebalanceReason::MemberJoined, &id);
     }
 
     fn join_again(&mut self, turn: &mut Turn<'_>, from: Caller, request: &JoinRequest) {
@@ -120,7 +121,11 @@ impl ClassicGroup {
         }
         self.members.update(id, request);
         self.park_join(turn, id, from);
-        self.rebalance(turn);
+        let reason = match says_the_same {
+            true => RebalanceReason::LeaderRejoined,
+            false => RebalanceReason::SubscriptionChanged,
+        };
+        self.rebalance(turn, reason, id);
     }
 
     /// A caller that waited on behalf of the same member is let go: the client has asked again.
@@ -184,6 +189,6 @@ impl ClassicGroup {
             return;
         }
         self.park_join(turn, &id, from);
-        self.rebalance(turn);
+        self.rebalance(turn, RebalanceReason::StaticMemberReplaced, &id);
     }
 }

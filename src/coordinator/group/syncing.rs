@@ -8,6 +8,7 @@ use super::Turn;
 use super::classic::{ClassicGroup, State};
 use crate::base::limits::GROUP_RECORD_BYTES_MAX;
 use crate::coordinator::messages::{Assigned, Caller, Reply, SyncRequest};
+use crate::coordinator::notices::RebalanceReason;
 use crate::coordinator::{GroupError, Text};
 
 impl ClassicGroup {
@@ -72,6 +73,7 @@ impl ClassicGroup {
                 self.members.assign(&id, Bytes::new());
             }
             self.answer_syncs(turn, Err(GroupError::GroupTooLarge));
+            self.note_rebalance(turn, RebalanceReason::AssignmentTooLarge, None);
             self.prepare_rebalance(turn);
             return;
         }
@@ -105,9 +107,11 @@ impl ClassicGroup {
         if !is_due || self.unsynced.is_empty() {
             return;
         }
-        for id in std::mem::take(&mut self.unsynced) {
-            self.remove(turn, &id);
+        let late = std::mem::take(&mut self.unsynced);
+        for id in &late {
+            self.remove(turn, id);
         }
+        self.note_rebalance(turn, RebalanceReason::RebalanceTimeout, late.first());
         self.prepare_rebalance(turn);
     }
 }

@@ -17,6 +17,7 @@ use crate::coordinator::consumer::records::GroupEpoch;
 use crate::coordinator::consumer::{ConsumerGroup, ConsumerRecord};
 use crate::coordinator::group::{ClassicGroup, State};
 use crate::coordinator::messages::{Decision, Membership};
+use crate::coordinator::notices::RebalanceReason;
 use crate::coordinator::records::Record;
 use crate::coordinator::{GroupError, Text};
 
@@ -144,6 +145,7 @@ impl GroupCoordinator {
         );
         self.turn(now, id, out, |group, turn| {
             *group = classic;
+            group.note_rebalance(turn, RebalanceReason::ProtocolDowngraded, None);
             group.loaded(turn);
             group.prepare_rebalance(turn);
         });

@@ -12,6 +12,7 @@ use crate::base::TimestampMs;
 use crate::base::limits::STRING_BYTES_MAX;
 use crate::coordinator::Text;
 use crate::coordinator::memory::{Charge, MemoryBudget};
+use crate::coordinator::notices::{Fencing, FencingReason};
 
 /// Kafka's settings of transactions, by their names there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub struct TransactionCoordinator {
     open: BTreeSet<(TimestampMs, Text)>,
     /// When unused ids were last looked for.
     expired_at: TimestampMs,
+    /// Those of the last event.
+    fencings: Vec<Fencing>,
 }
 
 /// One transactional id: what the log says of it, and what goes on.
@@ -63,6 +66,7 @@ impl TransactionCoordinator {
             ids: BTreeMap::new(),
             open: BTreeSet::new(),
             expired_at: TimestampMs::NONE,
+            fencings: Vec::new(),
         }
     }
 
@@ -92,6 +96,7 @@ impl TransactionCoordinator {
     /// Decides what an event leads to. The decision's records have to be replayed before the next
     /// event.
     pub fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
+        self.fencings.clear();
         let mut out = Decision::default();
         match event {
             Event::Request { from, request } => {
@@ -119,6 +124,10 @@ impl TransactionCoordinator {
         out
     }
 
+    pub(crate) fn take_fencings(&mut self) -> impl Iterator<Item = Fencing> {
+        self.fencings.drain(..)
+    }
+
     /// Has the rules deal with an id, known or not.
     fn turn(
         &mut self,
@@ -138,6 +147,7 @@ impl TransactionCoordinator {
             stored,
             live: live.unwrap_or_default(),
             decision,
+            fencings: &mut self.fencings,
         };
         act(&mut turn);
         let live = turn.live;
@@ -160,7 +170,10 @@ impl TransactionCoordinator {
             stored.state == State::Ongoing && end < now.0
         };
         for id in self.open_ids(is_late) {
-            self.turn(now, &id, out, |turn| turn.abort());
+            self.turn(now, &id, out, |turn| {
+                turn.note_fencing(FencingReason::TransactionTimeout);
+                turn.abort();
+            });
         }
         if now.0.saturating_sub(self.expired_at.0) < self.settings.expiry_interval_ms {
             return;

@@ -21,6 +21,7 @@ use super::records::{Record, State, Stored};
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use crate::coordinator::Text;
 use crate::coordinator::memory::MemoryBudget;
+use crate::coordinator::notices::{Fencing, FencingReason};
 use crate::protocol::marker::TransactionResult::{self, Abort};
 
 /// No producer gets a greater epoch, so that it can always be fenced by one more.
@@ -39,6 +40,8 @@ pub(super) struct Live {
     last_epoch: Option<ProducerEpoch>,
     /// Partitions that have the marker of the transaction that is being ended.
     marked: BTreeSet<TopicPartition>,
+    /// Whether the last producer was reported as fenced, and none has been served since.
+    is_fenced: bool,
     /// Those who wait for its end.
     pub waiting: Vec<(Caller, Request)>,
 }
@@ -52,6 +55,7 @@ pub(super) struct Turn<'a> {
     pub stored: Option<Rc<Stored>>,
     pub live: Live,
     pub decision: &'a mut Decision,
+    pub fencings: &'a mut Vec<Fencing>,
 }
 
 impl Turn<'_> {
@@ -66,6 +70,9 @@ impl Turn<'_> {
             Request::End(request) => self.end(request).map(|it| Reply::End(Ok(it))),
             Request::Describe { .. } => self.describe().map(|it| Reply::Describe(Ok(it))),
         };
+        if reply.is_ok() && !matches!(request, Request::Describe { .. }) {
+            self.live.is_fenced = false;
+        }
         let reply = match reply {
             Err(Error::Concurrent) if self.may_wait(&request) => return self.wait(from, request),
             reply => reply.unwrap_or_else(|error| request.refuse(error)),
@@ -86,6 +93,9 @@ impl Turn<'_> {
             return Err(Error::Concurrent);
         }
         let is_repeated = self.check_expected(&stored, request.expected)?;
+        if request.expected.is_none() && !matches!(stored.state, State::Prepare(_)) {
+            self.note_fencing(FencingReason::NewProducer);
+        }
         match stored.state {
             // Whoever has its present epoch knows it; this is a late question of its own.
             State::Ongoing if is_repeated => return Err(Error::Fenced),
@@ -307,6 +317,20 @@ impl Turn<'_> {
     }
 
     // --- the end -----------------------------------------------------------------------------
+
+    /// Reports the present producer once, although a takeover raises the epoch for the abort and then again.
+    pub fn note_fencing(&mut self, reason: FencingReason) {
+        if let Some(stored) = &self.stored
+            && !std::mem::replace(&mut self.live.is_fenced, true)
+        {
+            self.fencings.push(Fencing {
+                transactional_id: self.id.clone(),
+                producer: stored.producer,
+                reason,
+                aborts_transaction: stored.state == State::Ongoing,
+            });
+        }
+    }
 
     /// Aborts the transaction that the producer does not end, and fences the producer.
     pub fn abort(&mut self) {

@@ -22,6 +22,7 @@ use crate::coordinator::{
 };
 use crate::observability::ShardMetrics;
 use crate::protocol::marker::EndMarker;
+use crate::shard::events;
 use crate::shard::mailbox::Router;
 use crate::shard::messages::PartitionKey;
 use crate::shard::partitions::Partitions;
@@ -87,6 +88,7 @@ impl Kind for Groups {
 
     fn handle(machine: &mut GroupCoordinator, now: TimestampMs, event: Event) -> Decided<Self> {
         let decision = machine.handle(now, event);
+        machine.take_rebalances().for_each(events::log_rebalance);
         let timers = decision.timers.into_iter();
         let timers = timers.map(|it| (it.timer, it.after_ms.map(Duration::from_millis)));
         Decided {

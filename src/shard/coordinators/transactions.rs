@@ -20,6 +20,7 @@ use crate::coordinator::transaction::{
 use crate::coordinator::{MemoryBudget, Text};
 use crate::io::local::{Notify, OneshotSender, oneshot};
 use crate::observability::ShardMetrics;
+use crate::shard::events;
 use crate::shard::mailbox::Router;
 use crate::shard::messages::PartitionKey;
 use crate::shard::partitions::Partitions;
@@ -75,6 +76,7 @@ impl Kind for Transactions {
         event: Event,
     ) -> Decided<Self> {
         let decision = machine.handle(now, event);
+        machine.take_fencings().for_each(events::log_fencing);
         let timers = decision.timers.into_iter();
         Decided {
             records: decision.records,

@@ -25,6 +25,19 @@ pub struct Retention {
     pub bytes: Option<u64>,
 }
 
+/// The records that a log need not keep, and why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Expiry {
+    /// The log start when they were found.
+    pub from: Offset,
+    pub below: Offset,
+    /// Of their segments.
+    pub bytes: u64,
+    /// Which limits they exceed. A segment that exceeds both counts for size.
+    pub by_size: bool,
+    pub by_time: bool,
+}
+
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Up to where records need not be kept, as Kafka decides it: whole segments, oldest first, with
     /// nothing at or beyond `visible_end`. Where that is the whole log, it goes on in a new segment
@@ -38,15 +51,31 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         visible_end: Offset,
         now: TimestampMs,
     ) -> io::Result<Offset> {
+        Ok(self.expiry(retention, visible_end, now).await?.below)
+    }
+
+    /// [`Log::expired_below`] with its reasons.
+    pub(crate) async fn expiry(
+        &self,
+        retention: Retention,
+        visible_end: Offset,
+        now: TimestampMs,
+    ) -> io::Result<Expiry> {
         let _turn = self.inner.maintenance.acquire(1).await;
+        let mut expired = Expiry {
+            from: self.log_start_offset(),
+            below: self.log_start_offset(),
+            bytes: 0,
+            by_size: false,
+            by_time: false,
+        };
         if self.inner.state.borrow().is_closed() {
-            return Ok(self.log_start_offset()); // the files may be another core's by now
+            return Ok(expired); // the files may be another core's by now
         }
         let segments: Vec<_> = self.inner.state.borrow().segments.iter().cloned().collect();
         let mut excess_bytes = retention
             .bytes
             .map_or(0, |kept_bytes| self.size_bytes().saturating_sub(kept_bytes));
-        let mut expired = self.log_start_offset();
         for (nth, segment) in segments.iter().enumerate() {
             let size_bytes = segment.size_bytes.get();
             let is_too_much = retention.bytes.is_some() && excess_bytes >= size_bytes;
@@ -69,7 +98,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 self.roll(now).await?;
             }
             excess_bytes = excess_bytes.saturating_sub(size_bytes);
-            expired = expired.max(end);
+            if end > expired.below {
+                expired.below = end;
+                expired.bytes += size_bytes;
+                expired.by_size |= is_too_much;
+                expired.by_time |= is_too_old;
+            }
         }
         Ok(expired)
     }

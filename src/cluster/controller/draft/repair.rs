@@ -1,6 +1,6 @@
 //! How a partition changes for replicas that are damaged or on a full disk.
 
-use super::PartitionDraft;
+use super::{PartitionDraft, ReplicaChange};
 use crate::base::NodeId;
 use crate::cluster::image::{NO_LEADER, ReplicaStates};
 
@@ -29,7 +29,7 @@ impl PartitionDraft {
             }
             if self.replica_states.awaits_rebuild(node) && !former.awaits_rebuild(node) {
                 self.set_leader(self.partition.leader);
-                self.replica_change = Some("a damaged replica will be rebuilt");
+                self.replica_change = Some(ReplicaChange::RebuildStarted);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! How a reassignment changes a partition's replicas: new ones are added first, and old ones go when the new ones are
 //! in sync.
 
-use super::PartitionDraft;
+use super::{PartitionDraft, ReplicaChange};
 use crate::base::NodeId;
 use crate::cluster::image::{NO_LEADER, Reassignment};
 
@@ -38,7 +38,7 @@ impl PartitionDraft {
         let replicas = target.iter().chain(removing).copied().collect();
         self.replica_states.reassignment = Some(Reassignment { original, target });
         self.set_replicas(replicas);
-        self.replica_change = Some("reassignment started");
+        self.replica_change = Some(ReplicaChange::ReassignmentStarted);
         // Only the active controller knows which replicas are damaged.
         self.finish_reassignment(|_| false);
     }
@@ -66,9 +66,9 @@ impl PartitionDraft {
             self.replica_states.reassignment.take_if(is_ready)
         {
             self.replica_change = Some(if original == target {
-                "reassignment cancelled"
+                ReplicaChange::ReassignmentCancelled
             } else {
-                "reassignment completed"
+                ReplicaChange::ReassignmentCompleted
             });
             self.set_replicas(target);
         }

@@ -1,0 +1,241 @@
+//! The event log's lines for changes of the metadata.
+//!
+//! They are gathered when a change is decided, and logged by the same node once it is committed. So a cluster logs
+//! each change once, and nothing is logged when entries are replayed, replicated or installed from a snapshot.
+
+mod partitions;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::controller::active::Changes;
+use super::controller::draft::{Drafts, PartitionOutcome};
+use super::entries::MetadataEntry;
+use super::image::{MetadataImage, Overrides};
+use super::records::MetadataRecord;
+use crate::base::text::shortened;
+use crate::base::{NodeId, TopicId};
+use crate::config::secrets::logged_value;
+use crate::observability::logging;
+
+const TARGET: &str = "events::metadata";
+
+#[derive(Debug, Default)]
+pub(crate) struct Events(Vec<Event>);
+
+#[derive(Debug)]
+enum Event {
+    TopicCreated {
+        topic: Arc<str>,
+        id: TopicId,
+        partitions: usize,
+        replication_factor: usize,
+        configs: Option<String>,
+    },
+    TopicDeleted {
+        topic: Arc<str>,
+        id: TopicId,
+        partitions: usize,
+    },
+    PartitionsAdded {
+        topic: Arc<str>,
+        before: usize,
+        added: usize,
+    },
+    /// A value is `None` where it is not set, and is never a secret.
+    ConfigChanged {
+        resource_type: &'static str,
+        resource: String,
+        config: String,
+        before: Option<String>,
+        after: Option<String>,
+    },
+    Broker(NodeId, String),
+    Partition(Box<PartitionOutcome>),
+}
+
+impl Events {
+    /// Those of topics and configs. `image` is the one that the entries were decided on.
+    pub fn of_entries(image: &MetadataImage, entries: &[MetadataEntry]) -> Self {
+        let mut events = Self::default();
+        for entry in entries {
+            match entry {
+                MetadataEntry::Record(record) => events.add_record(image, record),
+                MetadataEntry::GroupConfigsReplaced { group, overrides } => {
+                    events.add_configs("group", group, image.group_overrides(group), overrides);
+                }
+                _ => {}
+            }
+        }
+        events
+    }
+
+    pub fn append(&mut self, mut other: Self) {
+        self.0.append(&mut other.0);
+    }
+
+    /// Those of a decision of the active controller.
+    pub fn of_decision(image: &MetadataImage, entries: &[MetadataEntry], changes: Changes) -> Self {
+        let mut events = Self::of_entries(image, entries);
+        for (node, change) in changes.brokers {
+            events.0.push(Event::Broker(node, change));
+        }
+        events.add_partitions(image, changes.partitions);
+        events
+    }
+
+    /// `image` is the one that the drafts were decided on.
+    pub fn add_partitions(&mut self, image: &MetadataImage, drafts: Drafts) {
+        let outcomes = drafts.into_outcomes(image).map(Box::new);
+        self.0.extend(outcomes.map(Event::Partition));
+    }
+
+    /// To be called once the entries are committed. Takes the same short time for any number of events.
+    pub fn log(self) {
+        if !self.0.is_empty() {
+            logging::defer(self.0.len(), || self.0.into_iter().for_each(Event::log));
+        }
+    }
+
+    fn add_record(&mut self, image: &MetadataImage, record: &MetadataRecord) {
+        match record {
+            MetadataRecord::TopicCreated {
+                id,
+                name,
+                partitions,
+                overrides,
+            } => {
+                let configs = overrides
+                    .iter()
+                    .map(|(key, value)| format!("{key}={}", logged_value(key, value)));
+                self.0.push(Event::TopicCreated {
+                    topic: Arc::clone(name),
+                    id: *id,
+                    partitions: partitions.len(),
+                    replication_factor: partitions.first().map_or(0, |it| it.replicas.len()),
+                    configs: configs.reduce(|all, next| format!("{all}; {next}")),
+                });
+            }
+            MetadataRecord::TopicDeleted { id } if let Some(topic) = image.topic_by_id(*id) => {
+                self.0.push(Event::TopicDeleted {
+                    topic: Arc::clone(&topic.name),
+                    id: *id,
+                    partitions: topic.partitions.len(),
+                });
+            }
+            MetadataRecord::PartitionsAdded { id, partitions }
+                if let Some(topic) = image.topic_by_id(*id) =>
+            {
+                self.0.push(Event::PartitionsAdded {
+                    topic: Arc::clone(&topic.name),
+                    before: topic.partitions.len(),
+                    added: partitions.len(),
+                });
+            }
+            MetadataRecord::TopicConfigsReplaced { id, overrides }
+                if let Some(topic) = image.topic_by_id(*id) =>
+            {
+                self.add_configs("topic", &topic.name, &topic.overrides, overrides);
+            }
+            MetadataRecord::BrokerConfigsReplaced { broker, overrides } => {
+                let (name, before) = match broker {
+                    Some(id) => (id.to_string(), image.broker_overrides(*id)),
+                    None => ("default".to_owned(), image.broker_default_overrides()),
+                };
+                self.add_configs("broker", &name, before, overrides);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_configs(
+        &mut self,
+        resource_type: &'static str,
+        resource: &str,
+        before: &Overrides,
+        after: &Overrides,
+    ) {
+        let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+        for key in keys {
+            let (before, after) = (before.get(key), after.get(key));
+            if before != after {
+                self.0.push(Event::ConfigChanged {
+                    resource_type,
+                    resource: shortened(resource).into_owned(),
+                    config: shortened(key).into_owned(),
+                    before: before.map(|value| logged_value(key, value)),
+                    after: after.map(|value| logged_value(key, value)),
+                });
+            }
+        }
+    }
+}
+
+impl Event {
+    fn log(self) {
+        match self {
+            Self::TopicCreated {
+                topic,
+                id,
+                partitions,
+                replication_factor,
+                configs,
+            } => info!(
+                target: TARGET,
+                event = "topic_created",
+                topic = &*topic,
+                topic_id = %id,
+                partitions,
+                replication_factor,
+                configs,
+                "topic created"
+            ),
+            Self::TopicDeleted {
+                topic,
+                id,
+                partitions,
+            } => info!(
+                target: TARGET,
+                event = "topic_deleted",
+                topic = &*topic,
+                topic_id = %id,
+                partitions,
+                "topic deleted"
+            ),
+            Self::PartitionsAdded {
+                topic,
+                before,
+                added,
+            } => info!(
+                target: TARGET,
+                event = "partitions_added",
+                topic = &*topic,
+                old_partitions = before,
+                partitions = before + added,
+                "partitions added"
+            ),
+            Self::ConfigChanged {
+                resource_type,
+                resource,
+                config,
+                before,
+                after,
+            } => info!(
+                target: TARGET,
+                event = "config_changed",
+                resource_type,
+                resource,
+                config,
+                old_value = before,
+                value = after,
+                "config changed"
+            ),
+            Self::Broker(node, change) => {
+                info!(target: TARGET, event = "broker_changed", node = node.0, "{change}");
+            }
+            Self::Partition(outcome) => partitions::log(&outcome),
+        }
+    }
+}
