@@ -212,6 +212,11 @@ impl Socket {
 
     fn with_peer(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
         net::sockopt::set_tcp_nodelay(&descriptor, true)?;
+        Self::of_pair(descriptor, peer)
+    }
+
+    /// The same for any stream socket, such as one end of a pair, which stands for a connection from `peer`.
+    pub(crate) fn of_pair(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
         let descriptor = Rc::new(descriptor);
         Ok(Self {
             watch: Watch::new(ring::current()?, Rc::clone(&descriptor)),

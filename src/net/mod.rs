@@ -3,14 +3,15 @@
 //! Reading order: `transport` and `tls` (the bytes), [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
 //! [`frame_reader`] (what comes in), [`connection`]
 //! (the two tasks of one connection, and the [`Service`](connection::Service) they serve),
-//! `connection_quotas` and `request_quotas` (the node's limits), `peer` and `peer_login` (connections between nodes),
-//! `duplex` and `handshake_thread` (TLS for the threads that run tokio).
+//! `connection_quotas` and `request_quotas` (the node's limits), `peer`, `console_link` and `peer_login` (connections between
+//! nodes), `duplex` and `handshake_thread` (TLS for the threads that run tokio).
 //!
 //! Deliberately absent: anything of Kafka beyond the four bytes of a frame's length. The broker
 //! fills [`Service`](connection::Service).
 
 pub mod connection;
 pub(crate) mod connection_quotas;
+pub(crate) mod console_link;
 pub(crate) mod duplex;
 pub mod frame_reader;
 pub(crate) mod handshake_thread;

@@ -194,7 +194,7 @@ pub(crate) async fn send_with_batches<F: DiskFile>(
     Ok(reply::send_over::<F>(transport, Reply { pieces }, &charge).await?)
 }
 
-fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {
+pub(crate) fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {
     let message = postcard::to_stdvec(message).map_err(io::Error::other)?;
     let length = i32::try_from(8 + message.len() as u64 + batch_bytes).map_err(io::Error::other)?;
     let mut frame = BytesMut::with_capacity(12 + message.len());
@@ -205,7 +205,8 @@ fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {
     Ok(frame.freeze())
 }
 
-fn decode<T: DeserializeOwned>(mut frame: Bytes) -> Result<(T, Bytes), PeerError> {
+/// `frame` is without its length.
+pub(crate) fn decode<T: DeserializeOwned>(mut frame: Bytes) -> Result<(T, Bytes), PeerError> {
     let short = || PeerError::Malformed("a frame is too short");
     let length = frame.try_get_u32().map_err(|_| short())? as usize;
     let crc = frame.try_get_u32().map_err(|_| short())?;

@@ -22,7 +22,7 @@ use crate::security::{SecurityError, audit};
 const MECHANISM: u8 = b'M';
 const TOKEN: u8 = b'T';
 const ACCEPTED: u8 = b'A';
-const REFUSED: u8 = b'R';
+pub(crate) const REFUSED: u8 = b'R';
 
 /// A connection of a shard or of tokio.
 pub(crate) trait LoginStream {
@@ -79,25 +79,33 @@ pub(crate) async fn log_in(
     Ok(())
 }
 
-/// The side that was dialed. `caller` is who TLS says it is. The caller bounds the time.
+/// The side that was dialed; returns the peer's principal. `caller` is who TLS says it is. The caller bounds the time.
 pub(crate) async fn admit<S: LoginStream>(
     stream: &mut S,
     node: &NodeSecurity,
     listener: &ListenerSecurity,
     caller: Caller<'_>,
-) -> Result<(), PeerLoginError> {
+) -> Result<String, PeerLoginError> {
     let address = caller.address;
     let principal = match listener.protocol().has_sasl() {
         true => authenticate(stream, listener, address).await?,
         false => Ok(caller.principal.to_owned()),
     };
     let verdict = principal.and_then(|principal| {
-        let principal = &principal;
-        node.authorize_peer(Caller { principal, address }, listener.name())
+        let caller = Caller {
+            principal: &principal,
+            address,
+        };
+        node.authorize_peer(caller, listener.name())?;
+        Ok(principal)
     });
     match verdict {
-        Ok(()) if listener.protocol() == SecurityProtocol::Plaintext => Ok(()),
-        Ok(()) => Ok(send(stream, ACCEPTED, &[]).await?),
+        Ok(principal) => {
+            if listener.protocol() != SecurityProtocol::Plaintext {
+                send(stream, ACCEPTED, &[]).await?;
+            }
+            Ok(principal)
+        }
         Err(reason) => {
             S::sleep(listener.current().failure_delay).await;
             let shown = &reason[..reason.floor_char_boundary(1024)];

@@ -1,6 +1,7 @@
 //! The connections of this shard: accepted, served, closed.
 
 mod accepting;
+mod console;
 mod pending;
 mod sasl;
 mod session;
@@ -27,6 +28,8 @@ use crate::net::request_quotas::RequestQuotas;
 use crate::net::{ConnectionUnsent, RequestBudget, Service};
 use crate::security::listener::ListenerSecurity;
 pub(super) use accepting::Acceptor;
+pub(super) use console::ConsoleServer;
+pub(crate) use console::{ConsoleLink, StatsQuery};
 pub(super) use session::Established;
 
 /// Where nobody can be connected for want of files, or somebody has to go for it, the log says so, but
@@ -86,7 +89,8 @@ struct Connection {
     socket: Rc<Socket>,
     unsent: Rc<ConnectionUnsent>,
     _place: Place,
-    _permit: ConnectionPermit,
+    /// A console's connection has none.
+    _permit: Option<ConnectionPermit>,
 }
 
 /// The connections that this shard accepted.
@@ -122,7 +126,11 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     }
 
     /// Makes room for a new connection where there is none, and notes it.
-    fn admit(&self, socket: &Rc<Socket>, permit: ConnectionPermit) -> (u64, Rc<ConnectionUnsent>) {
+    fn admit(
+        &self,
+        socket: &Rc<Socket>,
+        permit: Option<ConnectionPermit>,
+    ) -> (u64, Rc<ConnectionUnsent>) {
         if self.places.are_taken() {
             self.warn_of_open_files("all places are taken");
             self.close_most_silent();
@@ -264,6 +272,7 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
         connections,
         service,
         Arc::new(ListenerSecurity::plaintext()),
+        None,
     );
     acceptor.run(listener, false).await;
 }

@@ -10,7 +10,7 @@ use futures_lite::future::or;
 use tracing::{info, warn};
 
 use super::compaction::{DiskShare, keep_compact};
-use super::connections::{Acceptor, Connections, Places, refuse_until_registered};
+use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
 use super::core::Shard;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
@@ -572,10 +572,22 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 .into_listener()
                 .map_err(|error| format!("cannot listen: {error}"))?;
             let (shard, connections) = (Rc::clone(&self.shard), Rc::clone(&self.connections));
+            let link = self.link.as_ref().map(|link| &link.console);
+            let console = link.filter(|link| link.listener == index).map(|link| {
+                Rc::new(ConsoleServer {
+                    connections: Rc::clone(&connections),
+                    service: Rc::clone(&service),
+                    link: link.clone(),
+                })
+            });
+            if let Some(console) = console.clone() {
+                self.background
+                    .push(executor::spawn_local(console.accept_local()));
+            }
             let accept = async move {
                 refuse_until_registered(&listener, &shard).await;
-                let acceptor =
-                    Acceptor::new(connections, service, shard.security().listener(index));
+                let security = shard.security().listener(index);
+                let acceptor = Acceptor::new(connections, service, security, console);
                 acceptor.run(listener, peer_listener == Some(index)).await;
             };
             self.background.push(executor::spawn_local(accept));

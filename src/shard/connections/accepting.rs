@@ -7,16 +7,18 @@ use std::time::{Duration, Instant};
 
 use tracing::{debug, info, warn};
 
-use super::Connections;
 use super::pending::{Pending, PendingPermit};
 use super::session::{Established, File, Session, establish, login_budget};
+use super::{Connections, ConsoleServer};
 use crate::config::security::SecurityProtocol;
 use crate::io::executor;
 use crate::io::socket::{Listener, Socket, is_out_of_files};
 use crate::io::workers::{self, Lane};
 use crate::net::connection::serve_frames;
 use crate::net::frame_reader::FrameReader;
-use crate::net::{ConnectionContext, ConnectionUnsent, FrameError, RequestBudget, Service, peer};
+use crate::net::{
+    ConnectionContext, ConnectionUnsent, FrameError, RequestBudget, Service, console_link, peer,
+};
 use crate::security::listener::ListenerSecurity;
 use crate::security::quota::buckets::CONNECTION_DELAY_MAX;
 use crate::shard::replication::accept_peer;
@@ -31,6 +33,7 @@ pub(in crate::shard) struct Acceptor<S> {
     security: Arc<ListenerSecurity>,
     pending: Rc<Pending>,
     login_budget: RequestBudget,
+    console: Option<Rc<ConsoleServer<S>>>,
 }
 
 impl<S: Service<File>> Acceptor<S> {
@@ -38,6 +41,7 @@ impl<S: Service<File>> Acceptor<S> {
         connections: Rc<Connections<S>>,
         service: Rc<S>,
         security: Arc<ListenerSecurity>,
+        console: Option<Rc<ConsoleServer<S>>>,
     ) -> Rc<Self> {
         Rc::new(Self {
             connections,
@@ -45,6 +49,7 @@ impl<S: Service<File>> Acceptor<S> {
             security,
             pending: Pending::new(),
             login_budget: login_budget(),
+            console,
         })
     }
 
@@ -120,6 +125,12 @@ impl<S: Service<File>> Acceptor<S> {
             Ok(Ok(Some(byte))) if byte == peer::MAGIC[0] => {
                 return accept_peer(&shard, established).await;
             }
+            Ok(Ok(Some(byte))) if byte == console_link::MAGIC[0] => {
+                return match self.console.clone() {
+                    Some(console) => console.accept_remote(established).await,
+                    None => socket.shutdown(),
+                };
+            }
             Ok(Err(_)) => return socket.shutdown(),
             _ => {}
         }
@@ -149,7 +160,7 @@ impl<S: Service<File>> Acceptor<S> {
             connections.shard.metrics().connection_rejected();
             return socket.shutdown();
         };
-        let (id, unsent) = connections.admit(&socket, permit);
+        let (id, unsent) = connections.admit(&socket, Some(permit));
         executor::spawn_local(async move {
             connections.shard.metrics().connection_opened();
             self.serve(&socket, established, pending, unsent).await;

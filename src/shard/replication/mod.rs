@@ -23,6 +23,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::connections::ConsoleLink;
 use super::core::Shard;
 use super::follower_reads::Contacts;
 use crate::base::NodeId;
@@ -49,6 +50,7 @@ pub(crate) struct ClusterLink {
     /// The index of the inter-broker listener; `None` on a node that takes no peers.
     pub peer_listener: Option<usize>,
     pub security: Arc<NodeSecurity>,
+    pub console: ConsoleLink,
 }
 
 /// One shard's relations to other brokers.

@@ -1,0 +1,54 @@
+//! How one node's console reaches another node, on the inter-broker listener.
+//!
+//! ```text
+//! preamble   F3 'R' 'M' 'C' | lowest and highest version, u16 each     from the side that connects, then from the other
+//! log-in     see `peer_login`; it needs ClusterAction
+//! hello      `Hello` up and `Result<(), String>` down, in the frames of `peer`
+//! ```
+//! What follows depends on the [`Purpose`]. A release without the console takes the preamble for a negative length in
+//! Kafka's protocol, and closes the connection.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::NodeId;
+use crate::base::versions::VersionRange;
+
+pub(crate) const MAGIC: [u8; 4] = *b"\xF3RMC";
+pub(crate) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
+pub(crate) const PREAMBLE_BYTES: usize = 8;
+/// Of a hello or a query, which may hold the longest group id with every character escaped.
+pub(crate) const REQUEST_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub cluster_id: String,
+    pub to: NodeId,
+    pub purpose: Purpose,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// Kafka's protocol follows, as this user for the rest of the connection.
+    Kafka(User),
+    /// A query in JSON up and `Result<String, String>` down, in turns.
+    Stats,
+}
+
+/// Who has logged in to the console.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct User {
+    pub principal: String,
+    pub address: IpAddr,
+}
+
+pub(crate) fn preamble() -> Vec<u8> {
+    [MAGIC, VERSIONS.to_bytes()].concat()
+}
+
+/// The versions that the other side offers; `None` if these bytes are no preamble.
+pub(crate) fn parse_preamble(bytes: &[u8]) -> Option<VersionRange> {
+    let versions = bytes.strip_prefix(&MAGIC)?.try_into().ok()?;
+    Some(VersionRange::from_bytes(versions))
+}

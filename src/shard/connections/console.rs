@@ -1,0 +1,166 @@
+//! Serves the consoles of this node and of others: Kafka requests on behalf of a user, and queries for statistics.
+
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tracing::debug;
+
+use super::Connections;
+use super::session::{Established, File};
+use crate::io::executor;
+use crate::io::ring::across_threads;
+use crate::io::socket::Socket;
+use crate::net::connection::serve_frames;
+use crate::net::console_link::{self, Hello, PREAMBLE_BYTES, Purpose, REQUEST_BYTES_MAX, User};
+use crate::net::frame_reader::FrameReader;
+use crate::net::peer::{self, PeerError, PeerReader};
+use crate::net::peer_login::{self, PeerLoginError};
+use crate::net::transport::Transport;
+use crate::net::{ConnectionContext, Service};
+use crate::security::acl::{Caller, Operation};
+use crate::shard::core::Shard;
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The shards' ends of their channels with the node's console.
+#[derive(Clone)]
+pub(crate) struct ConsoleLink {
+    /// The index of the listener whose addresses the console is told in metadata.
+    pub listener: usize,
+    /// Non-blocking ends of socket pairs. Whichever shard receives one serves it.
+    pub connections: flume::Receiver<(OwnedFd, User)>,
+    pub queries: flume::Sender<StatsQuery>,
+}
+
+/// A query of another node for the main thread, and where its response goes. Both are JSON.
+pub(crate) type StatsQuery = (String, flume::Sender<Result<String, String>>);
+
+/// Consoles bound their own connections, and are exempt from the clients' connection limits: they are needed most when
+/// those are reached.
+pub(in crate::shard) struct ConsoleServer<S> {
+    pub connections: Rc<Connections<S>>,
+    pub service: Rc<S>,
+    pub link: ConsoleLink,
+}
+
+impl<S: Service<File>> ConsoleServer<S> {
+    /// Serves this node's console.
+    pub async fn accept_local(self: Rc<Self>) {
+        self.connections.shard.peers().registered.pass().await;
+        while let Ok((descriptor, user)) = across_threads(self.link.connections.recv_async()).await
+        {
+            let Ok(socket) = Socket::of_pair(descriptor, SocketAddr::new(user.address, 0)) else {
+                continue;
+            };
+            let transport = Transport::plain(Rc::new(socket));
+            executor::spawn_local(Rc::clone(&self).serve(transport, Purpose::Kafka(user))).detach();
+        }
+    }
+
+    /// Admits a connection on the inter-broker listener that began like a console's.
+    pub async fn accept_remote(self: Rc<Self>, established: Established) {
+        let (shard, mut transport) = (&self.connections.shard, established.transport);
+        let admitted = admit(shard, &mut transport, &established.principal);
+        let admitted = executor::timeout(HANDSHAKE_TIMEOUT, admitted).await;
+        match admitted.unwrap_or(Err(PeerError::TimedOut)) {
+            Ok(purpose) => executor::spawn_local(self.serve(transport, purpose)).detach(),
+            Err(error) => {
+                if matches!(error, PeerError::Login(PeerLoginError::Refused(_))) {
+                    shard.metrics().count_failed_authentication();
+                }
+                debug!(peer = %transport.socket().peer(), %error, "a console's connection ended in its handshake");
+                transport.shutdown();
+            }
+        }
+    }
+
+    async fn serve(self: Rc<Self>, transport: Transport, purpose: Purpose) {
+        let (connections, socket) = (&self.connections, Rc::clone(transport.socket()));
+        let (id, unsent) = connections.admit(&socket, None);
+        let reason = match purpose {
+            Purpose::Kafka(user) => {
+                let context = ConnectionContext {
+                    peer: SocketAddr::new(user.address, 0),
+                    principal: user.principal.into(),
+                };
+                let budget = connections.budget.clone();
+                let reader = FrameReader::over(transport, connections.frame_bytes_max, budget);
+                let served = serve_frames(reader, context, Rc::clone(&self.service), unsent);
+                served.await.to_string()
+            }
+            Purpose::Stats => {
+                let Err(error) = self.relay_queries(&transport).await;
+                error.to_string()
+            }
+        };
+        debug!(peer = %socket.peer(), reason, "a console's connection ended");
+        socket.shutdown();
+        connections.open.borrow_mut().remove(&id);
+    }
+
+    async fn relay_queries(
+        &self,
+        transport: &Transport,
+    ) -> Result<std::convert::Infallible, PeerError> {
+        let mut reader = PeerReader::new(transport, REQUEST_BYTES_MAX);
+        loop {
+            let (query, _) = reader.next::<String>().await?;
+            let (sender, response) = flume::bounded(1);
+            let response = match self.link.queries.try_send((query, sender)) {
+                Ok(()) => across_threads(response.recv_async())
+                    .await
+                    .map_err(|_| PeerError::Closed)?,
+                Err(_) => Err("it has too many queries waiting; try again".to_owned()),
+            };
+            peer::send(transport, &response).await?;
+        }
+    }
+}
+
+async fn admit(
+    shard: &Shard,
+    transport: &mut Transport,
+    certified: &str,
+) -> Result<Purpose, PeerError> {
+    let theirs = console_link::parse_preamble(&transport.read_exact(PREAMBLE_BYTES).await?)
+        .ok_or(PeerError::Malformed("wrong preamble"))?;
+    transport
+        .write_all_gathered(&[&console_link::preamble()])
+        .await?;
+    console_link::VERSIONS.negotiate(theirs)?;
+    let (security, address) = (shard.security(), transport.socket().peer().ip());
+    let caller = |principal| Caller { principal, address };
+    let listener = security.inter_broker();
+    let principal = peer_login::admit(transport, security, listener, caller(certified)).await?;
+    let (hello, _) = PeerReader::new(transport, REQUEST_BYTES_MAX)
+        .next::<Hello>()
+        .await?;
+    let verdict = check(shard, &hello, caller(&principal));
+    peer::send(transport, &verdict).await?;
+    verdict.map_err(PeerError::Refused)?;
+    Ok(hello.purpose)
+}
+
+fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String> {
+    let (image, node) = (shard.image(), shard.partitions().config().node_id);
+    if *hello.cluster_id != **image.cluster_id() || hello.to != node {
+        return Err(format!(
+            "its address is that of node {node} of cluster {}; check advertised.listeners",
+            image.cluster_id()
+        ));
+    }
+    // Whoever may alter ACLs can grant itself any right, so it gains none by acting as somebody else.
+    if matches!(hello.purpose, Purpose::Kafka(_))
+        && !shard
+            .security()
+            .authorize_on_cluster(caller, "console", Operation::Alter)
+    {
+        return Err(format!(
+            "{} lacks Alter on the cluster, which a node needs to act for a user; add the principals of all nodes to `super.users`",
+            caller.principal
+        ));
+    }
+    Ok(())
+}
