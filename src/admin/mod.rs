@@ -9,17 +9,20 @@
 //! | `/v1/status` | JSON: who this is, what it holds, what is wrong |
 //! | `/v1/status?stop_checks` | the same, and which nodes can be stopped safely now |
 //!
-//! Deliberately absent: anything over HTTP that changes the broker.
+//! Deliberately absent: anything that changes the broker. `console` adds its routes to this server.
 
 pub mod balancer;
 pub(crate) mod can_stop;
 pub(crate) mod cluster;
 mod guard;
-mod secured;
+mod listener;
+pub(crate) mod login;
 mod server;
 mod state;
 mod status;
 
+pub(crate) use listener::Peer;
+pub(crate) use server::serve_with;
 pub use server::{AdminError, serve, serve_until};
 pub use state::{AdminState, MovedPartition};
 pub use status::{OfflinePartition, ShardStatus, Status};

@@ -10,15 +10,17 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router, middleware};
 use serde::Serialize;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
 
 use super::can_stop::{self, StopCheck};
 use super::cluster::ClusterStatus;
 use super::guard::{self, Guard};
-use super::secured::{Peer, SecuredListener};
+use super::listener::{HttpListener, Peer, keep_open};
 use super::state::AdminState;
 use super::status::Status;
 use crate::observability::registry;
+use crate::security::listener::ListenerSecurity;
 
 /// How long answers in flight may take once the server is asked to stop. Then they are cut off: an
 /// idle keep-alive connection must not hold up the broker's end.
@@ -35,7 +37,12 @@ pub enum AdminError {
 
 /// [`serve_until`] the runtime ends. A failure is logged: the broker works on without it.
 pub async fn serve(listener: std::net::TcpListener, state: AdminState) {
-    if let Err(error) = serve_until(listener, state, std::future::pending()).await {
+    serve_with(listener, state, Router::new()).await;
+}
+
+/// [`serve`] with further routes, which check access themselves.
+pub(crate) async fn serve_with(listener: std::net::TcpListener, state: AdminState, more: Router) {
+    if let Err(error) = run(listener, state, more, std::future::pending()).await {
         tracing::error!(%error, "no admin interface");
     }
 }
@@ -49,6 +56,15 @@ pub async fn serve_until(
     state: AdminState,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), AdminError> {
+    run(listener, state, Router::new(), shutdown).await
+}
+
+async fn run(
+    listener: std::net::TcpListener,
+    state: AdminState,
+    more: Router,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), AdminError> {
     listener.set_nonblocking(true).map_err(AdminError::Socket)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(AdminError::Socket)?;
     let (stopping, mut stops) = watch::channel(());
@@ -56,18 +72,20 @@ pub async fn serve_until(
         shutdown.await;
         drop(stopping);
     };
-    let node = state.security().cloned();
-    let secured = node.and_then(|node| Some((Arc::clone(node.admin()?), node)));
+    let node = state.security().cloned().unwrap_or_default();
+    let secured = node.admin().cloned();
+    let guard = secured.clone().map(|listener| Guard {
+        state: state.clone(),
+        node,
+        listener,
+    });
+    let security = secured.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext()));
+    let routes = router(state, guard)
+        .merge(more)
+        .layer(middleware::from_fn(keep_open))
+        .into_make_service_with_connect_info::<Peer>();
     let served = async {
-        let Some((security, node)) = secured else {
-            return axum::serve(listener, router(state, None))
-                .with_graceful_shutdown(shutdown)
-                .await;
-        };
-        let guard = Guard::new(state.clone(), node, Arc::clone(&security));
-        let routes = router(state, Some(guard));
-        let routes = routes.into_make_service_with_connect_info::<Peer>();
-        axum::serve(SecuredListener::new(listener, security)?, routes)
+        axum::serve(HttpListener::new(listener, security)?, routes)
             .with_graceful_shutdown(shutdown)
             .await
     };
@@ -109,12 +127,21 @@ async fn readiness(State(state): State<AdminState>) -> Response {
 }
 
 async fn metrics(State(state): State<AdminState>) -> Response {
-    let headers = [(header::CONTENT_TYPE, registry::CONTENT_TYPE)];
-    let mut text = state.metrics().render();
-    if let Some(cluster) = state.cluster() {
-        cluster.append_metrics(&mut text);
+    // A large cluster's metrics take too long for the thread that reports the node's liveness.
+    static RENDERING: Semaphore = Semaphore::const_new(2);
+    let permit = RENDERING.acquire().await;
+    let rendered = spawn_blocking(move || {
+        let _permit = permit;
+        let mut text = state.metrics().render();
+        if let Some(cluster) = state.cluster() {
+            cluster.append_metrics(&mut text);
+        }
+        text
+    });
+    match rendered.await {
+        Ok(text) => ([(header::CONTENT_TYPE, registry::CONTENT_TYPE)], text).into_response(),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
-    (headers, text).into_response()
 }
 
 #[derive(Serialize)]

@@ -114,7 +114,7 @@ impl AdminState {
     }
 
     /// Whether clients are served.
-    pub(super) fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         !self.0.health.reasons().contains_key(BROKER)
     }
 

@@ -12,13 +12,15 @@ use super::image::SecurityImage;
 use super::listener::ListenerSecurity;
 use super::quota::buckets::QuotaBuckets;
 use super::sasl::CredentialLookup;
-use super::sasl::credential::{UserCredential, parse_initial_users};
+use super::sasl::credential::{
+    ScramCredential, ScramMechanism, UserCredential, parse_initial_users,
+};
 use super::{SecurityError, audit};
 use crate::config::listeners::security_protocol;
 use crate::config::security::{SecurityProtocol, SecuritySettings};
 use crate::config::{BrokerConfig, BrokerSettings};
 
-const ADMIN_LISTENER: &str = "ringmain.admin.security.listener";
+pub(crate) const ADMIN_LISTENER: &str = "ringmain.admin.security.listener";
 
 pub(crate) struct NodeSecurity {
     /// The client listeners, in the order of `listeners`.
@@ -151,7 +153,7 @@ impl NodeSecurity {
 
     /// Names the ways around the authentication that the operator has set up.
     pub fn warn_of_open_listeners(&self, config: &BrokerConfig, is_admin_local: bool) {
-        if !self.listeners.iter().any(|it| it.authenticates()) {
+        if !self.authenticates_clients() {
             return;
         }
         let cluster = config.cluster();
@@ -181,9 +183,31 @@ impl NodeSecurity {
         }
         if !is_admin_local && !self.admin.as_ref().is_some_and(|it| it.authenticates()) {
             warn!(
-                "admin HTTP shows metrics and topic names without a log-in; set `{ADMIN_LISTENER}` to a listener that authenticates"
+                "admin HTTP shows metrics with topic and group names without a log-in; set `{ADMIN_LISTENER}` to a listener that authenticates"
             );
         }
+    }
+
+    /// Whether any client listener makes its clients prove who they are.
+    pub fn authenticates_clients(&self) -> bool {
+        self.listeners.iter().any(|it| it.authenticates())
+    }
+
+    /// A client listener on which a password or a token is enough to log in; the inter-broker one only if no other is.
+    pub fn sasl_listener(&self) -> Option<&Arc<ListenerSecurity>> {
+        let needs_certificate = |listener: &ListenerSecurity| {
+            let tls = listener.current().tls.clone();
+            tls.is_some_and(|it| it.requires_certificate())
+        };
+        self.listeners
+            .iter()
+            .filter(|it| it.protocol().has_sasl() && !needs_certificate(it))
+            .min_by_key(|it| Arc::ptr_eq(it, &self.inter_broker))
+    }
+
+    pub fn scram_credentials(&self, user: &str) -> [Option<ScramCredential>; 2] {
+        let lookup = self.credential_lookup();
+        ScramMechanism::ALL.map(|mechanism| lookup(user, mechanism))
     }
 
     pub fn listener(&self, index: usize) -> Arc<ListenerSecurity> {
@@ -232,7 +256,7 @@ impl NodeSecurity {
         self.is_current.load(Ordering::Acquire)
     }
 
-    fn image(&self) -> SecurityImage {
+    pub fn image(&self) -> SecurityImage {
         self.image
             .read()
             .unwrap_or_else(PoisonError::into_inner)

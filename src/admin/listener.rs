@@ -1,13 +1,17 @@
-//! The connections of a secured admin HTTP server: TLS with a client listener's certificates, and limits.
+//! The connections of admin HTTP: their limits, and TLS with a client listener's certificates.
 
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
+use axum::extract::{ConnectInfo, Request};
+use axum::middleware::Next;
+use axum::response::Response;
 use axum::serve::{IncomingStream, Listener};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -15,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use super::guard::VIA;
+use super::login::VIA;
 use crate::net::duplex::{self, Duplex};
 use crate::net::handshake_thread::HandshakeThread;
 use crate::security::ANONYMOUS;
@@ -26,44 +30,72 @@ const CONNECTIONS_MAX: usize = 128;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A connection on which nothing was sent for so long is closed.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The same while all connections are taken, so that idle ones do not keep a probe waiting.
+const CROWDED_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// The other end of a connection.
 #[derive(Debug, Clone)]
-pub(super) struct Peer {
+pub(crate) struct Peer {
     pub address: SocketAddr,
     /// According to its certificate.
     pub principal: Arc<str>,
+    /// Whether a handler is running. The connection's silence is then the server's own.
+    is_waiting: Arc<AtomicBool>,
 }
 
-impl Connected<IncomingStream<'_, SecuredListener>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, SecuredListener>) -> Self {
+impl Peer {
+    fn new(address: SocketAddr, principal: &str) -> Self {
+        Self {
+            address,
+            principal: principal.into(),
+            is_waiting: Arc::default(),
+        }
+    }
+}
+
+/// Keeps the connection open until the handler has responded. Handlers bound their own time.
+pub(super) async fn keep_open(
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    peer.is_waiting.store(true, Ordering::Relaxed);
+    let response = next.run(request).await;
+    peer.is_waiting.store(false, Ordering::Relaxed);
+    response
+}
+
+impl Connected<IncomingStream<'_, HttpListener>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, HttpListener>) -> Self {
         stream.remote_addr().clone()
     }
 }
 
 type Established = (Box<dyn Duplex>, Peer);
 
-pub(super) struct SecuredListener {
+pub(super) struct HttpListener {
     socket: TcpListener,
     security: Arc<ListenerSecurity>,
     permits: Arc<Semaphore>,
     handshakes: JoinSet<Option<(Established, OwnedSemaphorePermit)>>,
-    thread: HandshakeThread,
+    /// `None` without TLS.
+    thread: Option<HandshakeThread>,
 }
 
-impl SecuredListener {
+impl HttpListener {
     pub fn new(socket: TcpListener, security: Arc<ListenerSecurity>) -> io::Result<Self> {
+        let thread = security.protocol().has_tls().then(HandshakeThread::spawn);
         Ok(Self {
             socket,
             security,
             permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             handshakes: JoinSet::new(),
-            thread: HandshakeThread::spawn()?,
+            thread: thread.transpose()?,
         })
     }
 }
 
-impl Listener for SecuredListener {
+impl Listener for HttpListener {
     type Io = Connection;
     type Addr = Peer;
 
@@ -76,12 +108,15 @@ impl Listener for SecuredListener {
             tokio::select! {
                 (Ok(permit), (socket, address)) = accepted => {
                     let established = establish(socket, address, Arc::clone(&self.security));
-                    self.handshakes.spawn_on(async move { Some((established.await?, permit)) }, self.thread.runtime());
+                    let established = async move { Some((established.await?, permit)) };
+                    match &self.thread {
+                        Some(thread) => self.handshakes.spawn_on(established, thread.runtime()),
+                        None => self.handshakes.spawn(established),
+                    };
                 }
                 Some(ended) = self.handshakes.join_next() => {
-                    if let Ok(Some(((stream, peer), _permit))) = ended {
-                        let deadline = Box::pin(sleep(SILENCE_MAX));
-                        return (Connection { stream, deadline, _permit }, peer);
+                    if let Ok(Some(((stream, peer), permit))) = ended {
+                        return (Connection::new(stream, &peer, permit), peer);
                     }
                 }
             }
@@ -89,10 +124,7 @@ impl Listener for SecuredListener {
     }
 
     fn local_addr(&self) -> io::Result<Peer> {
-        Ok(Peer {
-            address: self.socket.local_addr()?,
-            principal: ANONYMOUS.into(),
-        })
+        Ok(Peer::new(self.socket.local_addr()?, ANONYMOUS))
     }
 }
 
@@ -103,31 +135,48 @@ async fn establish(
 ) -> Option<Established> {
     let accepted = duplex::accept(socket, address.ip().to_canonical(), &listener, VIA);
     let (stream, principal) = timeout(HANDSHAKE_TIME_MAX, accepted).await.ok()?.ok()?;
-    let principal = principal.into();
-    Some((stream, Peer { address, principal }))
+    Some((stream, Peer::new(address, &principal)))
 }
 
 pub(super) struct Connection {
     stream: Box<dyn Duplex>,
     /// Only what the server sends moves it, so a request that trickles in does not.
-    deadline: Pin<Box<Sleep>>,
-    _permit: OwnedSemaphorePermit,
+    silent_since: Instant,
+    next_check: Pin<Box<Sleep>>,
+    is_waiting: Arc<AtomicBool>,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Connection {
+    fn new(stream: Box<dyn Duplex>, peer: &Peer, permit: OwnedSemaphorePermit) -> Self {
+        Self {
+            stream,
+            silent_since: Instant::now(),
+            next_check: Box::pin(sleep(CROWDED_SILENCE_MAX)),
+            is_waiting: Arc::clone(&peer.is_waiting),
+            permit,
+        }
+    }
+
     fn until_deadline<T>(
         &mut self,
         context: &mut Context<'_>,
         poll: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        match poll {
-            Poll::Pending => self
-                .deadline
-                .as_mut()
-                .poll(context)
-                .map(|()| Err(io::ErrorKind::TimedOut.into())),
-            ready => ready,
+        while poll.is_pending() && self.next_check.as_mut().poll(context).is_ready() {
+            let now = Instant::now();
+            let silence_max = match self.permit.semaphore().available_permits() {
+                0 => CROWDED_SILENCE_MAX,
+                _ => SILENCE_MAX,
+            };
+            if self.is_waiting.load(Ordering::Relaxed) {
+                self.silent_since = now;
+            } else if now - self.silent_since >= silence_max {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            self.next_check.as_mut().reset(now + CROWDED_SILENCE_MAX);
         }
+        poll
     }
 }
 
@@ -150,7 +199,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.stream).poll_write(context, bytes);
         if poll.is_ready() {
-            self.deadline.as_mut().reset(Instant::now() + SILENCE_MAX);
+            self.silent_since = Instant::now();
         }
         self.until_deadline(context, poll)
     }

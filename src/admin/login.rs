@@ -1,0 +1,77 @@
+//! Checks an HTTP caller's password or token against the users of a client listener.
+
+use std::net::IpAddr;
+
+use axum::http::{HeaderMap, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::state::AdminState;
+use crate::security::audit;
+use crate::security::listener::ListenerSecurity;
+use crate::security::sasl::Login;
+
+pub(super) const VIA: &str = "admin HTTP";
+
+/// Hashing a password takes milliseconds, so guesses may keep one thread busy and no more.
+static HASHING: Semaphore = Semaphore::const_new(1);
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "send `user` and `password`, or `token`")]
+pub(crate) enum Credentials {
+    Password { user: String, password: String },
+    Token { token: String },
+}
+
+impl Credentials {
+    /// From `Authorization: Basic` or `Bearer`.
+    pub fn of_headers(headers: &HeaderMap) -> Option<Self> {
+        let authorization = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+        let (scheme, value) = authorization.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("Bearer") {
+            let token = value.trim().to_owned();
+            return Some(Self::Token { token });
+        }
+        let encoded = scheme
+            .eq_ignore_ascii_case("Basic")
+            .then_some(value.trim())?;
+        let pair = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+        let (user, password) = pair.split_once(':')?;
+        Some(Self::Password {
+            user: user.to_owned(),
+            password: password.to_owned(),
+        })
+    }
+}
+
+/// A refusal is audited, counted and delayed.
+pub(crate) async fn log_in(
+    state: &AdminState,
+    listener: &ListenerSecurity,
+    address: IpAddr,
+    credentials: Credentials,
+) -> Option<Login> {
+    let loaded = listener.current();
+    let sasl = loaded.sasl.clone()?;
+    let permit = HASHING.acquire().await.ok()?;
+    let checked = spawn_blocking(move || {
+        let _permit = permit;
+        match &credentials {
+            Credentials::Password { user, password } => sasl.check_password(user, password),
+            Credentials::Token { token } => sasl.check_token(token),
+        }
+    });
+    match checked.await.ok()? {
+        Ok(login) => Some(login),
+        Err(error) => {
+            audit::login_failed(address, VIA, "HTTP", error.user.as_deref(), &error.reason);
+            state.count_failed_authentication();
+            sleep(loaded.failure_delay).await;
+            None
+        }
+    }
+}
