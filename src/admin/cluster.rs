@@ -1,4 +1,4 @@
-//! The quorum, brokers and replication as this node knows them, for `/v1/status` and `/metrics`.
+//! The quorum, brokers and replication as this node knows them, for `/v1/status`, `/metrics` and the console.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,6 +9,7 @@ use prometheus_client::metrics::{MetricType, gauge::ConstGauge};
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 
+use super::state::AdminState;
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::cluster::image::NO_LEADER;
@@ -73,7 +74,44 @@ struct OwnCounts {
     lag_max: BTreeMap<NodeId, u64>,
 }
 
+/// Why a partition has no leader, and which brokers to start. `down` are its replicas that are not available.
+pub(crate) fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String {
+    let list = |brokers: &[i32]| {
+        let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
+        brokers.join(", ")
+    };
+    let alive = replicas.iter().filter(|replica| !down.contains(replica));
+    let alive: Vec<i32> = alive.copied().collect();
+    // With eligible leader replicas (KIP-966), the ISR can be empty.
+    let awaited = if in_sync.is_empty() { down } else { in_sync };
+    if awaited.is_empty() {
+        "no replica is known to have all records; unless an election follows shortly, see the controller's log".to_owned()
+    } else if alive.is_empty() {
+        format!(
+            "none of its replicas is there; start broker {}",
+            list(replicas)
+        )
+    } else {
+        format!(
+            "only broker {} is there, and was not in sync; start broker {}",
+            list(&alive),
+            list(awaited)
+        )
+    }
+}
+
 impl ClusterStatus {
+    /// A single node counts as its own controller.
+    pub(crate) fn of(state: &AdminState, image: &MetadataImage) -> Self {
+        let node = state.node_id();
+        let quorum = state.quorum().unwrap_or_else(|| QuorumSummary {
+            controller: Some(node.0),
+            voters: vec![node.0],
+            ..QuorumSummary::default()
+        });
+        Self::new(node, image, quorum, &[])
+    }
+
     pub(super) fn new(
         node: NodeId,
         image: &MetadataImage,

@@ -1,5 +1,5 @@
-//! The admin HTTP interface, and what keeps partitions on the cores where they belong ([`balancer`]), both on the
-//! main thread.
+//! The admin HTTP interface, the history for the console's charts (`stats`), and what keeps partitions on the cores
+//! where they belong ([`balancer`]), all on the main thread.
 //!
 //! | path | answer |
 //! |---|---|
@@ -19,6 +19,7 @@ mod listener;
 pub(crate) mod login;
 mod server;
 mod state;
+pub(crate) mod stats;
 mod status;
 
 pub(crate) use listener::Peer;

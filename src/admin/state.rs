@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::cluster::{ClusterStatus, QuorumSummary};
+use super::stats::History;
 use crate::base::{NodeId, ShardId, TimestampMs};
 use crate::cluster::{ControlHandle, MetadataImage, shard_of};
 use crate::config::BrokerConfig;
@@ -41,6 +42,7 @@ struct Inner {
     control: OnceLock<ControlHandle>,
     security: OnceLock<Arc<NodeSecurity>>,
     replica_lag: Mutex<Vec<ReplicaLag>>,
+    history: History,
 }
 
 #[derive(Debug, Default)]
@@ -104,6 +106,7 @@ impl AdminState {
             control: OnceLock::new(),
             security: OnceLock::new(),
             replica_lag: Mutex::default(),
+            history: History::default(),
         }))
     }
 
@@ -238,7 +241,11 @@ impl AdminState {
         &self.0.metrics
     }
 
-    pub(super) fn node_id(&self) -> NodeId {
+    pub(super) fn history(&self) -> &History {
+        &self.0.history
+    }
+
+    pub(crate) fn node_id(&self) -> NodeId {
         self.0.node_id
     }
 }

@@ -20,7 +20,7 @@ impl ProcessUsage {
     pub fn read() -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         Self {
-            resident_bytes: status_field(&status, "VmRSS:").and_then(|kib| kib.checked_mul(1024)),
+            resident_bytes: resident_bytes_in(&status),
             threads: status_field(&status, "Threads:"),
             // The listing has itself open too.
             open_files: fs::read_dir("/proc/self/fd")
@@ -29,6 +29,15 @@ impl ProcessUsage {
             cpu_s: cpu_s(&fs::read_to_string("/proc/self/stat").unwrap_or_default()),
         }
     }
+}
+
+/// Cheaper than [`ProcessUsage::read`], which lists the open files.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    resident_bytes_in(&fs::read_to_string("/proc/self/status").ok()?)
+}
+
+fn resident_bytes_in(status: &str) -> Option<u64> {
+    status_field(status, "VmRSS:")?.checked_mul(1024)
 }
 
 fn status_field(status: &str, name: &str) -> Option<u64> {

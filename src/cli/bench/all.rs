@@ -9,7 +9,8 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Value, json};
 
 use super::report::Report;
-use super::{TargetArgs, consume, disk, end_to_end, net, produce};
+use super::{TargetArgs, consume, disk, end_to_end, net, produce, save};
+use crate::admin::stats::limits::Resource;
 use crate::cli::options::parse_address;
 use crate::cli::output::{is_watched, tell};
 use crate::cli::units::{parse_bytes, show_bytes};
@@ -33,6 +34,7 @@ on that host with `ringmain bench disk`.
 
 Examples:
   ringmain bench all
+  ringmain bench all --save                    # keep the hardware limits for the console
   ringmain bench all --bytes 10GiB --rate 20000 --json
   ringmain bench all --bootstrap 10.0.0.7:9092 --net 10.0.0.7:5210"
 )]
@@ -55,6 +57,9 @@ pub struct AllArgs {
     /// Duration of the end-to-end test; each timed hardware test takes a tenth of it.
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     seconds: f64,
+    /// Save the disk and network limits in the broker's data directory, where its console finds them.
+    #[arg(long)]
+    save: bool,
 }
 
 pub fn run(args: &AllArgs) -> Result<Report, Failure> {
@@ -222,6 +227,16 @@ impl Limits {
             None if is_here => dir_of(cluster)?,
             None => None,
         };
+        let save_in = dir.clone().filter(|_| args.save);
+        match &save_in {
+            Some(dir) => save::check_data_dir(Path::new(dir))?,
+            None if args.save => {
+                return Err(Failure::usage(
+                    "--save: the broker's data directory is not known; run this on its host, and give --data-dir",
+                ));
+            }
+            None => {}
+        }
         let measure_disk = |dir: String| {
             announce("the disk");
             let bytes = args.bytes.to_string();
@@ -241,21 +256,22 @@ impl Limits {
             net::run(&typed(&words)?)
         };
         let net = words.map(measure_net).transpose()?;
+        for (resource, report) in [(Resource::Disk, &disk), (Resource::Network, &net)] {
+            if let (Some(dir), Some(report)) = (&save_in, report) {
+                save::save(resource, report, Path::new(dir))?;
+            }
+        }
         Ok(Self { disk, net })
     }
 
     /// MB/s of sequential writes.
     fn disk(&self) -> Option<f64> {
-        let disk = self.disk.as_ref()?;
-        disk.number("/sequential_write_megabytes_per_second")
+        save::limit(Resource::Disk, self.disk.as_ref()?)
     }
 
     /// MB/s of the faster way to send.
     fn network(&self) -> Option<f64> {
-        let net = self.net.as_ref()?;
-        let copied = net.number("/megabytes_per_second")?;
-        let zero_copy = net.number("/zero_copy_megabytes_per_second")?;
-        Some(copied.max(zero_copy))
+        save::limit(Resource::Network, self.net.as_ref()?)
     }
 
     /// Milliseconds of a small write that is flushed, and of a round trip.

@@ -8,9 +8,10 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use serde_json::{Value, json};
 
-use super::OutputArgs;
 use super::produce::seconds;
 use super::report::Report;
+use super::{OutputArgs, save};
+use crate::admin::stats::limits::Resource;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::cli::Failure;
 use crate::cli::units::{parse_bytes, show_bytes};
@@ -27,6 +28,7 @@ because the file size must be synced too.
 
 Examples:
   ringmain bench disk --data-dir /var/lib/ringmain
+  ringmain bench disk --data-dir /var/lib/ringmain --save   # for the console
   ringmain bench disk --block-bytes 16KiB,128KiB --depth 1,4,16,64
   ringmain bench disk --data-dir . --bytes 8GiB --seconds 10 --json")]
 pub struct DiskArgs {
@@ -60,6 +62,9 @@ pub struct DiskArgs {
     /// CPU core to run on [default: the first available core].
     #[arg(long)]
     core: Option<usize>,
+    /// Save the sequential write rate in --data-dir, where the node's console finds it.
+    #[arg(long)]
+    save: bool,
     #[command(flatten)]
     pub(super) output: OutputArgs,
 }
@@ -81,6 +86,9 @@ fn parse_depth(text: &str) -> Result<usize, String> {
 }
 
 pub fn run(args: &DiskArgs) -> Result<Report, Failure> {
+    if args.save {
+        save::check_data_dir(&args.data_dir)?;
+    }
     let figures = find_limits(args)?;
     let title = format!(
         "disk: {} of direct I/O in {}",
@@ -91,6 +99,9 @@ pub fn run(args: &DiskArgs) -> Result<Report, Failure> {
     add_whole_file(&mut report, &figures);
     add_flushed(&mut report, &figures);
     add_by_pieces(&mut report, &figures);
+    if args.save {
+        save::save(Resource::Disk, &report, &args.data_dir)?;
+    }
     Ok(report)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`produce`] with [`sender`], [`skew`] and [`request`] (encoded once, sent often), [`consume`]
 //! with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`]
-//! and [`net`] (the machine's limits), [`all`], then what they share: [`load`] (duration and progress),
+//! and [`net`] (the machine's limits, which [`save`] stores), [`all`], then what they share: [`load`] (duration and progress),
 //! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
 //! Producers (over a [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the
 //! [`target`] topic through a [`router`].
@@ -28,6 +28,7 @@ mod report;
 mod request;
 mod resources;
 mod router;
+mod save;
 mod sender;
 mod skew;
 mod target;

@@ -6,6 +6,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -13,11 +14,12 @@ use core_affinity::CoreId;
 use hdrhistogram::Histogram;
 use rustix::fs::{MemfdFlags, memfd_create, sendfile};
 
-use super::OutputArgs;
 use super::histogram::{nanoseconds, new_histogram};
 use super::meter::{Meter, Usage};
 use super::produce::seconds;
 use super::report::Report;
+use super::{OutputArgs, save};
+use crate::admin::stats::limits::Resource;
 use crate::cli::Failure;
 use crate::cli::options::parse_address;
 use crate::cli::output::tell;
@@ -37,13 +39,14 @@ Examples:
   ringmain bench net                                # loopback
   ringmain bench net --cores 2,3 --seconds 10 --json
   ringmain bench net --serve                        # on one host
-  ringmain bench net --connect 10.0.0.7:5210        # on the other")]
+  ringmain bench net --connect 10.0.0.7:5210        # on the other
+  ringmain bench net --connect 10.0.0.7:5210 --save --data-dir /var/lib/ringmain")]
 pub struct NetArgs {
     /// Run the server for `--connect`, one client at a time, until Ctrl-C. It has no
     /// authentication: keep the port open only during the test.
     #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "0.0.0.0:5210")]
     #[arg(value_parser = parse_address)]
-    #[arg(conflicts_with_all = ["connect", "cores", "json", "histogram"])]
+    #[arg(conflicts_with_all = ["connect", "cores", "json", "histogram", "save"])]
     serve: Option<String>,
     /// Address of a host running `ringmain bench net --serve` [default: loopback].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
@@ -58,6 +61,13 @@ pub struct NetArgs {
     /// Duration of each of the four tests.
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     seconds: f64,
+    /// Save the throughput in --data-dir, where the node's console finds it. Without --connect,
+    /// it is the limit for clients on this host only.
+    #[arg(long, requires = "data_dir")]
+    save: bool,
+    /// The node's data directory, for --save.
+    #[arg(long, value_name = "DIR", requires = "save")]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(super) output: OutputArgs,
 }
@@ -83,6 +93,10 @@ pub fn run(args: &NetArgs) -> Result<Report, Failure> {
     }
     if let Some(address) = &args.serve {
         return serve_others(address).map_err(Failure::run);
+    }
+    let save_in = args.data_dir.as_deref().filter(|_| args.save);
+    if let Some(dir) = save_in {
+        save::check_data_dir(dir)?;
     }
     let own = own_cores();
     let chosen = if args.cores.is_empty() {
@@ -124,6 +138,9 @@ pub fn run(args: &NetArgs) -> Result<Report, Failure> {
     let mut report = Report::new("net", title);
     for (ways, label, prefix) in [(copying, "", ""), (zero_copy, "zero-copy ", "zero_copy_")] {
         add_rows(&mut report, &ways, label, prefix);
+    }
+    if let Some(dir) = save_in {
+        save::save(Resource::Network, &report, dir)?;
     }
     Ok(report)
 }

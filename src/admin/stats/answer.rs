@@ -1,0 +1,212 @@
+//! Answers a [`Query`] from this node's history. Nothing here is filtered by ACLs.
+
+use std::cmp::Reverse;
+
+use super::query::{
+    Answer, CoreStats, GroupNow, NodeCores, NodeOverview, NodeStats, Query, Symptoms, TrafficStep,
+};
+use super::series::{CoreSample, Rates, TrafficSample};
+use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
+use crate::admin::{AdminState, Status};
+use crate::base::TimestampMs;
+use crate::observability::histogram::{BOUNDS_NS, BUCKETS};
+use crate::observability::process::resident_bytes;
+use crate::observability::snapshot::GroupLag;
+
+/// Of a list of groups, as JSON.
+const GROUPS_BYTES_MAX: usize = 7 << 20;
+const OFFLINE_LISTED_MAX: usize = 20;
+const GROWING_LISTED_MAX: usize = 20;
+/// A core is saturated if it was idle for less than this share of so many samples.
+const SATURATED_IDLE_SHARE: f32 = 0.1;
+const SATURATED_SAMPLES: usize = 30;
+
+pub(crate) fn answer(state: &AdminState, query: &Query) -> Answer {
+    match query {
+        Query::Overview { from_ms, step_ms } => {
+            Answer::Overview(Box::new(overview(state, *from_ms, *step_ms)))
+        }
+        Query::Cores => Answer::Cores(cores(state)),
+        Query::Groups => Answer::Groups(groups(state)),
+        Query::GroupLag { group } => {
+            let samples = state.history().samples();
+            Answer::GroupLag(samples.lag.points(group, TimestampMs::now().0))
+        }
+    }
+}
+
+pub(crate) fn latency_bounds_seconds() -> [f64; BUCKETS - 1] {
+    BOUNDS_NS.map(|it| it as f64 / 1e9)
+}
+
+/// `None` for a group without committed offsets.
+pub(super) fn total_lag(group: &GroupLag) -> Option<u64> {
+    let topics = group.topics.iter();
+    topics.map(|it| it.records).reduce(u64::saturating_add)
+}
+
+fn overview(state: &AdminState, from_ms: i64, step_ms: i64) -> NodeOverview {
+    let status = Status::of(state);
+    let resident_bytes = resident_bytes().unwrap_or(0);
+    let disk = state.metrics().node().disk_space();
+    let samples = state.history().samples();
+    let times = samples
+        .cores
+        .latest(RECENT_SAMPLES)
+        .flat_map(|it| it.iter());
+    let summary = NodeStats {
+        version: status.version.to_owned(),
+        uptime_seconds: status.uptime_s,
+        cores: status.cores.len(),
+        load: mean(times.filter_map(|core| core.time).map(|it| it.busy)),
+        connections: status.shards.iter().map(|it| it.connections).sum(),
+        in_bytes_per_second: samples.node_rate(|it| it.in_bytes),
+        out_bytes_per_second: samples.node_rate(|it| it.out_bytes),
+        disk_free_bytes: disk.map(|it| it.free_bytes),
+        disk_total_bytes: disk.map(|it| it.total_bytes),
+        resident_bytes,
+    };
+    NodeOverview {
+        summary,
+        latency_bounds_seconds: latency_bounds_seconds().to_vec(),
+        traffic: samples.traffic_steps(from_ms, step_ms),
+        hot_topics: samples.hot.topics.clone(),
+        symptoms: symptoms(state, status, &samples),
+    }
+}
+
+fn symptoms(state: &AdminState, status: Status, samples: &Samples) -> Symptoms {
+    let shards = state.metrics().shards();
+    let coordinators = state.metrics().group_lags();
+    let groups = coordinators.iter().flat_map(|groups| groups.iter());
+    let mut growing: Vec<_> = groups
+        .filter_map(|it| samples.lag.growth(&it.group))
+        .collect();
+    growing.sort_by_key(|it| Reverse(it.to));
+    growing.truncate(GROWING_LISTED_MAX);
+    let cores = || status.shards.iter().enumerate();
+    let offline = status.offline_partitions.iter().take(OFFLINE_LISTED_MAX);
+    Symptoms {
+        offline_partition_count: status.offline_partitions.len(),
+        offline_partitions: offline
+            .map(|it| (it.partition.clone(), it.reason.clone()))
+            .collect(),
+        damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
+        is_disk_full: shards.iter().any(|it| it.is_disk_full()),
+        saturated_cores: cores()
+            .filter(|(shard, _)| samples.is_saturated(*shard))
+            .map(|(_, it)| it.core)
+            .collect(),
+        stalled_cores: cores()
+            .filter(|(shard, _)| samples.of_core(*shard).any(|it| it.has_stalled))
+            .map(|(_, it)| (it.core, it.last_stall.clone().unwrap_or_default()))
+            .collect(),
+        oldest_transaction_ms: (shards.iter().map(|it| it.oldest_transaction_ms()).max())
+            .unwrap_or(0),
+        growing_lag: growing,
+        not_ready: status.not_ready.into_values().collect(),
+    }
+}
+
+fn cores(state: &AdminState) -> NodeCores {
+    state.history().limits_wanted.notify_one();
+    let status = Status::of(state);
+    let samples = state.history().samples();
+    let cores = status.shards.iter().enumerate().map(|(shard, status)| {
+        let all = || samples.of_core(shard);
+        let recent = || all().rev().take(RECENT_SAMPLES);
+        CoreStats {
+            core: status.core,
+            partitions: status.partitions,
+            connections: status.connections,
+            in_bytes_per_second: mean(recent().map(|it| it.rates.in_bytes)),
+            out_bytes_per_second: mean(recent().map(|it| it.rates.out_bytes)),
+            load: all().map(|it| it.time.map(|time| time.busy)).collect(),
+            flush_seconds: all().map(|it| it.flush_seconds).collect(),
+            hottest: (samples.hot.partitions.get(shard).cloned()).unwrap_or_default(),
+        }
+    });
+    let received = samples.node_rate(|it| it.in_bytes + it.replication_in_bytes);
+    let sent = samples.node_rate(|it| it.out_bytes + it.replication_out_bytes);
+    NodeCores {
+        time_ms: samples.cores.iter().map(|(at, _)| *at).collect(),
+        cores: cores.collect(),
+        disk_bytes_per_second: samples.node_rate(|it| it.disk_bytes),
+        network_bytes_per_second: received.max(sent),
+        limits: samples.limits,
+        data_dir: samples.data_dir.clone(),
+    }
+}
+
+fn groups(state: &AdminState) -> Vec<GroupNow> {
+    let coordinators = state.metrics().group_lags();
+    let groups = coordinators.iter().flat_map(|groups| groups.iter());
+    let mut groups: Vec<_> = groups.map(|it| (total_lag(it), it)).collect();
+    groups.sort_by_key(|(lag, _)| Reverse(*lag));
+    let mut bytes = 0;
+    let fitting = groups.into_iter().take_while(|(_, it)| {
+        let needs_escape = |byte: &u8| matches!(byte, ..b' ' | b'"' | b'\\');
+        bytes += 64 + it.group.len() + 5 * it.group.bytes().filter(needs_escape).count();
+        bytes <= GROUPS_BYTES_MAX
+    });
+    fitting
+        .map(|(lag, it)| GroupNow {
+            id: it.group.to_string(),
+            members: u32::try_from(it.members).unwrap_or(u32::MAX),
+            lag,
+        })
+        .collect()
+}
+
+impl Samples {
+    /// Oldest first.
+    fn of_core(&self, shard: usize) -> impl DoubleEndedIterator<Item = &CoreSample> {
+        self.cores.iter().filter_map(move |(_, it)| it.get(shard))
+    }
+
+    fn node_rate(&self, read: fn(&Rates) -> f32) -> f64 {
+        let recent = self.cores.latest(RECENT_SAMPLES);
+        mean(recent.map(|cores| cores.iter().map(|it| read(&it.rates)).sum()))
+    }
+
+    pub(super) fn is_saturated(&self, shard: usize) -> bool {
+        let recent = || self.of_core(shard).rev().take(SATURATED_SAMPLES);
+        // A core that does not report is not idle.
+        let idle = recent().map(|it| it.time.map_or(0.0, |time| time.idle));
+        recent().count() == SATURATED_SAMPLES && mean(idle) < f64::from(SATURATED_IDLE_SHARE)
+    }
+
+    pub(super) fn traffic_steps(&self, from_ms: i64, step_ms: i64) -> Vec<TrafficStep> {
+        let step_ms = step_ms.max(SAMPLE_MS);
+        let start = |at: i64| at - at.rem_euclid(step_ms);
+        let samples: Vec<_> = self.traffic.iter().filter(|it| it.0 >= from_ms).collect();
+        let steps = samples.chunk_by(|a, b| start(a.0) == start(b.0));
+        steps
+            .map(|step| {
+                let rate =
+                    |read: fn(&TrafficSample) -> f32| mean(step.iter().map(|it| read(&it.1)));
+                let count = |bucket: usize| -> u64 {
+                    let counts = step.iter().map(|it| it.1.produce_latency[bucket]);
+                    counts.map(u64::from).sum()
+                };
+                let mut produce_latency: Vec<u64> = (0..BUCKETS).map(count).collect();
+                while produce_latency.pop_if(|count| *count == 0).is_some() {}
+                TrafficStep {
+                    time_ms: start(step[0].0),
+                    in_bytes_per_second: rate(|it| it.in_bytes),
+                    out_bytes_per_second: rate(|it| it.out_bytes),
+                    in_records_per_second: rate(|it| it.in_records),
+                    produce_latency,
+                }
+            })
+            .collect()
+    }
+}
+
+/// 0 of nothing.
+fn mean(values: impl Iterator<Item = f32>) -> f64 {
+    let (sum, count) = values.fold((0.0, 0_u32), |(sum, count), value| {
+        (sum + f64::from(value), count + 1)
+    });
+    sum / f64::from(count.max(1))
+}

@@ -1,0 +1,138 @@
+//! One hour of each group's total lag.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+
+use super::query::{GrowingLag, LagPoint};
+
+pub(crate) const LAG_STEP_MS: i64 = 10_000;
+pub(crate) const LAG_POINTS: usize = 360;
+/// Beyond this many, the groups with the highest lag are kept.
+pub(super) const GROUPS_MAX: usize = 5000;
+
+const UNKNOWN: u64 = u64::MAX;
+const STEPS_PER_MINUTE: i64 = 60_000 / LAG_STEP_MS;
+const GROWTH_MINUTES: usize = 5;
+const GROWTH_RECORDS_MIN: u64 = 1000;
+
+/// Groups are known by a keyed hash, since their names can have any length.
+#[derive(Debug, Default)]
+pub(super) struct LagHistory {
+    hasher: RandomState,
+    groups: HashMap<u64, Box<Ring>>,
+}
+
+#[derive(Debug)]
+struct Ring {
+    last_step: i64,
+    values: [u64; LAG_POINTS],
+}
+
+impl Ring {
+    fn slot(step: i64) -> usize {
+        step.rem_euclid(LAG_POINTS as i64) as usize
+    }
+
+    fn set(&mut self, step: i64, lag: u64) {
+        // The clock may also have been set back.
+        let skipped = self.last_step.min(step) + 1..=self.last_step.max(step);
+        for skipped in skipped.take(LAG_POINTS) {
+            self.values[Self::slot(skipped)] = UNKNOWN;
+        }
+        self.values[Self::slot(step)] = lag;
+        self.last_step = step;
+    }
+
+    fn get(&self, step: i64) -> Option<u64> {
+        let is_held = (0..LAG_POINTS as i64).contains(&(self.last_step - step));
+        Some(self.values[Self::slot(step)]).filter(|lag| is_held && *lag != UNKNOWN)
+    }
+}
+
+impl LagHistory {
+    /// A group that is absent keeps its past while there is room: it may only have another coordinator.
+    pub fn record<'a>(&mut self, now_ms: i64, groups: impl Iterator<Item = (&'a str, u64)>) {
+        let step = now_ms / LAG_STEP_MS;
+        self.groups
+            .retain(|_, ring| (step - ring.last_step).abs() < LAG_POINTS as i64);
+        let mut current: Vec<(u64, u64)> = groups
+            .map(|(name, lag)| (self.hasher.hash_one(name), lag))
+            .collect();
+        if current.len() > GROUPS_MAX {
+            let rank = |(key, lag): &(u64, u64)| Reverse((*lag, self.groups.contains_key(key)));
+            current.select_nth_unstable_by_key(GROUPS_MAX, rank);
+            current.truncate(GROUPS_MAX);
+        }
+        self.make_room(&current);
+        for (key, lag) in current {
+            let ring = self.groups.entry(key).or_insert_with(|| {
+                Box::new(Ring {
+                    last_step: step,
+                    values: [UNKNOWN; LAG_POINTS],
+                })
+            });
+            ring.set(step, lag);
+        }
+    }
+
+    /// Drops the groups that have been absent longest.
+    fn make_room(&mut self, current: &[(u64, u64)]) {
+        if self.groups.len() + current.len() <= GROUPS_MAX {
+            return;
+        }
+        let current: HashSet<u64> = current.iter().map(|(key, _)| *key).collect();
+        let absent = self.groups.iter().filter(|(key, _)| !current.contains(key));
+        let mut absent: Vec<_> = absent.map(|(key, ring)| (ring.last_step, *key)).collect();
+        absent.sort_unstable();
+        let excess = (absent.len() + current.len()).saturating_sub(GROUPS_MAX);
+        for (_, key) in absent.iter().take(excess) {
+            self.groups.remove(key);
+        }
+    }
+
+    pub fn points(&self, group: &str, now_ms: i64) -> Vec<LagPoint> {
+        let Some(ring) = self.groups.get(&self.hasher.hash_one(group)) else {
+            return Vec::new();
+        };
+        let now = now_ms / LAG_STEP_MS;
+        let point = |step| {
+            let time_ms = step * LAG_STEP_MS;
+            ring.get(step).map(|lag| LagPoint { time_ms, lag })
+        };
+        (now + 1 - LAG_POINTS as i64..=now)
+            .filter_map(point)
+            .collect()
+    }
+
+    /// Lag rises and falls between commits. It counts as growing if its lowest value rose in each of the last
+    /// minutes, to above all values of the first two.
+    pub fn growth(&self, group: &str) -> Option<GrowingLag> {
+        let ring = self.groups.get(&self.hasher.hash_one(group))?;
+        let mut minutes = [(0, 0); GROWTH_MINUTES];
+        for (ago, minute) in (0..).zip(minutes.iter_mut().rev()) {
+            let last = ring.last_step - ago * STEPS_PER_MINUTE;
+            let values = || (0..STEPS_PER_MINUTE).filter_map(move |back| ring.get(last - back));
+            *minute = (values().min()?, values().max()?);
+        }
+        let [(from, first_max), (_, second_max), .., (last_min, _)] = minutes;
+        let is_growing = minutes.is_sorted_by(|a, b| a.0 < b.0)
+            && last_min > first_max.max(second_max)
+            && last_min - from >= GROWTH_RECORDS_MIN;
+        is_growing.then(|| GrowingLag {
+            group: group.to_owned(),
+            from,
+            to: ring.get(ring.last_step).unwrap_or(last_min),
+            seconds: 60 * GROWTH_MINUTES as u64,
+        })
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        table_bytes(&self.groups) + self.groups.len() * size_of::<Ring>()
+    }
+}
+
+/// A table has a control byte for each slot, and is at most seven eighths full.
+pub(super) fn table_bytes<K, V>(table: &HashMap<K, V>) -> usize {
+    table.capacity() * 8 / 7 * (size_of::<(K, V)>() + 1)
+}

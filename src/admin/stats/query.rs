@@ -1,0 +1,151 @@
+//! What one node asks another for, as JSON. A response may come from another version, so lists can have any length.
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::Limits;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "query", rename_all = "snake_case")]
+pub(crate) enum Query {
+    /// The node's state, and its traffic since `from_ms` in steps that begin at multiples of `step_ms`.
+    Overview {
+        from_ms: i64,
+        step_ms: i64,
+    },
+    Cores,
+    /// The groups that the node coordinates, the highest lag first.
+    Groups,
+    GroupLag {
+        group: String,
+    },
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Answer {
+    Overview(Box<NodeOverview>),
+    Cores(NodeCores),
+    Groups(Vec<GroupNow>),
+    GroupLag(Vec<LagPoint>),
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeOverview {
+    pub summary: NodeStats,
+    /// The upper bounds of all but the last of [`TrafficStep::produce_latency`].
+    pub latency_bounds_seconds: Vec<f64>,
+    pub traffic: Vec<TrafficStep>,
+    pub hot_topics: Vec<HotTopic>,
+    pub symptoms: Symptoms,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeStats {
+    pub version: String,
+    pub uptime_seconds: u64,
+    pub cores: usize,
+    pub load: f64,
+    pub connections: u64,
+    pub in_bytes_per_second: f64,
+    pub out_bytes_per_second: f64,
+    pub disk_free_bytes: Option<u64>,
+    pub disk_total_bytes: Option<u64>,
+    pub resident_bytes: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TrafficStep {
+    pub time_ms: i64,
+    pub in_bytes_per_second: f64,
+    pub out_bytes_per_second: f64,
+    pub in_records_per_second: f64,
+    /// Requests in each bucket, not cumulative, without trailing zeros.
+    pub produce_latency: Vec<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HotTopic {
+    pub topic: String,
+    pub in_bytes_per_second: f64,
+    pub out_bytes_per_second: f64,
+}
+
+/// What only the node itself knows to be wrong.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Symptoms {
+    pub not_ready: Vec<String>,
+    pub offline_partition_count: usize,
+    /// The first few, as `topic-0` and the reason.
+    pub offline_partitions: Vec<(String, String)>,
+    pub damaged_replicas: u64,
+    pub is_disk_full: bool,
+    pub saturated_cores: Vec<usize>,
+    /// The cores that stalled in the last two minutes, each with its last stall.
+    pub stalled_cores: Vec<(usize, String)>,
+    pub oldest_transaction_ms: u64,
+    pub growing_lag: Vec<GrowingLag>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GrowingLag {
+    pub group: String,
+    pub from: u64,
+    pub to: u64,
+    pub seconds: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeCores {
+    pub time_ms: Vec<i64>,
+    pub cores: Vec<CoreStats>,
+    pub disk_bytes_per_second: f64,
+    /// In the busier direction.
+    pub network_bytes_per_second: f64,
+    pub limits: Limits,
+    pub data_dir: String,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CoreStats {
+    pub core: usize,
+    pub partitions: usize,
+    pub connections: u64,
+    pub in_bytes_per_second: f64,
+    pub out_bytes_per_second: f64,
+    /// One for each of [`NodeCores::time_ms`].
+    pub load: Vec<Option<f32>>,
+    pub flush_seconds: Vec<Option<f32>>,
+    pub hottest: Vec<HotPartition>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HotPartition {
+    pub topic: String,
+    pub partition: i32,
+    pub in_bytes_per_second: f64,
+    pub out_bytes_per_second: f64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GroupNow {
+    pub id: String,
+    pub members: u32,
+    /// Summed over the partitions with a committed offset. `None` if it is not known.
+    pub lag: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LagPoint {
+    pub time_ms: i64,
+    pub lag: u64,
+}

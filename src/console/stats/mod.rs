@@ -1,0 +1,55 @@
+//! The overview, the cores and a group's lag over time, merged from what the nodes have sampled.
+//!
+//! [`overview`] and [`cores`] build the pages, [`history`] merges series, and [`problems`] says what is wrong. A node
+//! that does not respond is reported and left out, so none of this needs a quorum.
+
+mod cores;
+mod history;
+mod overview;
+mod problems;
+
+use axum::Router;
+use axum::routing::get;
+use serde::Deserialize;
+
+use super::{ApiError, Console, Json, Query, Session};
+use crate::admin::stats::{self, Answer};
+use crate::base::TimestampMs;
+use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use history::LagHistory;
+
+pub(super) fn routes() -> Router<Console> {
+    Router::new()
+        .route("/v1/overview", get(overview::get))
+        .route("/v1/cores", get(cores::get))
+        .route("/v1/group/lag", get(group_lag))
+}
+
+#[derive(Deserialize)]
+struct GroupParameters {
+    id: String,
+}
+
+/// Asks every node, since the group may have had other coordinators.
+async fn group_lag(
+    session: Session,
+    Query(GroupParameters { id }): Query<GroupParameters>,
+) -> Result<Json<LagHistory>, ApiError> {
+    session.require(Operation::Describe, ResourceType::Group, &id)?;
+    let answers = session
+        .ask_nodes(stats::Query::GroupLag { group: id })
+        .await;
+    let series = answers.into_iter().filter_map(|(_, answer)| match answer {
+        Ok(Answer::GroupLag(points)) => Some(points),
+        _ => None,
+    });
+    Ok(Json(LagHistory::merge(series, TimestampMs::now().0)))
+}
+
+fn require_cluster(session: &Session) -> Result<(), ApiError> {
+    session.require(Operation::Describe, ResourceType::Cluster, CLUSTER)
+}
+
+fn wrong_answer() -> String {
+    "it answered another question; upgrade all nodes to the same version".to_owned()
+}

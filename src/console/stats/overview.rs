@@ -1,0 +1,155 @@
+//! `GET /v1/overview`.
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{History, Steps};
+use super::problems::{self, Problem, Severity};
+use super::{require_cluster, wrong_answer};
+use crate::admin::cluster::{BrokerState, ClusterStatus};
+use crate::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
+use crate::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
+use crate::base::{NodeId, TimestampMs};
+use crate::cluster::MetadataImage;
+use crate::console::{ApiError, Json, Query, Session};
+use crate::security::acl::{Operation, ResourceType};
+
+const WINDOW_SECONDS_DEFAULT: u32 = 900;
+const HOT_TOPICS: usize = 10;
+
+/// What each node has answered, or why it has not.
+pub(super) type Reports = BTreeMap<i32, Result<Box<NodeOverview>, String>>;
+
+#[derive(Deserialize)]
+pub(super) struct Parameters {
+    window_seconds: Option<u32>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Overview {
+    cluster_id: String,
+    health: &'static str,
+    topics: usize,
+    partitions: usize,
+    nodes: Vec<NodeSummary>,
+    problems: Vec<Problem>,
+    history: History,
+    hot_topics: Vec<HotTopic>,
+}
+
+#[derive(Serialize)]
+struct NodeSummary {
+    id: i32,
+    address: String,
+    rack: Option<String>,
+    state: BrokerState,
+    is_controller: bool,
+    leaders: usize,
+    replicas: usize,
+    error: Option<String>,
+    stats: Option<NodeStats>,
+}
+
+pub(super) async fn get(
+    session: Session,
+    Query(parameters): Query<Parameters>,
+) -> Result<Json<Overview>, ApiError> {
+    require_cluster(&session)?;
+    let window = parameters.window_seconds.unwrap_or(WINDOW_SECONDS_DEFAULT);
+    if !(1..=TRAFFIC_SAMPLES).contains(&(window as usize)) {
+        return Err(ApiError::bad_request(format!(
+            "window_seconds must be from 1 to {TRAFFIC_SAMPLES}; Prometheus keeps a longer history"
+        )));
+    }
+    let steps = Steps::of_window(window, TimestampMs::now().0);
+    let query = stats::Query::Overview {
+        from_ms: steps.from_ms,
+        step_ms: steps.step_ms,
+    };
+    let answers = session.ask_nodes(query).await.into_iter();
+    let mut reports: Reports = answers
+        .map(|(id, answer)| match answer {
+            Ok(Answer::Overview(report)) => (id.0, Ok(report)),
+            other => (id.0, Err(other.err().unwrap_or_else(wrong_answer))),
+        })
+        .collect();
+    let image = session.state().image();
+    let cluster = ClusterStatus::of(session.state(), &image);
+    for broker in &cluster.brokers {
+        let late = || Err("it has just joined; try again".to_owned());
+        reports.entry(broker.id).or_insert_with(late);
+    }
+    let may_see = |resource, name: &str| session.may(Operation::Describe, resource, name);
+    let problems = problems::find(&image, &cluster, &reports, &may_see);
+    let answered = || reports.values().filter_map(|it| it.as_deref().ok());
+    Ok(Json(Overview {
+        cluster_id: image.cluster_id().to_string(),
+        health: match problems.iter().map(|it| it.severity).min() {
+            Some(Severity::Critical) => "critical",
+            Some(Severity::Warning) => "degraded",
+            None => "healthy",
+        },
+        topics: image.topic_count(),
+        partitions: image.partition_count(),
+        nodes: nodes(&image, &cluster, &reports),
+        problems,
+        history: History::merge(steps, &latency_bounds_seconds(), answered()),
+        hot_topics: hot_topics(answered(), |topic| {
+            image.topic(topic).is_some() && may_see(ResourceType::Topic, topic)
+        }),
+    }))
+}
+
+fn nodes(image: &MetadataImage, cluster: &ClusterStatus, reports: &Reports) -> Vec<NodeSummary> {
+    let mut counts: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
+    for partition in image.topics().flat_map(|topic| &topic.partitions) {
+        counts.entry(partition.leader).or_default().0 += 1;
+        for replica in &partition.replicas {
+            counts.entry(*replica).or_default().1 += 1;
+        }
+    }
+    let brokers = image.brokers().zip(&cluster.brokers);
+    let summaries = brokers.map(|(broker, status)| {
+        let (leaders, replicas) = counts.get(&broker.id).copied().unwrap_or_default();
+        let report = reports.get(&status.id);
+        NodeSummary {
+            id: status.id,
+            address: status.address.clone(),
+            rack: broker.rack.clone(),
+            state: status.state,
+            is_controller: cluster.quorum.controller == Some(status.id),
+            leaders,
+            replicas,
+            error: report.and_then(|it| it.as_ref().err().cloned()),
+            stats: report.and_then(|it| Some(it.as_ref().ok()?.summary.clone())),
+        }
+    });
+    summaries.collect()
+}
+
+fn hot_topics<'a>(
+    nodes: impl Iterator<Item = &'a NodeOverview>,
+    is_shown: impl Fn(&str) -> bool,
+) -> Vec<HotTopic> {
+    let mut sums: HashMap<&str, (f64, f64)> = HashMap::new();
+    for topic in nodes.flat_map(|node| &node.hot_topics) {
+        if is_shown(&topic.topic) {
+            let sum = sums.entry(&topic.topic).or_default();
+            sum.0 += topic.in_bytes_per_second;
+            sum.1 += topic.out_bytes_per_second;
+        }
+    }
+    let mut sums: Vec<_> = sums.into_iter().collect();
+    sums.sort_by(|(a_name, a), (b_name, b)| {
+        (b.0 + b.1).total_cmp(&(a.0 + a.1)).then(a_name.cmp(b_name))
+    });
+    let hottest = sums.into_iter().take(HOT_TOPICS);
+    hottest
+        .map(|(topic, (received, sent))| HotTopic {
+            topic: topic.to_owned(),
+            in_bytes_per_second: received,
+            out_bytes_per_second: sent,
+        })
+        .collect()
+}

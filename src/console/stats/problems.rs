@@ -1,0 +1,361 @@
+//! What is wrong with the cluster, and what to do about it. Commands stand between backticks.
+
+use serde::Serialize;
+
+use super::overview::Reports;
+use crate::admin::cluster::{BrokerState, BrokerStatus, ClusterStatus, why_leaderless};
+use crate::admin::stats::query::{GrowingLag, NodeOverview};
+use crate::admin::stats::shell_word;
+use crate::base::text::{needs_escape, shortened_to};
+use crate::cluster::MetadataImage;
+use crate::security::acl::ResourceType;
+
+/// Partitions or cores that one problem names.
+const NAMED_MAX: usize = 3;
+/// Groups that get a problem of their own.
+const GROUPS_MAX: usize = 5;
+/// Of a name or a reason that comes from a client or another node.
+const TEXT_BYTES_MAX: usize = 500;
+/// The same thresholds are in `packaging/monitoring/alerts.yml`.
+const DISK_FREE_PERCENT_MIN: u64 = 10;
+const TRANSACTION_MINUTES_MAX: u64 = 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Severity {
+    Critical,
+    Warning,
+}
+
+use Severity::{Critical, Warning};
+
+#[derive(Debug, Serialize)]
+pub(super) struct Problem {
+    pub severity: Severity,
+    kind: &'static str,
+    summary: String,
+    action: String,
+    topic: Option<String>,
+    group: Option<String>,
+    node_id: Option<i32>,
+}
+
+/// The critical ones first. Topics and groups that fail `may_see` are not named.
+pub(super) fn find(
+    image: &MetadataImage,
+    cluster: &ClusterStatus,
+    reports: &Reports,
+    may_see: &dyn Fn(ResourceType, &str) -> bool,
+) -> Vec<Problem> {
+    let report = |broker: &BrokerStatus| reports.get(&broker.id);
+    let live = cluster
+        .brokers
+        .iter()
+        .find(|it| matches!(report(it), Some(Ok(_))));
+    let bootstrap = live.map(|it| format!(" --bootstrap {}", shell_word(&it.address)));
+    let mut finder = Finder {
+        may_see,
+        bootstrap: bootstrap.unwrap_or_default(),
+        node_id: None,
+        found: Vec::new(),
+    };
+    finder.check_quorum(cluster);
+    finder.check_partitions(image, cluster);
+    let mut growing = Vec::new();
+    for broker in &cluster.brokers {
+        finder.node_id = Some(broker.id);
+        match report(broker) {
+            Some(Ok(report)) => {
+                finder.check_storage(broker.id, report);
+                finder.check_service(broker.id, report);
+                growing.extend(&report.symptoms.growing_lag);
+            }
+            Some(Err(error)) => finder.add_absent(cluster, broker, error),
+            None => {}
+        }
+    }
+    finder.node_id = None;
+    finder.check_groups(growing);
+    finder.found.sort_by_key(|it| it.severity);
+    finder.found
+}
+
+struct Finder<'a> {
+    may_see: &'a dyn Fn(ResourceType, &str) -> bool,
+    /// The option that makes a command reach this cluster.
+    bootstrap: String,
+    /// The node that is being checked.
+    node_id: Option<i32>,
+    found: Vec<Problem>,
+}
+
+impl Finder<'_> {
+    fn add(
+        &mut self,
+        severity: Severity,
+        kind: &'static str,
+        summary: String,
+        action: String,
+    ) -> &mut Problem {
+        let index = self.found.len();
+        self.found.push(Problem {
+            severity,
+            kind,
+            summary,
+            action,
+            topic: None,
+            group: None,
+            node_id: self.node_id,
+        });
+        &mut self.found[index]
+    }
+
+    fn command(&self, words: &str) -> String {
+        format!("`ringmain {words}{}`", self.bootstrap)
+    }
+
+    /// The topic of `topic-0`, if the caller may see it.
+    fn visible_topic<'n>(&self, partition: &'n str) -> Option<&'n str> {
+        let (topic, _) = partition.rsplit_once('-')?;
+        (self.may_see)(ResourceType::Topic, topic).then_some(topic)
+    }
+
+    fn check_quorum(&mut self, cluster: &ClusterStatus) {
+        if cluster.quorum.controller.is_some() {
+            return;
+        }
+        let voters: Vec<String> = cluster.quorum.voters.iter().map(i32::to_string).collect();
+        let summary = "The cluster has no controller: no leader can be elected, and this page may be out of date";
+        let action = match voters.is_empty() {
+            true => "Start or reconnect a majority of the voters.".to_owned(),
+            false => format!(
+                "Start or reconnect a majority of the voters, which are nodes {}.",
+                voters.join(", ")
+            ),
+        };
+        self.add(Critical, "no_controller", summary.to_owned(), action);
+    }
+
+    fn check_partitions(&mut self, image: &MetadataImage, cluster: &ClusterStatus) {
+        let status = self.command("cluster status");
+        let mut leaderless = cluster.leaderless_partitions.iter();
+        let example = leaderless
+            .find(|it| self.visible_topic(it).is_some())
+            .and_then(|it| {
+                Some(format!(
+                    "{it}: {}. ",
+                    leaderless_reason(image, cluster, it)?
+                ))
+            });
+        self.add_partitions(
+            (Critical, "leaderless_partitions"),
+            &cluster.leaderless_partitions,
+            "without a leader, which cannot be read or written",
+            format!(
+                "{}{status} says which nodes each one waits for.",
+                example.unwrap_or_default()
+            ),
+        );
+        self.add_partitions(
+            (Critical, "under_min_isr_partitions"),
+            &cluster.under_min_isr_partitions,
+            "below min.insync.replicas, where acks=all fails",
+            format!("Start the nodes that are down, or free their disks. {status} lists the missing replicas."),
+        );
+        self.add_partitions(
+            (Warning, "under_replicated_partitions"),
+            &cluster.under_replicated_partitions,
+            "with a replica that is not in sync",
+            format!("Stop no further node. Replicas catch up by themselves when their node runs; {status} lists them."),
+        );
+    }
+
+    fn add_partitions(
+        &mut self,
+        (severity, kind): (Severity, &'static str),
+        partitions: &[String],
+        what: &str,
+        action: String,
+    ) {
+        if partitions.is_empty() {
+            return;
+        }
+        let visible = partitions
+            .iter()
+            .filter(|it| self.visible_topic(it).is_some());
+        let named: Vec<&String> = visible.take(NAMED_MAX).collect();
+        let count = partitions.len();
+        let mut summary = format!("{} {what}", counted(count as u64, "partition"));
+        if !named.is_empty() {
+            summary += &format!(": {}", listed(&named, count));
+        }
+        let topic = named.first().and_then(|it| self.visible_topic(it));
+        self.add(severity, kind, summary, action).topic = topic.map(str::to_owned);
+    }
+
+    fn add_absent(&mut self, cluster: &ClusterStatus, broker: &BrokerStatus, error: &str) {
+        let (id, address) = (broker.id, &broker.address);
+        if broker.state != BrokerState::Fenced {
+            let summary = format!("Node {id} at {address} does not respond: {}", short(error));
+            let action = "Check that it runs and that the other nodes can reach it. Its log is in `journalctl -u ringmain` on its host.";
+            self.add(Warning, "node_unreachable", summary, action.to_owned());
+            return;
+        }
+        let step = match cluster.cordoned_brokers.contains(&id) {
+            true => "unregister",
+            false => "decommission",
+        };
+        let summary = format!("Node {id} at {address} is down, cut off or still starting");
+        let action = format!(
+            "Start it, for example with `systemctl start ringmain` on its host. If it is gone for good, run {}.",
+            self.command(&format!("cluster {step} {id}"))
+        );
+        self.add(Warning, "node_down", summary, action);
+    }
+
+    fn check_storage(&mut self, id: i32, report: &NodeOverview) {
+        let (stats, symptoms) = (&report.summary, &report.symptoms);
+        if symptoms.offline_partition_count > 0 {
+            let count = counted(symptoms.offline_partition_count as u64, "partition");
+            let mut offline = symptoms.offline_partitions.iter();
+            let example = offline.find_map(|it| Some((self.visible_topic(&it.0)?, it)));
+            let reason =
+                example.map(|(_, (name, reason))| format!("{}: {}. ", short(name), short(reason)));
+            let action = format!(
+                "{}Check the disk. With the node stopped, `ringmain log verify DATA_DIR` finds all damage.",
+                reason.unwrap_or_default()
+            );
+            let summary = format!("Node {id} cannot serve {count}");
+            let problem = self.add(Critical, "offline_partitions", summary, action);
+            problem.topic = example.map(|(topic, _)| short(topic));
+        }
+        if symptoms.damaged_replicas > 0 {
+            let count = counted(symptoms.damaged_replicas, "damaged replica");
+            let action = "The node rebuilds them from the other replicas, and logs each step. Check its disk with `journalctl -k` on its host.";
+            self.add(
+                Warning,
+                "damaged_replicas",
+                format!("Node {id} has {count}"),
+                action.to_owned(),
+            );
+        }
+        let space = stats.disk_free_bytes.zip(stats.disk_total_bytes);
+        let percent = space.and_then(|(free, total)| free.saturating_mul(100).checked_div(total));
+        let action = format!(
+            "Enlarge the disk, delete a topic, or keep less with {}.",
+            self.command("topic alter TOPIC --config retention.ms=86400000")
+        );
+        if symptoms.is_disk_full {
+            let summary = format!("The disk of node {id} is full, so it takes no records");
+            self.add(Critical, "disk_full", summary, action);
+        } else if let Some(percent) = percent.filter(|it| *it < DISK_FREE_PERCENT_MIN) {
+            let severity = if percent == 0 { Critical } else { Warning };
+            let summary = format!("The disk of node {id} has less than {} % free", percent + 1);
+            self.add(severity, "disk_nearly_full", summary, action);
+        }
+    }
+
+    fn check_service(&mut self, id: i32, report: &NodeOverview) {
+        let symptoms = &report.symptoms;
+        if let Some(reason) = symptoms.not_ready.first() {
+            let summary = format!("Node {id} is not ready: {}", short(reason));
+            let action = "Wait until it has started or stopped. If that takes long, read `journalctl -u ringmain` on its host.";
+            self.add(Warning, "node_not_ready", summary, action.to_owned());
+        }
+        let saturated = &symptoms.saturated_cores;
+        if !saturated.is_empty() {
+            let named = &saturated[..saturated.len().min(NAMED_MAX)];
+            let cores = if saturated.len() == 1 {
+                "core"
+            } else {
+                "cores"
+            };
+            let summary = format!(
+                "Node {id} has had almost no idle time on {cores} {} for 30 s",
+                listed(named, saturated.len())
+            );
+            let action = format!(
+                "See the hottest partitions under Cores. Spread a hot topic with {}, let producers batch more (linger.ms), or add cores.",
+                self.command("topic alter TOPIC --partitions N")
+            );
+            self.add(Warning, "core_saturated", summary, action);
+        }
+        if let Some((core, stall)) = symptoms.stalled_cores.first() {
+            let summary = format!(
+                "Core {core} of node {id} stalled in the last two minutes: {}",
+                short(stall)
+            );
+            let action = "The node's log says whether the task computed or was blocked. Run `ringmain tune check` on its host, and look for swapping or other programs on its cores.";
+            self.add(Warning, "core_stalled", summary, action.to_owned());
+        }
+        let minutes = symptoms.oldest_transaction_ms / 60_000;
+        if minutes >= TRANSACTION_MINUTES_MAX {
+            let summary = format!(
+                "A transaction that node {id} coordinates has been open for {minutes} minutes, and holds back read_committed consumers"
+            );
+            let action = format!(
+                "Find it with {}. If its producer is stuck, run {}.",
+                self.command("txn list --state Ongoing"),
+                self.command("txn abort TRANSACTIONAL_ID")
+            );
+            self.add(Warning, "old_transaction", summary, action);
+        }
+    }
+
+    fn check_groups(&mut self, mut growing: Vec<&GrowingLag>) {
+        growing.retain(|it| (self.may_see)(ResourceType::Group, &it.group));
+        growing.sort_by_key(|it| std::cmp::Reverse(it.to));
+        for lag in growing.into_iter().take(GROUPS_MAX) {
+            let name = short(&lag.group);
+            let summary = format!(
+                "The lag of group {name} has grown from {} to {} records in {} minutes",
+                lag.from,
+                lag.to,
+                lag.seconds / 60
+            );
+            let cannot_be_pasted = name != lag.group
+                || name.starts_with('-')
+                || name.contains(|it| it == '`' || needs_escape(it));
+            let word = if cannot_be_pasted {
+                "GROUP".to_owned()
+            } else {
+                shell_word(&name)
+            };
+            let action = format!(
+                "Check that its consumers run and keep up: {}. Add consumers if they are busy, or delete the group if it is no longer used.",
+                self.command(&format!("group describe {word}"))
+            );
+            self.add(Warning, "growing_lag", summary, action).group = Some(lag.group.clone());
+        }
+    }
+}
+
+fn leaderless_reason(image: &MetadataImage, cluster: &ClusterStatus, name: &str) -> Option<String> {
+    let (topic, index) = name.rsplit_once('-')?;
+    let partition = image.topic(topic)?.partition(index.parse().ok()?)?;
+    let replicas: Vec<i32> = partition.replicas.iter().map(|it| it.0).collect();
+    let in_sync: Vec<i32> = partition.isr.iter().map(|it| it.0).collect();
+    let fenced = cluster.brokers_in(BrokerState::Fenced).map(|it| it.id);
+    let down: Vec<i32> = fenced.filter(|id| replicas.contains(id)).collect();
+    Some(why_leaderless(&replicas, &in_sync, &down))
+}
+
+fn counted(count: u64, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
+/// `a, b and 3 more`.
+fn listed(named: &[impl ToString], count: usize) -> String {
+    let names: Vec<String> = named.iter().map(ToString::to_string).collect();
+    match count - named.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
+
+fn short(text: &str) -> String {
+    shortened_to(text, TEXT_BYTES_MAX).into_owned()
+}
+
+#[cfg(test)]
+mod tests;
