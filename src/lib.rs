@@ -28,6 +28,8 @@ pub mod broker;
 pub mod admin;
 pub mod client;
 
+mod console;
+
 mod node;
 
 pub mod cli;

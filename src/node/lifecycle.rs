@@ -28,6 +28,7 @@ use crate::io::open_files::OpenFiles;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
+use crate::shard::connections::ConsoleLink;
 use crate::shard::sweep::{mark_unassigned, sweep_data_dir};
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
 
@@ -48,6 +49,7 @@ pub(super) struct Lifecycle {
     pub defaults: InForce,
     pub quorum: QuorumLink,
     pub security: Arc<NodeSecurity>,
+    pub console: ConsoleLink,
 }
 
 impl Lifecycle {
@@ -168,6 +170,7 @@ impl Lifecycle {
                 .is_clustered()
                 .then_some(self.cluster.inter_broker_listener),
             security: Arc::clone(&self.security),
+            console: self.console.clone(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {

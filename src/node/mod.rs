@@ -1,4 +1,4 @@
-//! One node: puts the control plane, the shards and admin HTTP together and runs them.
+//! One node: puts the control plane, the shards, admin HTTP and the console together and runs them.
 //!
 //! ```text
 //!   other nodes <-- transport --> quorum thread <-- admin commands, ISR changes -- shards
@@ -33,6 +33,7 @@ use crate::cluster::quorum::{Quorum, QuorumSettings};
 use crate::cluster::reports::Incarnation;
 use crate::cluster::store::{RealFiles, SnapshotPolicy, read_image};
 use crate::config::BrokerConfig;
+use crate::console::Console;
 use crate::io::open_files::OpenFiles;
 use crate::observability::MetricsRegistry;
 use crate::security::node::NodeSecurity;
@@ -142,7 +143,16 @@ impl Node {
             .spawn(self.controller)
             .map_err(NodeError::run)?;
         state.set_control(quorum.control.clone());
-        runtime.spawn(admin::serve(self.admin, state.clone()));
+        let (console, console_link) = {
+            let (_on_runtime, security) = (runtime.enter(), Arc::clone(&self.security));
+            Console::start(state.clone(), security, &config, &self.listeners.advertised)
+        };
+        runtime.spawn(admin::serve_with(
+            self.admin,
+            state.clone(),
+            console.routes(),
+        ));
+        runtime.spawn(admin::stats::sample(state.clone(), config.data_dir.clone()));
         let lifecycle = Lifecycle {
             config,
             cluster,
@@ -154,6 +164,7 @@ impl Node {
             defaults,
             quorum,
             security: self.security,
+            console: console_link,
         };
         let result = runtime.block_on(lifecycle.run(open_files));
         // Drops the tasks, and with them the last links to the quorum thread.

@@ -1,0 +1,174 @@
+//! Who is calling, and whether that caller gets descriptions, records and changes. ACLs apply on top of this.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::extract::{ConnectInfo, FromRequestParts};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+
+use super::{ApiError, Console};
+use crate::admin::Peer;
+use crate::admin::login::{Credentials, log_in};
+use crate::security::ANONYMOUS;
+use crate::security::listener::ListenerSecurity;
+use crate::security::node::{ADMIN_LISTENER, NodeSecurity};
+use crate::security::sasl::Login;
+
+const PROXY_HEADERS: [&str; 6] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+    "via",
+];
+
+/// A caller as its connection shows it, before any log-in.
+pub(super) struct Visitor {
+    pub address: IpAddr,
+    pub admission: Admission,
+}
+
+pub(super) enum Admission {
+    /// The broker has no authentication, and this caller gets everything.
+    Open,
+    /// Descriptions only, as `User:ANONYMOUS`, for this reason.
+    DescribeOnly(String),
+    /// With the principal of its certificate.
+    Certified(Arc<str>),
+    /// It must log in as a user of this listener.
+    LogIn(Arc<ListenerSecurity>),
+    /// It would have to log in and cannot, for this reason.
+    Refused(String),
+}
+
+impl FromRequestParts<Console> for Visitor {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, ApiError> {
+        let Some(ConnectInfo(peer)) = parts.extensions.get::<ConnectInfo<Peer>>() else {
+            return Err(ApiError::forbidden("the caller's address is unknown"));
+        };
+        let security = &console.security;
+        let has_rules = security.authenticates_clients() || security.authorizer().is_some();
+        if has_rules && !security.is_current() {
+            let message = "the node does not have the current users and ACLs yet; /readyz says what it waits for";
+            return Err(ApiError::unavailable(message));
+        }
+        let address = peer.address.ip().to_canonical();
+        let is_local = is_local(address, &parts.headers);
+        let admission = match has_rules {
+            true => with_authentication(security, &peer.principal, is_local),
+            false if is_local || console.allows_remote => Admission::Open,
+            false => Admission::DescribeOnly(
+                "without authentication, records and changes are only for callers on the node's own host; use an \
+                 SSH tunnel, set up authentication, or set `ringmain.console.allow.remote=true`"
+                    .to_owned(),
+            ),
+        };
+        Ok(Self { address, admission })
+    }
+}
+
+fn is_local(address: IpAddr, headers: &HeaderMap) -> bool {
+    address.is_loopback() && !PROXY_HEADERS.iter().any(|it| headers.contains_key(*it))
+}
+
+fn with_authentication(security: &NodeSecurity, certified: &Arc<str>, is_local: bool) -> Admission {
+    if &**certified != ANONYMOUS {
+        return Admission::Certified(Arc::clone(certified));
+    }
+    let admin = security.admin();
+    if let Some(listener) = admin.filter(|it| it.protocol().has_sasl()) {
+        return Admission::LogIn(Arc::clone(listener));
+    }
+    let advice = format!("set `{ADMIN_LISTENER}` to a listener");
+    match security.sasl_listener() {
+        Some(listener) if is_local || admin.is_some_and(|it| it.protocol().has_tls()) => {
+            Admission::LogIn(Arc::clone(listener))
+        }
+        Some(_) => Admission::Refused(format!(
+            "the console needs a log-in, and takes no password over plain HTTP from another host; {advice} with TLS, or use an SSH tunnel"
+        )),
+        None if security.authenticates_clients() => Admission::Refused(format!(
+            "the console needs a client certificate; {advice} that requires one"
+        )),
+        None => Admission::DescribeOnly(format!(
+            "with an authorizer, records and changes need a log-in; {advice} with SASL or client certificates"
+        )),
+    }
+}
+
+impl Visitor {
+    /// Who has logged in by certificate, `Authorization` or cookie. Wrong credentials are an error.
+    pub async fn principal(
+        &self,
+        console: &Console,
+        headers: &HeaderMap,
+    ) -> Result<Option<Arc<str>>, ApiError> {
+        Ok(match &self.admission {
+            Admission::Certified(principal) => Some(Arc::clone(principal)),
+            Admission::LogIn(listener) => match Credentials::of_headers(headers) {
+                Some(credentials) => {
+                    let login = self.log_in(console, listener, credentials).await?;
+                    Some(login.principal.into())
+                }
+                None => console.logged_in(headers, listener),
+            },
+            Admission::Open | Admission::DescribeOnly(_) | Admission::Refused(_) => None,
+        })
+    }
+
+    pub async fn log_in(
+        &self,
+        console: &Console,
+        listener: &ListenerSecurity,
+        credentials: Credentials,
+    ) -> Result<Login, ApiError> {
+        let message = match credentials {
+            Credentials::Password { .. } => "the user name or the password is wrong",
+            Credentials::Token { .. } => "the token is refused; the node's audit log says why",
+        };
+        log_in(&console.state, listener, self.address, credentials)
+            .await
+            .ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "login_failed", message))
+    }
+
+    /// Why the caller gets no records and changes.
+    pub fn restriction(&self, is_logged_in: bool) -> Option<ApiError> {
+        match &self.admission {
+            Admission::LogIn(_) if !is_logged_in => Some(ApiError::new(
+                StatusCode::UNAUTHORIZED,
+                "login_required",
+                "log in with a user's password (Basic) or an OAuth token (Bearer)",
+            )),
+            Admission::DescribeOnly(reason) | Admission::Refused(reason) => {
+                Some(ApiError::new(StatusCode::FORBIDDEN, "restricted", reason))
+            }
+            Admission::Open | Admission::Certified(_) | Admission::LogIn(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_direct_loopback_caller_is_local() {
+        let address = |text: &str| text.parse::<IpAddr>().unwrap();
+        let mut headers = HeaderMap::new();
+        assert!(is_local(address("::1"), &headers));
+        assert!(!is_local(address("192.0.2.1"), &headers));
+        headers.insert("x-forwarded-for", "127.0.0.1".parse().unwrap());
+        assert!(!is_local(address("127.0.0.1"), &headers));
+    }
+
+    #[test]
+    fn an_authorizer_without_a_way_to_log_in_leaves_descriptions_only() {
+        let security = NodeSecurity::without_super_users();
+        let admission = with_authentication(&security, &ANONYMOUS.into(), true);
+        assert!(matches!(admission, Admission::DescribeOnly(it) if it.contains(ADMIN_LISTENER)));
+    }
+}

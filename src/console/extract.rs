@@ -1,0 +1,78 @@
+//! axum's extractors, with rejections in the API's JSON.
+
+use std::time::Duration;
+
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use super::ApiError;
+use super::filter::BODY_BYTES_MAX;
+
+const BODY_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A request's or a response's body.
+pub(crate) struct Json<T>(pub T);
+
+pub(crate) struct Query<T>(pub T);
+
+pub(crate) struct Path<T>(pub T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let read = timeout(BODY_TIME_MAX, axum::Json::from_request(request, state));
+        let Ok(parsed) = read.await else {
+            let message = format!("the request's body must arrive within {BODY_TIME_MAX:?}");
+            return Err(ApiError::new(
+                StatusCode::REQUEST_TIMEOUT,
+                "timeout",
+                message,
+            ));
+        };
+        match parsed {
+            Ok(axum::Json(value)) => Ok(Self(value)),
+            Err(error) if error.status() == StatusCode::PAYLOAD_TOO_LARGE => Err(too_large()),
+            Err(error) => Err(ApiError::bad_request(error.body_text())),
+        }
+    }
+}
+
+pub(super) fn too_large() -> ApiError {
+    let message = format!(
+        "the body exceeds its limit, which is {BODY_BYTES_MAX} bytes and less for a log-in; send a larger record with `ringmain produce`"
+    );
+    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", message)
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        axum::Json(self.0).into_response()
+    }
+}
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        axum::extract::Query::try_from_uri(&parts.uri)
+            .map(|it| Self(it.0))
+            .map_err(|error| ApiError::bad_request(error.body_text()))
+    }
+}
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        axum::extract::Path::from_request_parts(parts, state)
+            .await
+            .map(|it| Self(it.0))
+            .map_err(|error| ApiError::bad_request(error.body_text()))
+    }
+}

@@ -1,0 +1,98 @@
+//! The web console and its `/v1` API, on the admin address of every node.
+//!
+//! Handlers act as Kafka clients of the cluster with the caller's principal, so the brokers apply ACLs and quotas as
+//! they do for any client.
+//!
+//! Reading order: [`filter`] (Host, Origin, headers), [`access`] (who is calling), [`login`] and [`cookies`],
+//! [`session`] (what handlers can do for the caller), [`nodes`] (connections), then the handlers in [`api`] and
+//! [`stats`]. [`assets`] serves the page, whose source is in `web`.
+
+mod access;
+mod api;
+mod assets;
+mod cookies;
+mod error;
+mod extract;
+mod filter;
+mod login;
+mod nodes;
+mod session;
+mod stats;
+
+use std::sync::Arc;
+
+use axum::extract::DefaultBodyLimit;
+use axum::http::StatusCode;
+use axum::routing::any;
+use axum::{Router, middleware};
+
+use crate::admin::AdminState;
+use crate::config::{BrokerConfig, Endpoint};
+use crate::security::node::NodeSecurity;
+use crate::shard::connections::ConsoleLink;
+use cookies::Logins;
+use error::ApiError;
+use extract::{Json, Path, Query};
+use nodes::Nodes;
+use session::{Need, Session};
+
+/// Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Console {
+    state: AdminState,
+    security: Arc<NodeSecurity>,
+    allows_remote: bool,
+    /// The names that `Host` may have, beside addresses.
+    hosts: Arc<[String]>,
+    logins: Arc<Logins>,
+    nodes: Arc<Nodes>,
+}
+
+impl Console {
+    /// Spawns its tasks on the current runtime. `advertised` has the address of each client listener. The shards need the
+    /// link.
+    pub fn start(
+        state: AdminState,
+        security: Arc<NodeSecurity>,
+        config: &BrokerConfig,
+        advertised: &[Endpoint],
+    ) -> (Self, ConsoleLink) {
+        let settings = config.console();
+        let mut hosts = settings.allowed_hosts;
+        hosts.push("localhost".to_owned());
+        let own = advertised.iter().chain([&config.admin]);
+        hosts.extend(own.map(|it| it.host.clone()).filter(|it| !it.is_empty()));
+        let (nodes, link) = Nodes::start(state.clone(), Arc::clone(&security), config, advertised);
+        let console = Self {
+            state,
+            security,
+            allows_remote: settings.allow_remote,
+            hosts: hosts.into(),
+            logins: Arc::default(),
+            nodes,
+        };
+        (console, link)
+    }
+
+    pub fn routes(self) -> Router {
+        let no_route = async || ApiError::not_found("the API has no such path; see docs/api.md");
+        let no_method = async || {
+            let message = "this path does not take that method; see docs/api.md";
+            ApiError::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method_not_allowed",
+                message,
+            )
+        };
+        Router::new()
+            .merge(assets::routes())
+            .merge(login::routes())
+            .merge(api::routes())
+            .merge(stats::routes())
+            .method_not_allowed_fallback(no_method)
+            .route("/v1/{*unknown}", any(no_route))
+            .route_layer(DefaultBodyLimit::max(filter::BODY_BYTES_MAX))
+            .route_layer(middleware::from_fn_with_state(self.clone(), filter::filter))
+            .with_state(self)
+    }
+}

@@ -1,0 +1,151 @@
+//! The dialing side of [`crate::net::console_link`], on a blocking socket.
+
+use std::io::{self, Read, Write};
+use std::net::ToSocketAddrs;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_lite::future::block_on;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::connector::connect_to_any;
+use crate::client::stream::Stream;
+use crate::config::Endpoint;
+use crate::net::console_link::{self, Hello, PREAMBLE_BYTES, VERSIONS};
+use crate::net::peer::{self, PeerError};
+use crate::net::peer_login::{self, LoginStream, PeerLoginError};
+use crate::security::node::NodeSecurity;
+
+/// For each step until the node has shown that it runs.
+const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
+/// For each later read and write.
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+const FRAME_BYTES_MAX: usize = 32 << 20;
+
+/// Connects, and exchanges preambles.
+pub(super) fn greet(endpoint: &Endpoint, security: &NodeSecurity) -> Result<Stream, PeerError> {
+    let addresses = (endpoint.host.as_str(), endpoint.port).to_socket_addrs()?;
+    let mut socket = connect_to_any(addresses, GREETING_TIMEOUT)?;
+    let (listener, address) = (security.inter_broker(), socket.peer_addr()?.ip());
+    let mut stream = match listener.current().peer_tls.clone() {
+        Some(tls) => {
+            let mut connection = tls.connect(&endpoint.host).map_err(PeerLoginError::from)?;
+            // Otherwise rustls counts this write as progress, and waits for a second timeout.
+            connection.write_tls(&mut socket)?;
+            Stream::handshake(socket, connection)?
+        }
+        None => Stream::Plain(socket),
+    };
+    if let Some(connection) = stream.tls_connection() {
+        security
+            .authorize_dialed(listener, connection, address.to_canonical())
+            .map_err(PeerError::Refused)?;
+    }
+    write(&mut stream, &console_link::preamble())?;
+    let preamble = read(&mut stream, PREAMBLE_BYTES).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => PeerError::Refused(
+            "it has closed the connection; if it runs a release without the console, upgrade it"
+                .to_owned(),
+        ),
+        _ => error.into(),
+    })?;
+    let theirs = console_link::parse_preamble(&preamble);
+    VERSIONS.negotiate(theirs.ok_or(PeerError::Malformed("wrong preamble"))?)?;
+    stream.socket().set_read_timeout(Some(TRANSFER_TIMEOUT))?;
+    stream.socket().set_write_timeout(Some(TRANSFER_TIMEOUT))?;
+    Ok(stream)
+}
+
+/// Logs in as this node, and says what the connection is for.
+pub(super) fn log_in(
+    stream: &mut Stream,
+    security: &NodeSecurity,
+    hello: &Hello,
+) -> Result<(), PeerError> {
+    let listener = security.inter_broker();
+    let sasl = listener.current().peer_sasl.clone();
+    let started = sasl.as_deref().map(peer_login::start).transpose()?;
+    block_on(peer_login::log_in(stream, listener.protocol(), started))?;
+    send(stream, hello)?;
+    receive::<Result<(), String>>(stream)?.map_err(PeerError::Refused)
+}
+
+pub(super) fn send(stream: &mut Stream, message: &impl Serialize) -> Result<(), PeerError> {
+    Ok(write(stream, &peer::encode(message, 0)?)?)
+}
+
+pub(super) fn receive<T: DeserializeOwned>(stream: &mut Stream) -> Result<T, PeerError> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    // A PLAINTEXT listener sends its verdict on the log-in only if it refuses.
+    if length[0] == peer_login::REFUSED {
+        let reason = "this node lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`";
+        return Err(PeerError::Refused(reason.to_owned()));
+    }
+    let length = u32::from_be_bytes(length) as usize;
+    if length > FRAME_BYTES_MAX {
+        return Err(PeerError::Malformed("a frame is too large"));
+    }
+    Ok(peer::decode(read(stream, length)?.freeze())?.0)
+}
+
+pub(super) fn is_timeout(error: &PeerError) -> bool {
+    use io::ErrorKind::{TimedOut, WouldBlock};
+    matches!(
+        error,
+        PeerError::Io(error) | PeerError::Login(PeerLoginError::Io(error))
+            if matches!(error.kind(), TimedOut | WouldBlock)
+    )
+}
+
+fn read(stream: &mut Stream, len: usize) -> io::Result<BytesMut> {
+    let mut bytes = BytesMut::zeroed(len);
+    stream.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn write(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes)?;
+    stream.flush()
+}
+
+impl LoginStream for Stream {
+    async fn receive(&mut self, len: usize) -> io::Result<BytesMut> {
+        read(self, len)
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        write(self, bytes)
+    }
+
+    async fn sleep(duration: Duration) {
+        std::thread::sleep(duration);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_closes_at_the_preamble_is_reported_as_an_older_release() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let node = std::thread::spawn(move || {
+            let mut length = [0; 4];
+            listener
+                .accept()
+                .unwrap()
+                .0
+                .read_exact(&mut length)
+                .unwrap();
+            i32::from_be_bytes(length)
+        });
+        let error = greet(&endpoint, &NodeSecurity::default()).unwrap_err();
+        assert!(error.to_string().contains("upgrade it"), "{error}");
+        assert!(node.join().unwrap() < 0);
+    }
+}

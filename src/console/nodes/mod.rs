@@ -1,0 +1,176 @@
+//! The console's connections: to its own node through a socket pair, and to the others' inter-broker listeners with this
+//! node's credentials.
+//!
+//! This file tells a node that hangs from one that is slow. [`handshake`] opens a connection, [`clients`] and [`queries`]
+//! use it, and [`pool`] keeps it for the next request. All but [`Nodes::ask_all`] blocks.
+
+mod clients;
+mod handshake;
+mod pool;
+mod queries;
+
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::admin::AdminState;
+use crate::base::NodeId;
+use crate::client::Cluster;
+use crate::client::stream::Stream;
+use crate::config::{BrokerConfig, Endpoint};
+use crate::net::console_link::{Hello, Purpose, User};
+use crate::net::peer::PeerError;
+use crate::security::node::NodeSecurity;
+use crate::shard::connections::ConsoleLink;
+use pool::Pool;
+
+/// A node that takes longer to respond is probed on a new connection.
+const PROBE_AFTER: Duration = Duration::from_millis(500);
+/// For how long a node that has failed a probe is given up at once.
+const SILENCE_KEPT: Duration = Duration::from_secs(3);
+/// For how long a node that has passed a probe gets no other.
+const LIVENESS_KEPT: Duration = Duration::from_secs(1);
+/// Of each channel between the shards and the console.
+const CHANNEL_CAPACITY: usize = 64;
+
+pub(super) struct Nodes {
+    state: AdminState,
+    security: Arc<NodeSecurity>,
+    own_id: NodeId,
+    /// As metadata has it.
+    own_address: String,
+    is_clustered: bool,
+    own_shards: flume::Sender<(OwnedFd, User)>,
+    /// When each node was last probed, and whether it responded.
+    probes: Mutex<BTreeMap<NodeId, (Instant, bool)>>,
+    clients: Pool<User, Cluster>,
+    query_streams: Pool<NodeId, Stream>,
+}
+
+impl Nodes {
+    pub fn start(
+        state: AdminState,
+        security: Arc<NodeSecurity>,
+        config: &BrokerConfig,
+        advertised: &[Endpoint],
+    ) -> (Arc<Self>, ConsoleLink) {
+        let cluster = config.cluster();
+        let (own_shards, connections) = flume::bounded(CHANNEL_CAPACITY);
+        let (queries, received) = flume::bounded(CHANNEL_CAPACITY);
+        tokio::spawn(queries::serve(state.clone(), received));
+        let nodes = Arc::new(Self {
+            state,
+            security,
+            own_id: config.node_id,
+            own_address: advertised[cluster.inter_broker_listener].to_string(),
+            is_clustered: cluster.is_clustered(),
+            own_shards,
+            probes: Mutex::default(),
+            clients: Pool::default(),
+            query_streams: Pool::default(),
+        });
+        let this = Arc::clone(&nodes);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(pool::IDLE_MAX / 2).await;
+                this.clients.close_idle(Instant::now());
+                this.query_streams.close_idle(Instant::now());
+            }
+        });
+        let link = ConsoleLink {
+            listener: cluster.inter_broker_listener,
+            connections,
+            queries,
+        };
+        (nodes, link)
+    }
+
+    pub fn own_id(&self) -> NodeId {
+        self.own_id
+    }
+
+    /// The address of another node, unless trying it is known to be useless.
+    fn endpoint(&self, node: NodeId) -> Result<Endpoint, String> {
+        let image = self.state.image();
+        let is_unfenced = image.broker(node).is_some_and(|it| !it.fenced);
+        let Some(registration) = image.registration(node).filter(|_| is_unfenced) else {
+            return Err(format!(
+                "node {node} is down or cut off from the controller; start it, or read its log"
+            ));
+        };
+        match self.last_probe(node, SILENCE_KEPT) {
+            Some(false) => Err(silent(node)),
+            _ => Ok(registration.inter_broker.clone()),
+        }
+    }
+
+    fn connect(&self, node: NodeId, purpose: Purpose) -> Result<Stream, String> {
+        let endpoint = self.endpoint(node)?;
+        let hello = Hello {
+            cluster_id: self.state.image().cluster_id().to_string(),
+            to: node,
+            purpose,
+        };
+        let connect = || {
+            let mut stream = handshake::greet(&endpoint, &self.security)?;
+            handshake::log_in(&mut stream, &self.security, &hello)?;
+            Ok(stream)
+        };
+        connect().map_err(|error| self.failed(node, &error))
+    }
+
+    /// Waits for input for `limit` at most, and no longer than the node passes probes.
+    fn await_response(&self, node: NodeId, stream: &Stream, limit: Duration) -> Result<(), String> {
+        let started = Instant::now();
+        let is_remote = node != self.own_id;
+        if is_remote && !stream.has_input() {
+            self.endpoint(node)?;
+        }
+        while !stream.wait_for_input(PROBE_AFTER) {
+            if started.elapsed() >= limit {
+                return Err(format!(
+                    "node {node} has not responded within {limit:?}; try again"
+                ));
+            }
+            if is_remote {
+                self.probe(node)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn probe(&self, node: NodeId) -> Result<(), String> {
+        let endpoint = self.endpoint(node)?;
+        if self.last_probe(node, LIVENESS_KEPT).is_none() {
+            handshake::greet(&endpoint, &self.security).map_err(|it| self.failed(node, &it))?;
+            self.probes().insert(node, (Instant::now(), true));
+        }
+        Ok(())
+    }
+
+    /// Remembers a timeout, and returns the message for the user.
+    fn failed(&self, node: NodeId, error: &PeerError) -> String {
+        if handshake::is_timeout(error) {
+            self.probes().insert(node, (Instant::now(), false));
+            return silent(node);
+        }
+        match error {
+            PeerError::Refused(reason) => format!("node {node} cannot be asked: {reason:.500}"),
+            error => format!("node {node} cannot be reached: {error}"),
+        }
+    }
+
+    fn last_probe(&self, node: NodeId, age_max: Duration) -> Option<bool> {
+        let (at, has_responded) = *self.probes().get(&node)?;
+        (at.elapsed() < age_max).then_some(has_responded)
+    }
+
+    fn probes(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, bool)>> {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn silent(node: NodeId) -> String {
+    format!("node {node} does not respond; check its process, its host and the network")
+}

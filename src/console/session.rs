@@ -1,0 +1,158 @@
+//! What a handler can do on behalf of its caller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::access::{Admission, Visitor};
+use super::{ApiError, Console};
+use crate::admin::{AdminState, stats};
+use crate::base::NodeId;
+use crate::client::Cluster;
+use crate::net::console_link::User;
+use crate::security::acl::{AclSet, Caller, Operation, ResourceType};
+use crate::security::{ANONYMOUS, audit};
+
+const VIA: &str = "console";
+const CALLS_MAX: usize = 16;
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Each call takes a thread, and connections to the nodes.
+static CALLS: Semaphore = Semaphore::const_new(CALLS_MAX);
+
+/// What a call is for.
+pub(crate) enum Need {
+    Describe,
+    Records,
+    /// With the words for the audit log, such as `delete topic orders`.
+    Change(String),
+}
+
+/// A caller who may at least ask for descriptions. Extracting it refuses all others.
+#[derive(Clone)]
+pub(crate) struct Session {
+    console: Console,
+    user: User,
+    /// Why it gets no records and changes.
+    restriction: Option<ApiError>,
+    /// At the start of the request.
+    acls: Arc<AclSet>,
+}
+
+impl FromRequestParts<Console> for Session {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, ApiError> {
+        let visitor = Visitor::from_request_parts(parts, console).await?;
+        let principal = visitor.principal(console, &parts.headers).await?;
+        let restriction = match visitor.restriction(principal.is_some()) {
+            Some(error) if !matches!(visitor.admission, Admission::DescribeOnly(_)) => {
+                return Err(error);
+            }
+            restriction => restriction,
+        };
+        Ok(Self {
+            console: console.clone(),
+            user: User {
+                principal: principal.as_deref().unwrap_or(ANONYMOUS).to_owned(),
+                address: visitor.address,
+            },
+            restriction,
+            acls: console.security.image().acls,
+        })
+    }
+}
+
+impl Session {
+    /// Runs blocking client code with the caller's principal. A change is logged when it has succeeded, also if the caller
+    /// has gone by then.
+    pub async fn kafka<T: Send + 'static>(
+        &self,
+        need: Need,
+        call: impl FnOnce(&mut Cluster) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        if let (Some(error), Need::Records | Need::Change(_)) = (&self.restriction, &need) {
+            return Err(error.clone());
+        }
+        if !self.state().is_serving() {
+            let message = "this node is starting or stopping; /readyz says what it waits for";
+            return Err(ApiError::unavailable(message));
+        }
+        let Ok(Ok(permit)) = timeout(QUEUE_TIME_MAX, CALLS.acquire()).await else {
+            let message = format!("the console is busy with {CALLS_MAX} requests; try again");
+            return Err(ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "busy",
+                message,
+            ));
+        };
+        let this = self.clone();
+        let called = spawn_blocking(move || {
+            let (_permit, nodes) = (permit, &this.console.nodes);
+            let Need::Change(what) = need else {
+                return nodes.read_as(&this.user, call);
+            };
+            let result = nodes.change_as(&this.user, call)?;
+            audit::changed(this.caller(), VIA, format_args!("{what}"));
+            Ok(result)
+        });
+        called.await.unwrap_or_else(|_| {
+            let message = "the request has failed; the node's log says why";
+            Err(ApiError::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "internal",
+                message,
+            ))
+        })
+    }
+
+    /// The response of every registered node, by id. ACLs are not applied: filter with [`Self::may`].
+    pub async fn ask_nodes(
+        &self,
+        query: stats::Query,
+    ) -> Vec<(NodeId, Result<stats::Answer, String>)> {
+        self.console.nodes.ask_all(query).await
+    }
+
+    /// Logs nothing.
+    pub fn may(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        let authorizer = self.console.security.authorizer();
+        authorizer.is_none_or(|it| it.allows(&self.acls, self.caller(), operation, resource, name))
+    }
+
+    /// A denial goes to the audit log.
+    pub fn require(
+        &self,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> Result<(), ApiError> {
+        if self.may(operation, resource, name) {
+            return Ok(());
+        }
+        audit::denied(self.caller(), VIA, operation, resource, name);
+        Err(ApiError::forbidden(format!(
+            "{} needs the permission {} on the {}; see `ringmain acl`",
+            self.user.principal,
+            operation.name(),
+            resource.name().to_lowercase()
+        )))
+    }
+
+    pub fn state(&self) -> &AdminState {
+        &self.console.state
+    }
+
+    fn caller(&self) -> Caller<'_> {
+        Caller {
+            principal: &self.user.principal,
+            address: self.user.address,
+        }
+    }
+}
