@@ -13,7 +13,7 @@ use super::output::{Column, Listing, confirm, counted, print_json, print_line, p
 use super::when::{When, parse_when};
 use crate::client::Cluster;
 use crate::client::groups::{GroupInfo, GroupOffsets};
-use crate::client::offset_reset::{self, PlanError, Reset};
+use crate::client::offset_reset::{self, PlanError, Reset, Target};
 
 /// List, describe, reset and delete consumer groups.
 #[derive(Debug, Args)]
@@ -136,11 +136,11 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
             args.group
         )));
     }
-    let mut resets = Vec::new();
+    let (mut resets, to) = (Vec::new(), Target::Place(args.to));
     for name in &topics {
         let topic = cluster.topic(name)?;
         let partitions = select_partitions(&topic, args.partition.as_ref())?;
-        let planned = offset_reset::plan(&mut cluster, &topic, &partitions, &offsets, args.to);
+        let planned = offset_reset::plan(&mut cluster, &topic, &partitions, &offsets, &to);
         resets.extend(planned.map_err(|error| match error {
             PlanError::Unavailable(error) => Failure::run(format!(
                 "{error}; to reset the others, name them with --partition"

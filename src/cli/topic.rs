@@ -16,7 +16,7 @@ use super::units::show_bytes;
 use super::when::ranges;
 use crate::base::TopicId;
 use crate::client::configs::{ConfigChange, ConfigEntry};
-use crate::client::topic_description::{DescribedPartition, describe_partitions};
+use crate::client::topic_description::{self, DescribedPartition, describe_partitions};
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
 
@@ -204,12 +204,11 @@ struct Summary<'a> {
 
 impl<'a> Summary<'a> {
     fn new(topic: &'a TopicInfo) -> Self {
-        let replicas = topic.partitions.iter().map(|it| it.replicas.len());
         Self {
             name: &topic.name,
             id: (topic.id != TopicId::ZERO).then(|| topic.id.to_string()),
             partition_count: topic.partitions.len(),
-            replication_factor: replicas.max().unwrap_or(0),
+            replication_factor: topic_description::replication_factor(topic),
             is_internal: topic.is_internal,
         }
     }

@@ -1,7 +1,7 @@
 //! A cluster behind one value: finds its brokers, and asks each question where it is answered.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -231,7 +231,7 @@ impl Cluster {
     }
 
     /// Asks `home` once, and remembers the brokers.
-    pub(super) fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
+    pub(crate) fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
         let info = self.home.metadata(topics)?;
         self.known = info.brokers.iter().map(|it| it.address.clone()).collect();
         Ok(info)
@@ -500,6 +500,7 @@ pub(super) fn is_leader_change(code: i16) -> bool {
 /// The partitions of each leader that there is.
 pub fn by_leader(topic: &TopicInfo, partitions: &[i32]) -> BTreeMap<String, Vec<i32>> {
     let mut leaders: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    let partitions: BTreeSet<&i32> = partitions.iter().collect();
     for partition in &topic.partitions {
         if let Some(leader) = &partition.leader
             && partitions.contains(&partition.index)

@@ -128,7 +128,7 @@ impl Client {
         Ok(entries.collect())
     }
 
-    pub(super) fn describe_configs(
+    pub(crate) fn describe_configs(
         &mut self,
         owner: Resource<'_>,
         names: Option<&[&str]>,

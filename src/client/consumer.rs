@@ -21,6 +21,7 @@ use super::error::ClientError;
 use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
 use super::topics::{EARLIEST, LATEST, all_of, topic_name};
+use crate::protocol::batch::BatchHeader;
 use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
 
 /// How long a broker may wait for records before it answers with none.
@@ -484,14 +485,14 @@ impl Reader {
 
 /// Which producers' records do not count at a place in the log (KIP-98): from the first offset of
 /// an aborted transaction to the marker that ends it.
-struct AbortedTransactions {
+pub(super) struct AbortedTransactions {
     /// By first offset.
     ahead: BTreeMap<i64, Vec<i64>>,
     open: BTreeSet<i64>,
 }
 
 impl AbortedTransactions {
-    fn new(aborted: &[(i64, i64)]) -> Self {
+    pub fn new(aborted: &[(i64, i64)]) -> Self {
         let mut ahead: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
         for (producer, first_offset) in aborted {
             ahead.entry(*first_offset).or_default().push(*producer);
@@ -504,15 +505,19 @@ impl AbortedTransactions {
 
     /// Whether the next batch of the log is part of one of them.
     fn covers(&mut self, batch: &BatchContents) -> bool {
-        let behind = self.ahead.split_off(&batch.header.next_offset().0);
+        self.covers_header(&batch.header)
+    }
+
+    pub fn covers_header(&mut self, header: &BatchHeader) -> bool {
+        let behind = self.ahead.split_off(&header.next_offset().0);
         let begun = std::mem::replace(&mut self.ahead, behind);
         self.open.extend(begun.into_values().flatten());
-        let producer = batch.header.producer_id.0;
-        if batch.header.attributes.is_control() {
+        let producer = header.producer_id.0;
+        if header.attributes.is_control() {
             // The marker that ends its producer's transaction.
             return self.open.remove(&producer);
         }
-        batch.header.attributes.is_transactional() && self.open.contains(&producer)
+        header.attributes.is_transactional() && self.open.contains(&producer)
     }
 }
 

@@ -6,8 +6,8 @@ use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    ApiKey, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
-    FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    ApiKey, DeleteGroupsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest,
+    OffsetCommitRequest, OffsetFetchRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -18,8 +18,7 @@ use super::metadata::address;
 use super::topics::topic_name;
 use crate::protocol::wire::{Reader, WireError};
 
-const GROUP_ID_NOT_FOUND: i16 = 69;
-const UNSUPPORTED_VERSION: i16 = 35;
+pub(crate) mod description;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupListing {
@@ -129,40 +128,6 @@ impl Client {
         Ok(address)
     }
 
-    /// A group and its members; none if it does not exist. Ask its coordinator.
-    pub fn group(&mut self, group: &str) -> Result<Option<GroupInfo>, ClientError> {
-        if self.offers(ApiKey::ConsumerGroupDescribe) {
-            let version = self.version(ApiKey::ConsumerGroupDescribe, 0, 1)?;
-            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id(group)]);
-            let body = self.call(ApiKey::ConsumerGroupDescribe, version, &request)?;
-            let (code, message, info) = read_consumer_group(&body, version)
-                .map_err(|source| self.unreadable(ApiKey::ConsumerGroupDescribe, source))?;
-            match code {
-                0 => return Ok(Some(info)),
-                // It may be one of the older kind, or the newer kind may be turned off.
-                GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION => {}
-                _ => {
-                    let what = format!("cannot describe group `{group}`");
-                    return Err(ClientError::refused(what, code, message.as_deref()));
-                }
-            }
-        }
-        let version = self.version(ApiKey::DescribeGroups, 0, 6)?;
-        let request = DescribeGroupsRequest::default().with_groups(vec![id(group)]);
-        let body = self.call(ApiKey::DescribeGroups, version, &request)?;
-        let (code, info) = read_classic_group(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::DescribeGroups, source))?;
-        match code {
-            // Before version 6 a missing group is a dead one.
-            0 if info.state != "Dead" => Ok(Some(info)),
-            0 | GROUP_ID_NOT_FOUND => Ok(None),
-            _ => {
-                let what = format!("cannot describe group `{group}`");
-                Err(ClientError::refused(what, code, None))
-            }
-        }
-    }
-
     /// All offsets that a group has committed. Ask its coordinator.
     pub fn group_offsets(&mut self, group: &str) -> Result<GroupOffsets, ClientError> {
         let version = self.version(ApiKey::OffsetFetch, 2, 5)?;
@@ -240,7 +205,10 @@ fn id(group: &str) -> GroupId {
 }
 
 /// ListGroups 0 to 5.
-fn read_groups(body: &[u8], version: i16) -> Result<(i16, Vec<GroupListing>), WireError> {
+pub(super) fn read_groups(
+    body: &[u8],
+    version: i16,
+) -> Result<(i16, Vec<GroupListing>), WireError> {
     let flexible = version >= 3;
     let mut reader = Reader::of_response(body);
     if version >= 1 {
@@ -278,53 +246,6 @@ fn read_coordinator(body: &[u8], version: i16) -> Result<(i16, Option<String>, S
     Ok((code, message, address(host, reader.read_i32()?)))
 }
 
-/// DescribeGroups 0 to 6, of one group.
-fn read_classic_group(body: &[u8], version: i16) -> Result<(i16, GroupInfo), WireError> {
-    let flexible = version >= 5;
-    let mut reader = Reader::of_response(body);
-    if version >= 1 {
-        reader.read_i32()?; // throttle time
-    }
-    if reader.read_count(flexible, 5)? == 0 {
-        return Ok((GROUP_ID_NOT_FOUND, GroupInfo::default()));
-    }
-    let code = reader.read_i16()?;
-    if version >= 6 {
-        reader.read_nullable_string(flexible)?; // message
-    }
-    reader.read_string(flexible)?; // group
-    let state = reader.read_string(flexible)?.to_owned();
-    reader.read_string(flexible)?; // protocol type
-    let mut info = GroupInfo {
-        state,
-        assignor: reader.read_string(flexible)?.to_owned(),
-        epoch: None,
-        members: Vec::new(),
-    };
-    for _ in 0..reader.read_count(flexible, 5)? {
-        let id = reader.read_string(flexible)?.to_owned();
-        if version >= 4 {
-            reader.read_nullable_string(flexible)?; // instance id
-        }
-        let client_id = reader.read_string(flexible)?.to_owned();
-        let host = reader.read_string(flexible)?;
-        let metadata = reader.read_bytes_length(flexible)?.unwrap_or(0);
-        reader.take(metadata)?;
-        let assignment = reader.read_bytes_length(flexible)?.unwrap_or(0);
-        let assignment = reader.take(assignment)?;
-        reader.skip_tagged_fields(flexible)?;
-        info.members.push(MemberInfo {
-            id,
-            client_id,
-            host: host.trim_start_matches('/').to_owned(),
-            epoch: None,
-            // Other kinds of groups, Kafka Connect's for one, have other assignments.
-            partitions: read_assignment(assignment).unwrap_or_default(),
-        });
-    }
-    Ok((code, info))
-}
-
 /// What a consumer was assigned: version, then topics with their partitions.
 pub fn read_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, WireError> {
     let mut reader = Reader::of_response(bytes);
@@ -339,71 +260,6 @@ pub fn read_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, WireError> {
             partitions.push((topic.to_string(), reader.read_i32()?));
         }
     }
-    Ok(partitions)
-}
-
-/// ConsumerGroupDescribe 0 and 1, of one group (KIP-848).
-fn read_consumer_group(
-    body: &[u8],
-    version: i16,
-) -> Result<(i16, Option<String>, GroupInfo), WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
-    if reader.read_count(true, 12)? == 0 {
-        return Ok((GROUP_ID_NOT_FOUND, None, GroupInfo::default()));
-    }
-    let code = reader.read_i16()?;
-    let message = reader.read_nullable_string(true)?.map(str::to_owned);
-    reader.read_string(true)?; // group
-    let state = reader.read_string(true)?.to_owned();
-    let epoch = reader.read_i32()?;
-    reader.read_i32()?; // epoch of the assignment
-    let mut info = GroupInfo {
-        state,
-        assignor: reader.read_string(true)?.to_owned(),
-        epoch: Some(epoch),
-        members: Vec::new(),
-    };
-    for _ in 0..reader.read_count(true, 10)? {
-        let id = reader.read_string(true)?.to_owned();
-        reader.read_nullable_string(true)?; // instance id
-        reader.read_nullable_string(true)?; // rack
-        let epoch = reader.read_i32()?;
-        let client_id = reader.read_string(true)?.to_owned();
-        let host = reader.read_string(true)?;
-        let host = host.trim_start_matches('/').to_owned();
-        for _ in 0..reader.read_count(true, 1)? {
-            reader.read_string(true)?; // a subscribed topic
-        }
-        reader.read_nullable_string(true)?; // subscribed pattern
-        let partitions = read_topic_partitions(&mut reader)?;
-        read_topic_partitions(&mut reader)?; // what it shall have in the end
-        if version >= 1 {
-            reader.read_i8()?; // kind of member
-        }
-        reader.skip_tagged_fields(true)?;
-        info.members.push(MemberInfo {
-            id,
-            client_id,
-            host,
-            epoch: Some(epoch),
-            partitions,
-        });
-    }
-    Ok((code, message, info))
-}
-
-fn read_topic_partitions(reader: &mut Reader<'_>) -> Result<Vec<(String, i32)>, WireError> {
-    let mut partitions = Vec::new();
-    for _ in 0..reader.read_count(true, 18)? {
-        reader.read_uuid()?;
-        let topic = reader.read_string(true)?;
-        for _ in 0..reader.read_count(true, 4)? {
-            partitions.push((topic.to_owned(), reader.read_i32()?));
-        }
-        reader.skip_tagged_fields(true)?;
-    }
-    reader.skip_tagged_fields(true)?;
     Ok(partitions)
 }
 

@@ -31,6 +31,14 @@ pub(crate) fn find(
         open.extend(writers.into_iter().map(|it| (topic.name.clone(), it)));
     }
     open.retain(|(_, writer)| writer.last_timestamp_ms < before.0);
+    select(cluster, open)
+}
+
+/// Those of the open transactions, each with its topic, that hang. Fails unless every broker responds.
+pub(crate) fn select(
+    cluster: &mut Cluster,
+    open: Vec<(String, OpenWriter)>,
+) -> Result<Vec<HangingTransaction>, ClientError> {
     let known = known_places(cluster, &open)?;
     let hanging = open.into_iter().filter(|(topic, writer)| {
         !known.contains(&(writer.producer_id, topic.clone(), writer.partition))
@@ -90,9 +98,9 @@ fn known_places(
         return Ok(places);
     }
     let states = ["Ongoing", "PrepareCommit", "PrepareAbort"].map(str::to_owned);
+    let producers: BTreeSet<i64> = open.iter().map(|(_, it)| it.producer_id).collect();
     for transaction in cluster.transactions(&states, -1)? {
-        let writes = |(_, writer): &(_, OpenWriter)| writer.producer_id == transaction.producer_id;
-        if open.iter().any(writes)
+        if producers.contains(&transaction.producer_id)
             && let Some(info) = cluster.transaction(&transaction.id)?
         {
             let partitions = info.partitions.into_iter();

@@ -1,4 +1,4 @@
-//! A small blocking Kafka client for the command line and the load generator.
+//! A small blocking Kafka client for the command line, the HTTP API and the load generator.
 //!
 //! Reading order: [`error`] (what a person is told), [`connection`] (one connection, versions
 //! agreed), what it can be asked ([`metadata`], [`topics`], [`configs`]), [`cluster`] (all brokers
@@ -6,6 +6,9 @@
 //! [`consumer`] with [`fetched`], and consumer groups: [`groups`] (from outside), [`member`].
 //! [`transactions`] are seen from outside only. `connector` and `stream` add TLS and SASL; `users`,
 //! `acls` and `quotas` administer security.
+//!
+//! The commands and the API share `positions`, `lag`, `offset_reset`, `hanging`, `topic_description` and
+//! `reassignment_progress`. `survey` asks all brokers at once without retries, and `scan` reads pages of records.
 //!
 //! Requests are encoded by the crate `kafka-protocol`. Responses are read by our own code, which
 //! bounds every count by the bytes behind it: a hostile broker must not be able to exhaust memory
@@ -39,7 +42,10 @@ pub(crate) mod quotas;
 pub(crate) mod reassignment_progress;
 pub(crate) mod reassignments;
 pub(crate) mod responses;
+pub(crate) mod scan;
+mod single_record;
 pub(crate) mod stream;
+pub(crate) mod survey;
 pub(crate) mod topic_description;
 pub mod topics;
 pub mod transactions;

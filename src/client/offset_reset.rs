@@ -1,5 +1,7 @@
 //! Plans and applies a reset of a group's committed offsets.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::groups::GroupOffsets;
@@ -13,6 +15,15 @@ pub(crate) struct Reset {
     pub partition: i32,
     pub old_offset: Option<i64>,
     pub new_offset: i64,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Target {
+    Place(When),
+    /// From the committed offset, or from the start without one. Stops at the start and at the end.
+    Shift(i64),
+    /// By partition.
+    Offsets(BTreeMap<i32, i64>),
 }
 
 #[derive(Debug)]
@@ -34,12 +45,27 @@ pub(crate) fn plan(
     topic: &TopicInfo,
     partitions: &[i32],
     committed: &GroupOffsets,
-    to: When,
+    to: &Target,
 ) -> Result<Vec<Reset>, PlanError> {
     let ranges = ranges(cluster, topic, partitions, false).map_err(PlaceError::from)?;
     let ranges = all_of(ranges).map_err(PlanError::Unavailable)?;
     let old = |partition| committed.get(&(topic.name.clone(), partition)).copied();
-    let new = offsets_at(cluster, topic, &ranges, to)?;
+    let mut new = BTreeMap::new();
+    match to {
+        Target::Place(when) => new = offsets_at(cluster, topic, &ranges, *when)?,
+        Target::Shift(by) => new.extend(ranges.iter().map(|(partition, (start, end))| {
+            let shifted = old(*partition).unwrap_or(*start).saturating_add(*by);
+            (*partition, shifted.min(*end).max(*start))
+        })),
+        Target::Offsets(offsets) => {
+            for (partition, range) in ranges {
+                if let Some(offset) = offsets.get(&partition) {
+                    let one = BTreeMap::from([(partition, range)]);
+                    new.extend(offsets_at(cluster, topic, &one, When::Offset(*offset))?);
+                }
+            }
+        }
+    }
     let resets = new.into_iter().map(|(partition, new_offset)| Reset {
         topic: topic.name.clone(),
         partition,

@@ -41,7 +41,6 @@ impl Move {
     }
 }
 
-/// Compares the size of each new replica with that of the partition's largest.
 pub(crate) fn progress(
     cluster: &Cluster,
     brokers: &[BrokerInfo],
@@ -62,6 +61,11 @@ pub(crate) fn progress(
             ))
         })
         .collect();
+    compare(moves, &sizes)
+}
+
+/// Compares the size of each new replica with that of the partition's largest. `sizes` is by node.
+pub(crate) fn compare(moves: &Reassignments, sizes: &BTreeMap<i32, PartitionSizes>) -> Vec<Move> {
     let size = |node: i32, name: &TopicPartition| sizes.get(&node)?.get(name).copied();
     let described = moves.iter().map(|(name, it)| {
         let largest = it

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::positions::ranges;
+use super::survey::Survey;
 use super::{ClientError, Cluster, PartitionInfo, TopicInfo};
 
 #[derive(Debug, Serialize)]
@@ -20,6 +21,21 @@ pub(crate) struct DescribedPartition {
     pub size_bytes: Option<u64>,
 }
 
+impl DescribedPartition {
+    fn new(partition: &PartitionInfo, range: Option<(i64, i64)>, size_bytes: Option<u64>) -> Self {
+        Self {
+            partition: partition.index,
+            leader: partition.leader.is_some().then_some(partition.leader_id),
+            replicas: partition.replicas.clone(),
+            in_sync: partition.in_sync.clone(),
+            offline: partition.offline.clone(),
+            start_offset: range.map(|(start, _)| start),
+            end_offset: range.map(|(_, end)| end),
+            size_bytes,
+        }
+    }
+}
+
 pub(crate) fn describe_partitions(
     cluster: &mut Cluster,
     topic: &TopicInfo,
@@ -27,20 +43,35 @@ pub(crate) fn describe_partitions(
     let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
     let ranges = ranges(cluster, topic, &indexes, false)?;
     let sizes = cluster.leader_sizes(topic, &indexes)?;
-    let described = |partition: &PartitionInfo| {
-        let range = ranges.get(&partition.index);
-        let range = range.and_then(|range| range.as_ref().ok());
-        let size = sizes.get(&(topic.name.clone(), partition.index));
-        DescribedPartition {
-            partition: partition.index,
-            leader: partition.leader.is_some().then_some(partition.leader_id),
-            replicas: partition.replicas.clone(),
-            in_sync: partition.in_sync.clone(),
-            offline: partition.offline.clone(),
-            start_offset: range.map(|(start, _)| *start),
-            end_offset: range.map(|(_, end)| *end),
-            size_bytes: size.copied(),
-        }
-    };
-    Ok(topic.partitions.iter().map(described).collect())
+    let described = topic.partitions.iter().map(|it| {
+        let range = ranges.get(&it.index).and_then(|it| it.as_ref().ok());
+        let size = sizes.get(&(topic.name.clone(), it.index));
+        DescribedPartition::new(it, range.copied(), size.copied())
+    });
+    Ok(described.collect())
+}
+
+/// [`describe_partitions`] without waiting for a node that is down.
+pub(crate) fn survey_partitions(
+    survey: &mut Survey<'_>,
+    topic: &TopicInfo,
+    with_sizes: bool,
+) -> Vec<DescribedPartition> {
+    let topics = std::slice::from_ref(topic);
+    let ranges = survey.ranges(topics, false).remove(&topic.name);
+    let sizes = with_sizes
+        .then(|| survey.sizes(topics).remove(&topic.name))
+        .flatten();
+    let (mut ranges, mut sizes) = (ranges.unwrap_or_default(), sizes.unwrap_or_default());
+    let described = topic.partitions.iter().map(|it| {
+        let range = ranges.remove(&it.index).and_then(Result::ok);
+        DescribedPartition::new(it, range, sizes.remove(&it.index).and_then(Result::ok))
+    });
+    described.collect()
+}
+
+/// That of the partition with the most replicas.
+pub(crate) fn replication_factor(topic: &TopicInfo) -> usize {
+    let replicas = topic.partitions.iter().map(|it| it.replicas.len());
+    replicas.max().unwrap_or(0)
 }

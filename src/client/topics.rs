@@ -92,6 +92,16 @@ impl Client {
         count: i32,
         timeout_ms: i32,
     ) -> Result<(), ClientError> {
+        self.grow_topic(name, count, timeout_ms, false)
+    }
+
+    pub(crate) fn grow_topic(
+        &mut self,
+        name: &str,
+        count: i32,
+        timeout_ms: i32,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
         let version = self.version(ApiKey::CreatePartitions, 0, 3)?;
         let topic = CreatePartitionsTopic::default()
             .with_name(topic_name(name))
@@ -99,6 +109,7 @@ impl Client {
             .with_assignments(None);
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![topic])
+            .with_validate_only(validate_only)
             .with_timeout_ms(timeout_ms);
         let what = format!("cannot give topic `{name}` {count} partitions");
         self.change(ApiKey::CreatePartitions, version, &request, &what, |body| {
@@ -241,7 +252,7 @@ fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, 
 }
 
 /// DescribeLogDirs 1 to 4. A folder with an error has no partitions.
-fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, bool), WireError> {
+pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, bool), WireError> {
     let flexible = version >= 2;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time

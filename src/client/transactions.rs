@@ -165,13 +165,13 @@ impl Cluster {
                 .with_partition_indexes(partitions);
             let request = DescribeProducersRequest::default().with_topics(vec![asked]);
             let body = client.call(ApiKey::DescribeProducers, version, &request)?;
-            let (code, found) = read_writers(&body)
+            let found = read_producers(&body)
                 .map_err(|source| client.unreadable(ApiKey::DescribeProducers, source))?;
-            if code != 0 {
+            if let Some(code) = found.iter().map(|it| it.code).find(|code| *code != 0) {
                 let what = format!("cannot see who writes to `{}`", topic.name);
                 return Err(ClientError::refused(what, code, None));
             }
-            writers.extend(found);
+            writers.extend(found.into_iter().flat_map(|it| it.writers));
         }
         writers.sort_by_key(|writer| (writer.partition, writer.first_offset));
         Ok(writers)
@@ -267,18 +267,27 @@ fn read_transaction(body: &[u8]) -> Result<(i16, TransactionInfo), WireError> {
     Ok((code, info))
 }
 
-/// DescribeProducers 0, of one topic: the first error, and those with an open transaction.
-fn read_writers(body: &[u8]) -> Result<(i16, Vec<OpenWriter>), WireError> {
+/// One partition of a DescribeProducers response.
+pub(super) struct PartitionWriters {
+    pub topic: String,
+    pub partition: i32,
+    pub code: i16,
+    /// The producers with an open transaction.
+    pub writers: Vec<OpenWriter>,
+}
+
+/// DescribeProducers 0.
+pub(super) fn read_producers(body: &[u8]) -> Result<Vec<PartitionWriters>, WireError> {
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
-    let (mut first, mut writers) = (0, Vec::new());
+    let mut partitions = Vec::new();
     for _ in 0..reader.read_count(true, 3)? {
-        reader.read_string(true)?;
+        let topic = reader.read_string(true)?;
         for _ in 0..reader.read_count(true, 9)? {
             let partition = reader.read_i32()?;
             let code = reader.read_i16()?;
-            first = if first == 0 { code } else { first };
             reader.read_nullable_string(true)?; // message
+            let mut writers = Vec::new();
             for _ in 0..reader.read_count(true, 37)? {
                 let producer_id = reader.read_i64()?;
                 let producer_epoch = reader.read_i32()?;
@@ -295,10 +304,16 @@ fn read_writers(body: &[u8]) -> Result<(i16, Vec<OpenWriter>), WireError> {
                 writers.extend((writer.first_offset >= 0).then_some(writer));
             }
             reader.skip_tagged_fields(true)?;
+            partitions.push(PartitionWriters {
+                topic: topic.to_owned(),
+                partition,
+                code,
+                writers,
+            });
         }
         reader.skip_tagged_fields(true)?;
     }
-    Ok((first, writers))
+    Ok(partitions)
 }
 
 /// WriteTxnMarkers 1: the first error.

@@ -1,0 +1,216 @@
+//! A group's state and members, in the classic protocol and in the consumer protocol (KIP-848).
+
+use kafka_protocol::messages::{ApiKey, ConsumerGroupDescribeRequest, DescribeGroupsRequest};
+
+use super::{GroupInfo, MemberInfo, id, read_assignment};
+use crate::client::responses::read_structs;
+use crate::client::{Client, ClientError};
+use crate::protocol::wire::{Reader, WireError};
+
+const GROUP_ID_NOT_FOUND: i16 = 69;
+const UNSUPPORTED_VERSION: i16 = 35;
+
+#[derive(Debug, Default)]
+pub(crate) struct DescribedGroup {
+    pub info: GroupInfo,
+    /// Each member's `group.instance.id`, in the order of the members.
+    pub instance_ids: Vec<Option<String>>,
+}
+
+/// One group of a response.
+#[derive(Debug)]
+pub(crate) struct GroupResult {
+    pub id: String,
+    pub code: i16,
+    message: Option<String>,
+    pub group: DescribedGroup,
+}
+
+impl GroupResult {
+    fn refusal(&self, group: &str) -> ClientError {
+        let what = format!("cannot describe group `{group}`");
+        ClientError::refused(what, self.code, self.message.as_deref())
+    }
+}
+
+impl Client {
+    /// A group and its members; none if it does not exist. Ask its coordinator.
+    pub fn group(&mut self, group: &str) -> Result<Option<GroupInfo>, ClientError> {
+        Ok(self.describe_group(group)?.map(|it| it.info))
+    }
+
+    pub(crate) fn describe_group(
+        &mut self,
+        group: &str,
+    ) -> Result<Option<DescribedGroup>, ClientError> {
+        if self.offers(ApiKey::ConsumerGroupDescribe) {
+            let version = self.version(ApiKey::ConsumerGroupDescribe, 0, 1)?;
+            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id(group)]);
+            let body = self.call(ApiKey::ConsumerGroupDescribe, version, &request)?;
+            let results = read_consumer_groups(&body, version)
+                .map_err(|source| self.unreadable(ApiKey::ConsumerGroupDescribe, source))?;
+            if let Some(result) = results.into_iter().next() {
+                match result.code {
+                    0 => return Ok(Some(result.group)),
+                    // It may be a classic group, or the consumer protocol may be turned off.
+                    GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION => {}
+                    _ => return Err(result.refusal(group)),
+                }
+            }
+        }
+        let version = self.version(ApiKey::DescribeGroups, 0, 6)?;
+        let request = DescribeGroupsRequest::default().with_groups(vec![id(group)]);
+        let body = self.call(ApiKey::DescribeGroups, version, &request)?;
+        let results = read_classic_groups(&body, version)
+            .map_err(|source| self.unreadable(ApiKey::DescribeGroups, source))?;
+        let Some(result) = results.into_iter().next() else {
+            return Ok(None);
+        };
+        match result.code {
+            // Before version 6 a missing group is a dead one.
+            0 if result.group.info.state != "Dead" => Ok(Some(result.group)),
+            0 | GROUP_ID_NOT_FOUND => Ok(None),
+            _ => Err(result.refusal(group)),
+        }
+    }
+}
+
+/// DescribeGroups 0 to 6.
+pub(crate) fn read_classic_groups(
+    body: &[u8],
+    version: i16,
+) -> Result<Vec<GroupResult>, WireError> {
+    let flexible = version >= 5;
+    let mut reader = Reader::of_response(body);
+    if version >= 1 {
+        reader.read_i32()?; // throttle time
+    }
+    let mut results = Vec::new();
+    for _ in 0..reader.read_count(flexible, 5)? {
+        let code = reader.read_i16()?;
+        if version >= 6 {
+            reader.read_nullable_string(flexible)?; // message
+        }
+        let id = reader.read_string(flexible)?.to_owned();
+        let mut group = DescribedGroup::default();
+        group.info.state = reader.read_string(flexible)?.to_owned();
+        reader.read_string(flexible)?; // protocol type
+        group.info.assignor = reader.read_string(flexible)?.to_owned();
+        for _ in 0..reader.read_count(flexible, 5)? {
+            read_classic_member(&mut reader, version, &mut group)?;
+        }
+        if version >= 3 {
+            reader.read_i32()?; // authorized operations
+        }
+        reader.skip_tagged_fields(flexible)?;
+        results.push(GroupResult {
+            id,
+            code,
+            message: None,
+            group,
+        });
+    }
+    Ok(results)
+}
+
+fn read_classic_member(
+    reader: &mut Reader<'_>,
+    version: i16,
+    group: &mut DescribedGroup,
+) -> Result<(), WireError> {
+    let flexible = version >= 5;
+    let id = reader.read_string(flexible)?.to_owned();
+    group.instance_ids.push(match version {
+        4.. => reader.read_nullable_string(flexible)?.map(str::to_owned),
+        _ => None,
+    });
+    let client_id = reader.read_string(flexible)?.to_owned();
+    let host = reader.read_string(flexible)?;
+    let metadata = reader.read_bytes_length(flexible)?.unwrap_or(0);
+    reader.take(metadata)?;
+    let assignment = reader.read_bytes_length(flexible)?.unwrap_or(0);
+    let assignment = reader.take(assignment)?;
+    group.info.members.push(MemberInfo {
+        id,
+        client_id,
+        host: host.trim_start_matches('/').to_owned(),
+        epoch: None,
+        // Other kinds of groups, Kafka Connect's for one, have other assignments.
+        partitions: read_assignment(assignment).unwrap_or_default(),
+    });
+    reader.skip_tagged_fields(flexible)
+}
+
+/// ConsumerGroupDescribe 0 and 1.
+pub(crate) fn read_consumer_groups(
+    body: &[u8],
+    version: i16,
+) -> Result<Vec<GroupResult>, WireError> {
+    let mut reader = Reader::of_response(body);
+    reader.read_i32()?; // throttle time
+    read_structs(&mut reader, |reader| {
+        let code = reader.read_i16()?;
+        let message = reader.read_nullable_string(true)?.map(str::to_owned);
+        let id = reader.read_string(true)?.to_owned();
+        let mut group = DescribedGroup::default();
+        group.info.state = reader.read_string(true)?.to_owned();
+        group.info.epoch = Some(reader.read_i32()?);
+        reader.read_i32()?; // epoch of the assignment
+        group.info.assignor = reader.read_string(true)?.to_owned();
+        read_structs(reader, |reader| {
+            read_consumer_member(reader, version, &mut group)
+        })?;
+        reader.read_i32()?; // authorized operations
+        Ok(GroupResult {
+            id,
+            code,
+            message,
+            group,
+        })
+    })
+}
+
+fn read_consumer_member(
+    reader: &mut Reader<'_>,
+    version: i16,
+    group: &mut DescribedGroup,
+) -> Result<(), WireError> {
+    let id = reader.read_string(true)?.to_owned();
+    let instance_id = reader.read_nullable_string(true)?.map(str::to_owned);
+    reader.read_nullable_string(true)?; // rack
+    let epoch = reader.read_i32()?;
+    let client_id = reader.read_string(true)?.to_owned();
+    let host = reader.read_string(true)?.trim_start_matches('/').to_owned();
+    for _ in 0..reader.read_count(true, 1)? {
+        reader.read_string(true)?; // a subscribed topic
+    }
+    reader.read_nullable_string(true)?; // subscribed pattern
+    let partitions = read_topic_partitions(reader)?;
+    read_topic_partitions(reader)?; // target assignment
+    if version >= 1 {
+        reader.read_i8()?; // kind of member
+    }
+    group.instance_ids.push(instance_id);
+    group.info.members.push(MemberInfo {
+        id,
+        client_id,
+        host,
+        epoch: Some(epoch),
+        partitions,
+    });
+    Ok(())
+}
+
+fn read_topic_partitions(reader: &mut Reader<'_>) -> Result<Vec<(String, i32)>, WireError> {
+    let mut partitions = Vec::new();
+    for _ in 0..reader.read_count(true, 18)? {
+        reader.read_uuid()?;
+        let topic = reader.read_string(true)?;
+        for _ in 0..reader.read_count(true, 4)? {
+            partitions.push((topic.to_owned(), reader.read_i32()?));
+        }
+        reader.skip_tagged_fields(true)?;
+    }
+    reader.skip_tagged_fields(true)?;
+    Ok(partitions)
+}

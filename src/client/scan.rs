@@ -1,0 +1,333 @@
+//! Reads one page of a topic's committed records, within limits on time and bytes.
+//!
+//! A scan fetches from all partitions in rounds and offers the matching records to a [`Page`], which keeps those that
+//! come first. It leaves a partition as soon as that has nothing more to offer. `forward` reads on from a [`Cursor`],
+//! and `latest` reads backwards from the end.
+
+mod forward;
+mod latest;
+mod page;
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::ResponseError::TopicAuthorizationFailed;
+use memchr::memmem::Finder;
+
+use super::consumer::AbortedTransactions;
+use super::fetched::whole_batches;
+use super::survey::{FETCH_BYTES_MAX, FetchPosition, Fetched, Found, Gap, PerTopic, Survey};
+use super::{ClientError, Cluster, TopicInfo};
+use crate::protocol::batch::BatchHeader;
+use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
+use page::Page;
+
+pub(crate) use forward::Cursor;
+pub(crate) use page::{Field, ScannedRecord};
+
+const SCAN_TIME_MAX: Duration = Duration::from_secs(3);
+/// Fetched and decompressed bytes together.
+const SCAN_BYTES_MAX: usize = 64 << 20;
+const ROUNDS_MAX: usize = 256;
+/// A batch that expands to more is skipped.
+const DECOMPRESSED_BYTES_MAX: u64 = 32 << 20;
+const PARTITIONS_PER_ROUND_MAX: usize = 1024;
+/// A partition's share of a fetch starts within these bounds, and grows while it is too small.
+const FIRST_FETCH_BYTES: (i32, i32) = (8 << 10, 256 << 10);
+/// After so many empty responses in a row, compaction has left nothing between the position and the end.
+const EMPTY_FETCHES_MAX: u32 = 3;
+
+#[derive(Debug)]
+pub(crate) struct Scanned {
+    /// Oldest first.
+    pub records: Vec<ScannedRecord>,
+    /// Records that were compared with the filter.
+    pub scanned: u64,
+    /// Whether the cursor is at the end of every partition that can be read.
+    pub at_end: bool,
+    /// Whether a limit on time or bytes ended the scan.
+    pub is_limited: bool,
+    /// By partition, why it was not read, or not all of it.
+    pub errors: BTreeMap<i32, String>,
+}
+
+pub(crate) struct Scan<'a> {
+    survey: Survey<'a>,
+    /// Only the partitions that it lists are read.
+    topic: &'a TopicInfo,
+    filter: Option<Finder<'a>>,
+    page: Page,
+    budget: Budget,
+    scanned: u64,
+    errors: BTreeMap<i32, String>,
+}
+
+struct Budget {
+    deadline: Instant,
+    bytes: usize,
+    rounds: usize,
+    /// Time and bytes end a scan only after its first batch, so that a cursor always advances.
+    has_progress: bool,
+}
+
+impl Budget {
+    fn is_spent(&self) -> bool {
+        self.has_progress && (self.bytes >= SCAN_BYTES_MAX || Instant::now() >= self.deadline)
+    }
+}
+
+/// The offsets that remain to be read in one partition.
+#[derive(Debug)]
+struct Span {
+    /// The partition's index in the topic's list.
+    place: usize,
+    /// `position.offset` is the next to read.
+    position: FetchPosition,
+    end: i64,
+    empty_fetches: u32,
+    /// Bytes of the batches that were read.
+    bytes: usize,
+    /// It has failed, or has nothing more for the page.
+    is_closed: bool,
+}
+
+impl Span {
+    fn is_read(&self) -> bool {
+        self.position.offset >= self.end
+    }
+}
+
+/// The direction in which a partition is read.
+trait Visitor {
+    fn span(&mut self) -> &mut Span;
+
+    /// Called before the records of each batch that begins at `base_offset`.
+    fn enter_batch(&mut self, _base_offset: i64) {}
+
+    /// Returns false to close the span before this record.
+    fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool;
+}
+
+impl<'a> Scan<'a> {
+    /// `filter` is looked for in keys, values and headers. An empty one matches every record.
+    pub fn new(
+        cluster: &'a mut Cluster,
+        topic: &'a TopicInfo,
+        filter: &'a [u8],
+        limit: usize,
+    ) -> Result<Self, ClientError> {
+        Ok(Self {
+            survey: Survey::new(cluster)?,
+            topic,
+            filter: (!filter.is_empty()).then(|| Finder::new(filter)),
+            page: Page::new(limit),
+            budget: Budget {
+                deadline: Instant::now() + SCAN_TIME_MAX,
+                bytes: 0,
+                rounds: 0,
+                has_progress: false,
+            },
+            scanned: 0,
+            errors: BTreeMap::new(),
+        })
+    }
+
+    /// The start and the last stable offset of each partition. The others are noted in `errors`.
+    fn ranges(&mut self) -> Vec<Option<(i64, i64)>> {
+        let ranges = self.survey.ranges(slice::from_ref(self.topic), true);
+        self.note_gaps(ranges)
+    }
+
+    fn note_gaps<T>(&mut self, found: PerTopic<T>) -> Vec<Option<T>> {
+        let partitions = found.into_values().flatten();
+        let values = partitions.map(|(partition, found)| {
+            if let Err(gap) = &found {
+                self.errors.insert(partition, gap.to_string());
+            }
+            found.ok()
+        });
+        values.collect()
+    }
+
+    fn span(&self, place: usize, offset: i64, end: i64) -> Span {
+        let partition = &self.topic.partitions[place];
+        let share =
+            FETCH_BYTES_MAX / i32::try_from(self.topic.partitions.len()).unwrap_or(i32::MAX);
+        Span {
+            place,
+            position: FetchPosition {
+                partition: partition.index,
+                leader: partition.leader_id,
+                offset,
+                bytes_max: share.clamp(FIRST_FETCH_BYTES.0, FIRST_FETCH_BYTES.1),
+            },
+            end,
+            empty_fetches: 0,
+            bytes: 0,
+            is_closed: false,
+        }
+    }
+
+    fn must_stop(&self) -> bool {
+        self.budget.is_spent() || self.budget.rounds >= ROUNDS_MAX || self.survey.is_throttled()
+    }
+
+    /// Counts a record, and tells whether the filter matches it.
+    fn matches(&mut self, record: &RecordContents<'_>) -> bool {
+        self.scanned += 1;
+        let Some(filter) = &self.filter else {
+            return true;
+        };
+        let has = |field: Option<&[u8]>| field.is_some_and(|it| filter.find(it).is_some());
+        has(record.key)
+            || has(record.value)
+            || record
+                .headers
+                .iter()
+                .any(|(name, value)| has(Some(name)) || has(value))
+    }
+
+    /// One fetch for all `visitors`. Returns for each whether it got a batch.
+    fn round(&mut self, visitors: &mut [impl Visitor]) -> Result<Vec<bool>, ClientError> {
+        self.budget.rounds += 1;
+        let positions: Vec<_> = visitors.iter_mut().map(|it| it.span().position).collect();
+        let results = self.survey.fetch(&self.topic.name, &positions);
+        if results
+            .iter()
+            .any(|it| it.as_ref().is_err_and(Gap::is_denied))
+        {
+            let what = format!("cannot read topic `{}`", self.topic.name);
+            return Err(ClientError::refused(
+                what,
+                TopicAuthorizationFailed.code(),
+                None,
+            ));
+        }
+        let served = visitors.iter_mut().zip(results);
+        Ok(served
+            .map(|(visitor, result)| self.take(visitor, result))
+            .collect())
+    }
+
+    fn take(&mut self, visitor: &mut impl Visitor, result: Found<Fetched>) -> bool {
+        let partition = visitor.span().position.partition;
+        let fetched = match result {
+            Ok(fetched) => fetched,
+            Err(gap) => {
+                self.errors.insert(partition, gap.to_string());
+                visitor.span().is_closed = true;
+                return false;
+            }
+        };
+        let mut aborted = AbortedTransactions::new(&fetched.aborted);
+        let (mut is_served, mut unread_bytes) = (false, fetched.records.len());
+        for batch in whole_batches(fetched.records) {
+            if visitor.span().is_closed || visitor.span().is_read() || self.budget.is_spent() {
+                break;
+            }
+            unread_bytes -= batch.len();
+            is_served |= self.take_batch(visitor, &batch, &mut aborted);
+        }
+        self.budget.bytes += unread_bytes;
+        let span = visitor.span();
+        let is_crowded_out = !is_served && fetched.response_bytes >= FETCH_BYTES_MAX as usize / 2;
+        if !span.is_read() && !is_crowded_out {
+            span.position.bytes_max = (span.position.bytes_max * 4).min(FETCH_BYTES_MAX);
+        }
+        if fetched.response_bytes > 0 {
+            span.empty_fetches = 0;
+        } else if self.survey.is_throttled() {
+            let reason = "this user's fetch quota is used up; try again later";
+            self.errors.insert(partition, reason.to_owned());
+        } else {
+            span.empty_fetches += 1;
+            if span.empty_fetches >= EMPTY_FETCHES_MAX {
+                span.position.offset = span.end;
+            }
+        }
+        is_served
+    }
+
+    /// Returns false if the batch has nothing at or after the position.
+    fn take_batch(
+        &mut self,
+        visitor: &mut impl Visitor,
+        batch: &[u8],
+        aborted: &mut AbortedTransactions,
+    ) -> bool {
+        self.budget.bytes += batch.len();
+        let FetchPosition {
+            partition, offset, ..
+        } = visitor.span().position;
+        let header = match BatchHeader::parse_whole(batch) {
+            Ok(header) => header,
+            Err(error) => {
+                let reason = format!(
+                    "the batch at offset {offset} cannot be read: {error}; continue at a later offset"
+                );
+                self.errors.insert(partition, reason);
+                visitor.span().is_closed = true;
+                return false;
+            }
+        };
+        let is_hidden = aborted.covers_header(&header) || header.attributes.is_control();
+        let next = header.next_offset().0;
+        if next <= offset {
+            return false;
+        }
+        self.budget.has_progress = true;
+        visitor.span().bytes += batch.len();
+        visitor.enter_batch(header.base_offset.0);
+        if !is_hidden
+            && header.base_offset.0 < visitor.span().end
+            && let Err(error) = self.take_records(visitor, batch)
+        {
+            let advice = match error {
+                ContentsError::TooLarge(_) => {
+                    self.budget.bytes += DECOMPRESSED_BYTES_MAX as usize;
+                    "read it with `ringmain consume`"
+                }
+                _ => "check the replica with `ringmain log verify`",
+            };
+            let first = header.base_offset.0;
+            let reason = format!("the batch at offset {first} was skipped: {error}; {advice}");
+            self.errors.insert(partition, reason);
+        }
+        let span = visitor.span();
+        if !span.is_closed {
+            span.position.offset = next.min(span.end);
+        }
+        true
+    }
+
+    fn take_records(
+        &mut self,
+        visitor: &mut impl Visitor,
+        batch: &[u8],
+    ) -> Result<(), ContentsError> {
+        BatchHeader::parse_checked(batch)?;
+        let contents = BatchContents::of_sound(batch, DECOMPRESSED_BYTES_MAX)?;
+        self.budget.bytes += contents.records_bytes().saturating_sub(batch.len());
+        let wanted = visitor.span().position.offset..visitor.span().end;
+        for record in contents.records() {
+            let record = record?;
+            if wanted.contains(&record.offset.0) && !visitor.visit(self, &record) {
+                let span = visitor.span();
+                (span.position.offset, span.is_closed) = (record.offset.0, true);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self, at_end: bool, is_limited: bool) -> Scanned {
+        Scanned {
+            records: self.page.into_records(),
+            scanned: self.scanned,
+            at_end,
+            is_limited,
+            errors: self.errors,
+        }
+    }
+}

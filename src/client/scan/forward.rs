@@ -1,0 +1,165 @@
+//! Reads on from a position in each partition, and merges the partitions by timestamp.
+
+use std::collections::VecDeque;
+use std::slice;
+use std::time::{Duration, Instant};
+
+use super::{PARTITIONS_PER_ROUND_MAX, SCAN_TIME_MAX, Scan, Scanned, Span, Visitor};
+use crate::client::ClientError;
+use crate::client::positions::When;
+use crate::protocol::contents::RecordContents;
+
+/// Fetches that wait would all have to return before any could be used, so the ends are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Where a scan continues.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    /// Where a partition without an offset begins.
+    pub from: When,
+    /// The next offset of each partition; `None` until its leader has responded.
+    pub offsets: Vec<Option<i64>>,
+    /// The index in `offsets` that is read first, so that partitions take turns when a limit ends each scan.
+    pub first: usize,
+}
+
+impl Cursor {
+    pub fn new(from: When, partitions: usize) -> Self {
+        Self {
+            from,
+            offsets: vec![None; partitions],
+            first: 0,
+        }
+    }
+}
+
+struct Forward {
+    span: Span,
+    /// The highest timestamp so far. Ranking by it keeps a partition's records in the order of their offsets.
+    timestamp_ms: i64,
+}
+
+impl Visitor for Forward {
+    fn span(&mut self) -> &mut Span {
+        &mut self.span
+    }
+
+    fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
+        self.timestamp_ms = self.timestamp_ms.max(record.timestamp.0);
+        let partition = self.span.position.partition;
+        let rank = (self.timestamp_ms, record.offset.0, partition);
+        let is_admitted = scan.page.admits(rank);
+        if is_admitted && scan.matches(record) {
+            scan.page.insert(rank, partition, record);
+        }
+        is_admitted
+    }
+}
+
+impl Scan<'_> {
+    /// The next matching records, and a cursor past what was scanned. Waits at most `wait` for one.
+    pub fn forward(
+        mut self,
+        mut cursor: Cursor,
+        wait: Duration,
+    ) -> Result<(Scanned, Cursor), ClientError> {
+        let count = self.topic.partitions.len();
+        if cursor.offsets.len() < count {
+            // All records of a partition that was added since are new.
+            cursor.offsets.resize(count, Some(0));
+        }
+        let wait_end = Instant::now() + wait;
+        loop {
+            let (at_end, is_limited) = self.read_to_end(&mut cursor)?;
+            let left = wait_end.saturating_duration_since(Instant::now());
+            if !at_end || !self.page.is_empty() || self.must_stop() || left.is_zero() {
+                return Ok((self.finish(at_end, is_limited), cursor));
+            }
+            std::thread::sleep(left.min(POLL_INTERVAL));
+            self.budget.deadline = Instant::now() + SCAN_TIME_MAX;
+        }
+    }
+
+    /// Returns whether it got there, and whether a limit prevented that.
+    fn read_to_end(&mut self, cursor: &mut Cursor) -> Result<(bool, bool), ClientError> {
+        let mut queue = self.resolve(cursor);
+        let first = queue.partition_point(|it| it.span.place < cursor.first);
+        queue.rotate_left(first);
+        let mut finished = Vec::new();
+        while !queue.is_empty() && !self.must_stop() {
+            let count = queue.len().min(PARTITIONS_PER_ROUND_MAX);
+            let mut visitors: Vec<Forward> = queue.drain(..count).collect();
+            let served = self.round(&mut visitors)?;
+            let mut unserved = Vec::new();
+            for (visitor, is_served) in visitors.into_iter().zip(served) {
+                if visitor.span.is_closed || visitor.span.is_read() {
+                    finished.push(visitor);
+                } else if is_served {
+                    queue.push_back(visitor);
+                } else {
+                    unserved.push(visitor);
+                }
+            }
+            // Only a fetch's first partition is sure to get a batch.
+            for visitor in unserved.into_iter().rev() {
+                queue.push_front(visitor);
+            }
+        }
+        if let Some(next) = queue.front() {
+            cursor.first = next.span.place;
+        }
+        let mut at_end = true;
+        for Forward { span, .. } in finished.iter().chain(&queue) {
+            let partition = span.position.partition;
+            let dropped = self.page.first_dropped(partition);
+            let next = dropped.unwrap_or(span.position.offset);
+            cursor.offsets[span.place] = Some(next);
+            // A partition that failed has not moved, and would not in another scan.
+            let has_failed = span.is_closed && span.bytes == 0;
+            at_end &= next >= span.end || has_failed;
+        }
+        Ok((at_end, !queue.is_empty()))
+    }
+
+    /// Gives each partition that responds an offset in `cursor`, and returns those that have records there.
+    fn resolve(&mut self, cursor: &mut Cursor) -> VecDeque<Forward> {
+        let ranges = self.ranges();
+        let mut at_time = Vec::new();
+        let is_unresolved =
+            |(range, offset): (&Option<_>, &Option<i64>)| range.is_some() && offset.is_none();
+        if let When::Time(time) = cursor.from
+            && ranges.iter().zip(&cursor.offsets).any(is_unresolved)
+        {
+            let found = self
+                .survey
+                .offsets(slice::from_ref(self.topic), time.0, true);
+            at_time = self.note_gaps(found);
+        }
+        let mut queue = VecDeque::new();
+        for (place, (range, offset)) in ranges.into_iter().zip(&mut cursor.offsets).enumerate() {
+            let Some((start, end)) = range else {
+                continue;
+            };
+            let wanted = offset.or_else(|| match cursor.from {
+                When::Start => Some(start),
+                When::End => Some(end),
+                When::Offset(offset) => Some(offset.min(end)),
+                When::Last(count) => Some(end.saturating_sub(count)),
+                When::Time(_) => {
+                    let (_, found) = (*at_time.get(place)?)?;
+                    Some(if found < 0 { end } else { found.min(end) })
+                }
+            });
+            // Records before the start were deleted.
+            *offset = wanted.map(|it| it.max(start));
+            if let Some(next) = offset.filter(|next| *next < end) {
+                let span = self.span(place, next, end);
+                queue.push_back(Forward {
+                    span,
+                    timestamp_ms: i64::MIN,
+                });
+            }
+        }
+        queue
+    }
+}

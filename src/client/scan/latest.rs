@@ -1,0 +1,155 @@
+//! Finds the newest records. A fetch only reads forward, so each partition is read in growing windows from its end.
+
+use std::collections::BTreeMap;
+use std::slice;
+
+use super::page::Rank;
+use super::{Cursor, PARTITIONS_PER_ROUND_MAX, Scan, Scanned, Span, Visitor};
+use crate::client::ClientError;
+use crate::client::positions::When;
+use crate::protocol::contents::RecordContents;
+
+/// The time of ListOffsets that finds the record with the highest timestamp (KIP-734).
+const MAX_TIMESTAMP: i64 = -3;
+/// With more partitions, their highest timestamps decide which are read at all.
+const UNRANKED_PARTITIONS_MAX: usize = 32;
+const WINDOW_GROWTH: i64 = 8;
+/// A window that a limit interrupts is discarded, so it should be a small part of a scan.
+const WINDOW_BYTES_MAX: i64 = 8 << 20;
+
+struct Backward {
+    /// The unread part of the window.
+    span: Span,
+    window_start: i64,
+    log_start: i64,
+    /// No unread record is expected to be newer.
+    newest_ms: i64,
+    /// The timestamp of the window's first record.
+    first_ms: Option<i64>,
+    /// False for a single partition, in which the offset alone says what is newer.
+    uses_timestamps: bool,
+    matches: usize,
+}
+
+impl Backward {
+    /// The newest record has the lowest rank.
+    fn rank(&self, timestamp_ms: i64, offset: i64) -> Rank {
+        let timestamp_ms = if self.uses_timestamps {
+            timestamp_ms
+        } else {
+            0
+        };
+        (!timestamp_ms, !offset, !self.span.position.partition)
+    }
+
+    fn best_unread_rank(&self) -> Rank {
+        self.rank(self.newest_ms, self.span.end - 1)
+    }
+
+    /// Moves to the window before the one that was read.
+    fn step_back(&mut self, limit: usize) {
+        let length = (self.span.end - self.window_start).max(1);
+        let bytes = std::mem::take(&mut self.span.bytes);
+        let bytes_per_offset = i64::try_from(bytes).unwrap_or(i64::MAX) / length;
+        let longest = WINDOW_BYTES_MAX
+            .checked_div(bytes_per_offset)
+            .unwrap_or(i64::MAX);
+        let length = length.saturating_mul(WINDOW_GROWTH).min(longest).max(1);
+        self.span.end = self.window_start;
+        self.window_start = self.span.end.saturating_sub(length).max(self.log_start);
+        self.span.position.offset = self.window_start;
+        self.span.empty_fetches = 0;
+        self.newest_ms = self.first_ms.take().unwrap_or(self.newest_ms);
+        self.span.is_closed = self.span.is_read() || self.matches >= limit;
+    }
+}
+
+impl Visitor for Backward {
+    fn span(&mut self) -> &mut Span {
+        &mut self.span
+    }
+
+    /// Extends the window to the start of its first batch, which need then not be fetched again.
+    fn enter_batch(&mut self, base_offset: i64) {
+        if base_offset < self.window_start && self.span.position.offset == self.window_start {
+            self.window_start = base_offset.max(self.log_start);
+            self.span.position.offset = self.window_start;
+        }
+    }
+
+    fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
+        self.first_ms.get_or_insert(record.timestamp.0);
+        if scan.matches(record) {
+            self.matches += 1;
+            let rank = self.rank(record.timestamp.0, record.offset.0);
+            if scan.page.admits(rank) {
+                scan.page.insert(rank, self.span.position.partition, record);
+            }
+        }
+        true
+    }
+}
+
+impl Scan<'_> {
+    /// The newest matching records, and a cursor for those that follow.
+    pub fn latest(mut self) -> Result<(Scanned, Cursor), ClientError> {
+        let ranges = self.ranges();
+        let mut cursor = Cursor::new(When::End, 0);
+        cursor.offsets = ranges.iter().map(|it| it.map(|(_, end)| end)).collect();
+        let mut pending = self.last_windows(&ranges);
+        while !pending.is_empty() && !self.must_stop() {
+            pending.sort_by_key(Backward::best_unread_rank);
+            let count = pending.len().min(PARTITIONS_PER_ROUND_MAX);
+            self.round(&mut pending[..count])?;
+            for visitor in pending.iter_mut().filter(|it| it.span.is_read()) {
+                visitor.step_back(self.page.limit());
+            }
+            pending.retain(|it| !it.span.is_closed && self.page.admits(it.best_unread_rank()));
+        }
+        // The records of a window that was not read to its end are followed by newer ones that are missing.
+        let ends = pending
+            .iter()
+            .map(|it| (it.span.position.partition, it.span.end));
+        let ends: BTreeMap<i32, i64> = ends.collect();
+        let mut scanned = self.finish(true, !pending.is_empty());
+        scanned
+            .records
+            .retain(|it| ends.get(&it.partition).is_none_or(|end| it.offset >= *end));
+        scanned.records.reverse();
+        Ok((scanned, cursor))
+    }
+
+    /// A window of one offset at the end of each partition that has records.
+    fn last_windows(&mut self, ranges: &[Option<(i64, i64)>]) -> Vec<Backward> {
+        let filled: Vec<(usize, (i64, i64))> = ranges
+            .iter()
+            .enumerate()
+            .filter_map(|(place, range)| Some((place, range.filter(|(start, end)| start < end)?)))
+            .collect();
+        let mut newest = Vec::new();
+        if filled.len() > UNRANKED_PARTITIONS_MAX {
+            let found = self
+                .survey
+                .offsets(slice::from_ref(self.topic), MAX_TIMESTAMP, true);
+            let timestamps = found
+                .into_values()
+                .flatten()
+                .map(|(_, it)| it.map_or(-1, |it| it.0));
+            newest.extend(timestamps);
+        }
+        let windows = filled.iter().map(|&(place, (start, end))| Backward {
+            span: self.span(place, end - 1, end),
+            window_start: end - 1,
+            log_start: start,
+            newest_ms: newest
+                .get(place)
+                .copied()
+                .filter(|it| *it >= 0)
+                .unwrap_or(i64::MAX),
+            first_ms: None,
+            uses_timestamps: filled.len() > 1,
+            matches: 0,
+        });
+        windows.collect()
+    }
+}

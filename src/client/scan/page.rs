@@ -1,0 +1,148 @@
+//! The records that a scan returns: those of the lowest rank, limited in number and in size.
+
+use std::collections::BTreeMap;
+
+use crate::protocol::contents::RecordContents;
+
+/// Of a key, of a value, and of a record's header values together.
+const FIELD_BYTES_MAX: usize = 64 << 10;
+const HEADERS_MAX: usize = 256;
+const HEADER_NAME_BYTES_MAX: usize = 256;
+/// More than one record can take.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+/// About what a header takes in a response beside its name and value.
+const HEADER_OVERHEAD_BYTES: usize = 48;
+
+/// Timestamp, offset and partition.
+pub(super) type Rank = (i64, i64, i32);
+
+/// The first bytes of a key or a value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Field {
+    pub bytes: Vec<u8>,
+    /// Of the whole.
+    pub size: usize,
+}
+
+impl Field {
+    fn new(whole: &[u8], bytes_max: usize) -> Self {
+        let bytes = whole[..whole.len().min(bytes_max)].to_vec();
+        Self {
+            bytes,
+            size: whole.len(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ScannedRecord {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp_ms: i64,
+    pub key: Option<Field>,
+    pub value: Option<Field>,
+    /// The first of `header_count`.
+    pub headers: Vec<(String, Option<Field>)>,
+    pub header_count: usize,
+}
+
+impl ScannedRecord {
+    fn new(partition: i32, record: &RecordContents<'_>) -> Self {
+        let mut bytes_left = FIELD_BYTES_MAX;
+        let headers = record
+            .headers
+            .iter()
+            .take(HEADERS_MAX)
+            .map(|(name, value)| {
+                let name = String::from_utf8_lossy(&name[..name.len().min(HEADER_NAME_BYTES_MAX)]);
+                let value = value.map(|it| Field::new(it, bytes_left));
+                bytes_left -= kept_bytes(value.as_ref());
+                (name.into_owned(), value)
+            });
+        Self {
+            partition,
+            offset: record.offset.0,
+            timestamp_ms: record.timestamp.0,
+            key: record.key.map(|it| Field::new(it, FIELD_BYTES_MAX)),
+            value: record.value.map(|it| Field::new(it, FIELD_BYTES_MAX)),
+            headers: headers.collect(),
+            header_count: record.headers.iter().len(),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let headers = self.headers.iter();
+        let headers = headers
+            .map(|(name, value)| HEADER_OVERHEAD_BYTES + name.len() + kept_bytes(value.as_ref()));
+        kept_bytes(self.key.as_ref()) + kept_bytes(self.value.as_ref()) + headers.sum::<usize>()
+    }
+}
+
+fn kept_bytes(field: Option<&Field>) -> usize {
+    field.map_or(0, |it| it.bytes.len())
+}
+
+#[derive(Debug)]
+pub(super) struct Page {
+    limit: usize,
+    records: BTreeMap<Rank, ScannedRecord>,
+    bytes: usize,
+    /// Nothing of this rank or a higher one is taken any more, so the page has no holes.
+    cutoff: Option<Rank>,
+    /// By partition, the lowest offset that was taken and then had to make room.
+    dropped: BTreeMap<i32, i64>,
+}
+
+impl Page {
+    pub fn new(limit: usize) -> Self {
+        Self {
+            limit: limit.max(1),
+            records: BTreeMap::new(),
+            bytes: 0,
+            cutoff: None,
+            dropped: BTreeMap::new(),
+        }
+    }
+
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub fn admits(&self, rank: Rank) -> bool {
+        self.cutoff.is_none_or(|cutoff| rank < cutoff)
+    }
+
+    /// The page must admit `rank`.
+    pub fn insert(&mut self, rank: Rank, partition: i32, record: &RecordContents<'_>) {
+        let record = ScannedRecord::new(partition, record);
+        self.bytes += record.bytes();
+        self.records.insert(rank, record);
+        while (self.records.len() > self.limit || self.bytes > PAGE_BYTES_MAX)
+            && let Some((rank, record)) = self.records.pop_last()
+        {
+            self.bytes -= record.bytes();
+            self.cutoff = Some(rank);
+            let dropped = self
+                .dropped
+                .entry(record.partition)
+                .or_insert(record.offset);
+            *dropped = record.offset.min(*dropped);
+        }
+        if self.records.len() == self.limit {
+            self.cutoff = self.records.last_key_value().map(|(rank, _)| *rank);
+        }
+    }
+
+    pub fn first_dropped(&self, partition: i32) -> Option<i64> {
+        self.dropped.get(&partition).copied()
+    }
+
+    /// By rank.
+    pub fn into_records(self) -> Vec<ScannedRecord> {
+        self.records.into_values().collect()
+    }
+}

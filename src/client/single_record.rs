@@ -1,0 +1,108 @@
+//! Writes one record and waits for all in-sync replicas, without a producer id or a thread.
+
+use std::time::Instant;
+
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{ApiKey, ProduceRequest};
+
+use super::cluster::{LOOK_AGAIN, PROPAGATION_WAIT_MAX, is_leader_change};
+use super::partitioner::partition_of_key;
+use super::produced::read_produce_answer;
+use super::producer::OutgoingRecord;
+use super::topics::topic_name;
+use super::{ClientError, Cluster, TopicInfo};
+use crate::protocol::batch::Compression;
+use crate::protocol::builder::BatchBuilder;
+
+impl Cluster {
+    /// Returns the record's partition and offset. Only a change of leader is retried: after another failure, the
+    /// record may have been stored.
+    pub(crate) fn produce_one(
+        &mut self,
+        topic: &TopicInfo,
+        record: &OutgoingRecord<'_>,
+        timeout_ms: i32,
+    ) -> Result<(i32, i64), ClientError> {
+        let partition = choose_partition(topic, record);
+        let mut batch = BatchBuilder::new(record.timestamp);
+        batch.push(record.timestamp, record.key, record.value, record.headers);
+        let data = PartitionProduceData::default()
+            .with_index(partition)
+            .with_records(Some(batch.build(Compression::None)));
+        let data = TopicProduceData::default()
+            .with_name(topic_name(&topic.name))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_transactional_id(None)
+            .with_acks(-1)
+            .with_timeout_ms(timeout_ms)
+            .with_topic_data(vec![data]);
+        let end = Instant::now() + PROPAGATION_WAIT_MAX;
+        let mut topic = topic.clone();
+        loop {
+            match self.send_to_leader(&topic, partition, &request) {
+                Err(ClientError::Refused { code, .. })
+                    if is_leader_change(code) && Instant::now() < end =>
+                {
+                    std::thread::sleep(LOOK_AGAIN);
+                    topic = self.topic(&topic.name)?;
+                }
+                result => return result.map(|offset| (partition, offset)),
+            }
+        }
+    }
+
+    fn send_to_leader(
+        &mut self,
+        topic: &TopicInfo,
+        partition: i32,
+        request: &ProduceRequest,
+    ) -> Result<i64, ClientError> {
+        let no_leader = || ClientError::NoLeader {
+            topic: topic.name.clone(),
+            partition,
+        };
+        let found = topic.partitions.iter().find(|it| it.index == partition);
+        let client = self.broker(
+            found
+                .and_then(|it| it.leader.as_deref())
+                .ok_or_else(no_leader)?,
+        )?;
+        let version = client.version(ApiKey::Produce, 3, 12)?;
+        let body = client.call(ApiKey::Produce, version, request)?;
+        let results = read_produce_answer(&body, version)
+            .map_err(|source| client.unreadable(ApiKey::Produce, source))?;
+        let result = results.into_iter().next().ok_or_else(no_leader)?;
+        if result.error_code == 0 {
+            return Ok(result.base_offset);
+        }
+        let message = result.wrong_record.and_then(|it| it.1).or(result.message);
+        let what = format!("cannot write to partition {partition} of `{}`", topic.name);
+        Err(ClientError::refused(
+            what,
+            result.error_code,
+            message.as_deref(),
+        ))
+    }
+}
+
+/// By the key, as Kafka's producer does. Without one, any partition that has a leader.
+fn choose_partition(topic: &TopicInfo, record: &OutgoingRecord<'_>) -> i32 {
+    if let Some(partition) = record.partition {
+        return partition;
+    }
+    let chosen = match record.key {
+        Some(key) => topic
+            .partitions
+            .get(partition_of_key(key, topic.partitions.len())),
+        None => {
+            let led: Vec<_> = topic
+                .partitions
+                .iter()
+                .filter(|it| it.leader.is_some())
+                .collect();
+            led.get(rand::random_range(0..led.len().max(1))).copied()
+        }
+    };
+    chosen.map_or(0, |it| it.index)
+}

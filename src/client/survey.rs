@@ -1,0 +1,109 @@
+//! Asks all brokers at once, one time each, and keeps what comes back.
+//!
+//! [`Cluster`] retries until it has everything. A survey is for callers that must respond while a node is down: it
+//! has a [`Gap`] for what is missing, and its round trips do not grow with the number of topics.
+
+mod groups;
+mod partitions;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::Encodable;
+
+use super::{ClientError, Cluster};
+use crate::protocol::wire::WireError;
+
+pub(crate) use groups::SurveyedGroup;
+pub(crate) use partitions::{FETCH_BYTES_MAX, FetchPosition, Fetched, PerTopic};
+
+/// Why something is not known.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Gap {
+    #[error("node {0} does not respond; try again, or see `ringmain cluster status`")]
+    Node(i32),
+    #[error("it has no leader; `ringmain cluster status` says why")]
+    NoLeader,
+    #[error("its leader is changing; try again")]
+    LeaderChange,
+    #[error("{}", ClientError::refused("the broker refused", *.0, None))]
+    Refused(i16),
+    #[error("its leader does not tell")]
+    Omitted,
+}
+
+impl Gap {
+    /// `value` if the error code is 0.
+    pub(super) fn check<T>(code: i16, value: T) -> Found<T> {
+        match code {
+            0 => Ok(value),
+            _ if super::cluster::is_leader_change(code) => Err(Self::LeaderChange),
+            _ => Err(Self::Refused(code)),
+        }
+    }
+
+    /// Whether the user may not use the topic in that way.
+    pub fn is_denied(&self) -> bool {
+        *self == Self::Refused(ResponseError::TopicAuthorizationFailed.code())
+    }
+}
+
+pub(crate) type Found<T> = Result<T, Gap>;
+
+pub(crate) struct Survey<'a> {
+    cluster: &'a mut Cluster,
+    /// The nodes that are not fenced and have not failed in this survey.
+    addresses: BTreeMap<i32, String>,
+    is_throttled: bool,
+}
+
+impl<'a> Survey<'a> {
+    pub fn new(cluster: &'a mut Cluster) -> Result<Self, ClientError> {
+        let brokers = cluster.live_brokers()?.into_iter();
+        Ok(Self {
+            cluster,
+            addresses: brokers.map(|it| (it.id, it.address)).collect(),
+            is_throttled: false,
+        })
+    }
+
+    /// Whether a quota has held back a fetch. Another request would have to wait.
+    pub fn is_throttled(&self) -> bool {
+        self.is_throttled
+    }
+
+    /// Sends each node its request, and only then reads the responses.
+    fn ask_nodes<T>(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        requests: BTreeMap<i32, impl Encodable>,
+        read: impl Fn(&Bytes) -> Result<T, WireError>,
+    ) -> BTreeMap<i32, Found<T>> {
+        let mut sent = Vec::new();
+        for (node, request) in requests {
+            let asked = self.addresses.get(&node).and_then(|address| {
+                let client = self.cluster.broker(address).ok()?;
+                client.version(api, version, version).ok()?;
+                Some((address.clone(), client.ask(api, version, &request).ok()?))
+            });
+            sent.push((node, asked));
+        }
+        let mut responses = BTreeMap::new();
+        for (node, asked) in sent {
+            let response = asked.and_then(|(address, asked)| {
+                let client = self.cluster.broker(&address).ok()?;
+                let body = client.answer(&asked).ok()?;
+                self.is_throttled |= api == ApiKey::Fetch && client.throttled_until().is_some();
+                read(&body).ok()
+            });
+            if response.is_none() {
+                self.addresses.remove(&node);
+            }
+            responses.insert(node, response.ok_or(Gap::Node(node)));
+        }
+        responses
+    }
+}

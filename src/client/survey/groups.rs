@@ -1,0 +1,182 @@
+//! What coordinators know about their groups.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::{
+    ApiKey, ConsumerGroupDescribeRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
+    OffsetFetchRequest,
+};
+use kafka_protocol::protocol::Encodable;
+
+use super::{Gap, Survey};
+use crate::client::groups::description::{read_classic_groups, read_consumer_groups};
+use crate::client::groups::{GroupListing, GroupOffsets, MemberInfo, read_groups};
+use crate::client::responses::{read_structs, text};
+use crate::protocol::wire::{Reader, WireError};
+
+/// Bounds the work of one request on a broker's core, and the size of its response.
+const GROUPS_PER_REQUEST_MAX: usize = 128;
+
+#[derive(Debug)]
+pub(crate) struct SurveyedGroup {
+    pub listing: GroupListing,
+    pub coordinator: i32,
+    /// Like `offsets`, `None` if the coordinator did not tell.
+    pub members: Option<Vec<MemberInfo>>,
+    pub offsets: Option<GroupOffsets>,
+}
+
+impl Survey<'_> {
+    /// The groups that `is_wanted` picks by id, in order, and why those of some nodes are missing.
+    pub fn groups(
+        &mut self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> (Vec<SurveyedGroup>, BTreeMap<i32, Gap>) {
+        let nodes = self.addresses.keys();
+        let requests: BTreeMap<_, _> = nodes
+            .map(|it| (*it, ListGroupsRequest::default()))
+            .collect();
+        let responses =
+            self.ask_nodes(ApiKey::ListGroups, 5, requests, |body| read_groups(body, 5));
+        let (mut groups, mut gaps) = (Vec::new(), BTreeMap::new());
+        for (coordinator, response) in responses {
+            match response.and_then(|(code, listed)| Gap::check(code, listed)) {
+                Ok(listed) => {
+                    let wanted = listed.into_iter().filter(|it| is_wanted(&it.name));
+                    groups.extend(wanted.map(|listing| SurveyedGroup {
+                        members: (listing.state.as_deref() == Some("Empty")).then(Vec::new),
+                        listing,
+                        coordinator,
+                        offsets: None,
+                    }));
+                }
+                Err(gap) => {
+                    gaps.insert(coordinator, gap);
+                }
+            }
+        }
+        groups.sort_by(|a, b| a.listing.name.cmp(&b.listing.name));
+        // During a failover, two brokers may list a group.
+        groups.dedup_by(|a, b| a.listing.name == b.listing.name);
+        self.add_members(&mut groups);
+        self.add_offsets(&mut groups);
+        (groups, gaps)
+    }
+
+    fn add_members(&mut self, groups: &mut [SurveyedGroup]) {
+        let is_consumer = |it: &SurveyedGroup| {
+            let kind = it.listing.kind.as_deref();
+            kind.is_some_and(|it| it.eq_ignore_ascii_case("consumer"))
+        };
+        let mut described = self.ask_coordinators(
+            (ApiKey::DescribeGroups, 6),
+            groups
+                .iter()
+                .filter(|it| it.members.is_none() && !is_consumer(it)),
+            |ids| DescribeGroupsRequest::default().with_groups(ids),
+            |body| read_classic_groups(body, 6),
+        );
+        described.extend(
+            self.ask_coordinators(
+                (ApiKey::ConsumerGroupDescribe, 1),
+                groups
+                    .iter()
+                    .filter(|it| it.members.is_none() && is_consumer(it)),
+                |ids| ConsumerGroupDescribeRequest::default().with_group_ids(ids),
+                |body| read_consumer_groups(body, 1),
+            ),
+        );
+        for result in described.into_iter().filter(|it| it.code == 0) {
+            if let Some(group) = find(groups, &result.id) {
+                group.members = Some(result.group.info.members);
+            }
+        }
+    }
+
+    fn add_offsets(&mut self, groups: &mut [SurveyedGroup]) {
+        let request = |ids: Vec<GroupId>| {
+            let group = |id| {
+                OffsetFetchRequestGroup::default()
+                    .with_group_id(id)
+                    .with_topics(None)
+            };
+            OffsetFetchRequest::default().with_groups(ids.into_iter().map(group).collect())
+        };
+        let api = (ApiKey::OffsetFetch, 8);
+        let results = self.ask_coordinators(api, groups.iter(), request, |body| read_offsets(body));
+        for (id, offsets) in results {
+            if let Some(group) = find(groups, &id) {
+                group.offsets = offsets;
+            }
+        }
+    }
+
+    /// A node that fails adds no results.
+    fn ask_coordinators<'g, R: Encodable, T>(
+        &mut self,
+        (api, version): (ApiKey, i16),
+        groups: impl Iterator<Item = &'g SurveyedGroup>,
+        request: impl Fn(Vec<GroupId>) -> R,
+        read: impl Fn(&Bytes) -> Result<Vec<T>, WireError>,
+    ) -> Vec<T> {
+        let mut pending: BTreeMap<i32, Vec<GroupId>> = BTreeMap::new();
+        for group in groups {
+            let id = GroupId(text(&group.listing.name));
+            pending.entry(group.coordinator).or_default().push(id);
+        }
+        let mut results = Vec::new();
+        while !pending.is_empty() {
+            let requests = pending.iter_mut().map(|(node, ids)| {
+                let rest = ids.len().saturating_sub(GROUPS_PER_REQUEST_MAX);
+                (*node, request(ids.split_off(rest)))
+            });
+            let requests: BTreeMap<_, _> = requests.collect();
+            let responses = self.ask_nodes(api, version, requests, &read);
+            results.extend(responses.into_values().flatten().flatten());
+            pending.retain(|_, ids| !ids.is_empty());
+        }
+        results
+    }
+}
+
+fn find<'a>(sorted: &'a mut [SurveyedGroup], id: &str) -> Option<&'a mut SurveyedGroup> {
+    let place = sorted.binary_search_by(|it| it.listing.name.as_str().cmp(id));
+    sorted.get_mut(place.ok()?)
+}
+
+/// OffsetFetch 8: each group's id, and its offsets unless it has an error.
+fn read_offsets(body: &[u8]) -> Result<Vec<(String, Option<GroupOffsets>)>, WireError> {
+    let mut reader = Reader::of_response(body);
+    reader.read_i32()?; // throttle time
+    read_structs(&mut reader, |reader| {
+        let id = reader.read_string(true)?.to_owned();
+        let mut offsets = GroupOffsets::new();
+        read_structs(reader, |reader| {
+            let topic = reader.read_string(true)?;
+            read_structs(reader, |reader| {
+                let (partition, offset) = (reader.read_i32()?, reader.read_i64()?);
+                reader.read_i32()?; // leader epoch
+                reader.read_nullable_string(true)?; // metadata
+                if reader.read_i16()? == 0 && offset >= 0 {
+                    offsets.insert((topic.to_owned(), partition), offset);
+                }
+                Ok(())
+            })
+        })?;
+        Ok((id, (reader.read_i16()? == 0).then_some(offsets)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    proptest::proptest! {
+        #[test]
+        fn no_bytes_make_a_reader_panic(body: Vec<u8>, version in 0_i16..=6) {
+            let _ = super::read_offsets(&body);
+            let _ = super::read_classic_groups(&body, version);
+            let _ = super::read_consumer_groups(&body, version.min(1));
+        }
+    }
+}
