@@ -1,6 +1,7 @@
 //! `ringmain config`: the settings of running brokers.
 
 mod get;
+mod log_level;
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,7 @@ Examples:
   ringmain config set log.retention.ms=86400000    # the default for all brokers
   ringmain config set max.connections=5000 --broker 2
   ringmain config unset log.retention.ms
+  ringmain config log-level ringmain.storage=debug
 
 A broker's own value overrides the cluster default, which overrides its configuration file. For
 topic settings, see `ringmain topic alter`.")]
@@ -37,6 +39,7 @@ enum ConfigCommand {
     Get(get::GetArgs),
     Set(SetArgs),
     Unset(UnsetArgs),
+    LogLevel(log_level::LogLevelArgs),
 }
 
 /// Change dynamic settings of one broker, or the default for all brokers.
@@ -86,6 +89,7 @@ pub(super) fn run(args: ConfigArgs) -> Result<(), Failure> {
         ConfigCommand::Get(args) => get::run(&args),
         ConfigCommand::Set(args) => alter(&args.target, &args.settings, &[]),
         ConfigCommand::Unset(args) => alter(&args.target, &[], &distinct(&args.names)),
+        ConfigCommand::LogLevel(args) => log_level::run(&args),
     }
 }
 

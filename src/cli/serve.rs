@@ -21,7 +21,7 @@ use crate::observability::logging;
 /// Run the broker.
 ///
 /// Prints one line to stdout when it is ready for connections. Logs go to stderr; set RINGMAIN_LOG
-/// to error, warn, info or debug. SIGTERM and SIGINT trigger a clean shutdown. A node of a cluster
+/// to error, warn, info or debug, and ringmain.log.format to json for JSON lines. SIGTERM and SIGINT trigger a clean shutdown. A node of a cluster
 /// first hands its partitions over to the others; a second signal skips that. SIGHUP is ignored.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -14,6 +14,8 @@ pub(crate) enum Scope<'a> {
     /// Only that broker itself can describe and validate them.
     Broker(&'a BrokerInfo),
     ClusterDefault,
+    /// A broker's log levels.
+    Loggers(&'a BrokerInfo),
 }
 
 impl Scope<'_> {
@@ -21,6 +23,7 @@ impl Scope<'_> {
         match self {
             Self::Broker(broker) => Resource::Broker(broker.id),
             Self::ClusterDefault => Resource::BrokerDefault,
+            Self::Loggers(broker) => Resource::Loggers(broker.id),
         }
     }
 
@@ -29,6 +32,7 @@ impl Scope<'_> {
         match self {
             Self::Broker(_) => ConfigSource::Broker,
             Self::ClusterDefault => ConfigSource::ClusterDefault,
+            Self::Loggers(_) => ConfigSource::Unknown,
         }
     }
 }
@@ -93,7 +97,7 @@ impl Cluster {
 
     fn client_for(&mut self, scope: Scope<'_>) -> Result<&mut Client, ClientError> {
         match scope {
-            Scope::Broker(broker) => self.broker(&broker.address),
+            Scope::Broker(broker) | Scope::Loggers(broker) => self.broker(&broker.address),
             Scope::ClusterDefault => Ok(self.home()),
         }
     }

@@ -18,6 +18,7 @@ use crate::protocol::wire::{Reader, WireError};
 pub(crate) enum Resource<'a> {
     Topic(&'a str),
     Broker(i32),
+    Loggers(i32),
     BrokerDefault,
 }
 
@@ -25,16 +26,18 @@ impl Resource<'_> {
     fn kind(self) -> i8 {
         const TOPIC: i8 = 2;
         const BROKER: i8 = 4;
+        const BROKER_LOGGER: i8 = 8;
         match self {
             Self::Topic(_) => TOPIC,
             Self::Broker(_) | Self::BrokerDefault => BROKER,
+            Self::Loggers(_) => BROKER_LOGGER,
         }
     }
 
     fn name(self) -> StrBytes {
         match self {
             Self::Topic(name) => text(name),
-            Self::Broker(id) => text(&id.to_string()),
+            Self::Broker(id) | Self::Loggers(id) => text(&id.to_string()),
             Self::BrokerDefault => text(""),
         }
     }
@@ -45,6 +48,7 @@ impl fmt::Display for Resource<'_> {
         match self {
             Self::Topic(name) => write!(f, "topic `{name}`"),
             Self::Broker(id) => write!(f, "node {id}"),
+            Self::Loggers(id) => write!(f, "the loggers of node {id}"),
             Self::BrokerDefault => f.write_str("the cluster"),
         }
     }

@@ -8,7 +8,7 @@ mod partitions;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tracing::info;
+use tracing::{Level, enabled, info};
 
 use super::controller::active::Changes;
 use super::controller::draft::{Drafts, PartitionOutcome};
@@ -94,7 +94,7 @@ impl Events {
 
     /// To be called once the entries are committed. Takes the same short time for any number of events.
     pub fn log(self) {
-        if !self.0.is_empty() {
+        if !self.0.is_empty() && enabled!(target: TARGET, Level::WARN) {
             logging::defer(self.0.len(), || self.0.into_iter().for_each(Event::log));
         }
     }

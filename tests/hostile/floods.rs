@@ -106,8 +106,9 @@ fn more_connections_than_files_cost_the_silent_ones_their_place() {
         }
         assert!(open[0].is_closed_within(Duration::from_secs(10)));
         assert!(open_files(broker) < FILES);
-        let log = broker.stderr();
-        assert!(log.contains("too many connections"), "{log}");
+        eventually("a line in the log", Duration::from_secs(10), || {
+            broker.stderr().contains("too many connections")
+        });
     });
 }
 

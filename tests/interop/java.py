@@ -9,7 +9,9 @@ import subprocess
 import time
 import uuid
 
+from broker import Broker
 from install import install
+from nodes import Cluster
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 RECORD = re.compile(r"^\| offset: (\d+)")
@@ -165,6 +167,24 @@ def describe(kafka, bootstrap, topic):
     return kafka.tool(
         "org.apache.kafka.tools.TopicCommand", *bootstrap, "--describe", "--topic", topic
     )
+
+
+def logger_tool(broker: Broker | Cluster, kafka: Kafka) -> None:
+    """kafka-configs --entity-type broker-loggers."""
+
+    def configs(*words: str) -> str:
+        return kafka.tool("kafka.admin.ConfigCommand", "--bootstrap-server", broker.bootstrap,
+                          "--entity-type", "broker-loggers", "--entity-name", "1", *words)
+
+    levels = dict(re.findall(r"^ +(\S+)=([A-Z]+) ", configs("--describe"), re.MULTILINE))
+    assert "root" in levels, levels
+    # One that inherits, whichever broker this is.
+    logger = max(name for name in levels if "." in name and levels[name] == levels["root"])
+    configs("--alter", "--add-config", f"{logger}=ERROR")
+    assert f" {logger}=ERROR " in configs("--describe")
+    configs("--alter", "--delete-config", logger)
+    assert f" {logger}={levels['root']} " in configs("--describe")
+    print("  kafka-configs for broker-loggers")
 
 
 def admin_tools(broker, kafka):

@@ -12,4 +12,7 @@ mod power;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod access;
+mod api;
+mod events;
 mod http;

@@ -365,11 +365,10 @@ fn a_version_outside_the_range_is_refused_at_once_and_logged() {
         api_versions(&mut good, 3);
     }
     if !broker.is_foreign() {
-        let log = broker.stderr();
-        assert!(
-            log.contains("Fetch") && log.contains("19"),
-            "the log tells of it:\n{log}"
-        );
+        eventually("a line in the log", Duration::from_secs(10), || {
+            let log = broker.stderr();
+            log.contains("Fetch") && log.contains("19")
+        });
     }
 }
 

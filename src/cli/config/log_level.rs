@@ -1,0 +1,79 @@
+//! `ringmain config log-level`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde::Serialize;
+
+use super::select_brokers;
+use crate::cli::Failure;
+use crate::cli::options::{ConnectArgs, distinct, parse_pair};
+use crate::cli::output::{Column, Listing, print_json, print_lines};
+use crate::cli::topic::joined;
+use crate::client::broker_configs::Scope;
+use crate::client::configs::ConfigChange;
+
+/// Show or change the log levels of running brokers.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain config log-level
+  ringmain config log-level ringmain.storage=debug --broker 2
+  ringmain config log-level --unset ringmain.storage
+
+The levels are trace, debug, info, warn, error and fatal. A change lasts until the broker restarts.")]
+pub(super) struct LogLevelArgs {
+    /// Levels to set
+    #[arg(value_name = "LOGGER=LEVEL", value_parser = parse_pair)]
+    levels: Vec<(String, String)>,
+    /// Let a logger inherit its level again; may be repeated
+    #[arg(long, value_name = "LOGGER")]
+    unset: Vec<String>,
+    /// Only this broker [default: all live brokers]
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    logger: String,
+    level: String,
+    brokers: Vec<i32>,
+}
+
+pub(super) fn run(args: &LogLevelArgs) -> Result<(), Failure> {
+    let set = args.levels.iter();
+    let set = set.map(|(logger, level)| ConfigChange::Set(logger.clone(), level.to_uppercase()));
+    let unset = distinct(&args.unset).into_iter().map(str::to_owned);
+    let changes: Vec<ConfigChange> = set.chain(unset.map(ConfigChange::Unset)).collect();
+
+    let mut cluster = args.connect.connect()?;
+    let mut levels = BTreeMap::<_, Vec<i32>>::new();
+    for broker in select_brokers(&mut cluster, args.broker)? {
+        if !changes.is_empty() {
+            cluster.alter_broker_configs(Scope::Loggers(&broker), &changes)?;
+        }
+        for config in cluster.broker_configs(Scope::Loggers(&broker))? {
+            let key = (config.name, config.value.unwrap_or_default());
+            levels.entry(key).or_default().push(broker.id);
+        }
+    }
+    let rows = levels.into_iter().map(|((logger, level), brokers)| Row {
+        logger,
+        level,
+        brokers,
+    });
+    if args.json {
+        return print_json(&rows.collect::<Vec<_>>());
+    }
+    let mut listing = Listing::new(&["LOGGER", "BROKERS", "LEVEL"].map(Column::Text));
+    for row in rows {
+        listing.row([row.logger, joined(&row.brokers), row.level]);
+    }
+    print_lines(&listing.text())
+}
