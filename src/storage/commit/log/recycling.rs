@@ -1,0 +1,133 @@
+//! Frees the full files of a commit log: their members write back what they have in them, and a checkpoint records it.
+
+use std::collections::HashSet;
+use std::io;
+use std::rc::Rc;
+
+use futures_lite::future::yield_now;
+
+use super::{CommitLog, CommitMember, FileInUse, files};
+use crate::io::disk::{Disk, local_task};
+use crate::io::local::oneshot;
+
+/// So many full files are emptied together: a member writes and flushes once for what it has in all of them.
+const RELEASED_FILES_MIN: usize = files::FILE_COUNT / 2;
+
+/// Members that are emptied at the same time.
+const RELEASED_AT_A_TIME: usize = 4;
+
+impl<D: Disk> CommitLog<D> {
+    pub(super) fn start_releasing(self: &Rc<Self>) {
+        {
+            let mut state = self.state.borrow_mut();
+            if state.files.len() <= RELEASED_FILES_MIN
+                || state.is_stopping
+                || state.has_failed
+                || std::mem::replace(&mut state.is_releasing, true)
+            {
+                return;
+            }
+        }
+        let this = self.clone();
+        (self.spawn)(local_task(async move {
+            let result = this.release_files().await;
+            let (is_stopping, is_news) = {
+                let mut state = this.state.borrow_mut();
+                state.is_releasing = false;
+                let failed_before = std::mem::replace(&mut state.release_failed, result.is_err());
+                (state.is_stopping, result.is_err() && !failed_before)
+            };
+            if let Err(error) = &result {
+                // Tried again by `retry`; until then appends may have to wait.
+                if is_news {
+                    tracing::warn!(%error, "a commit file cannot be used again yet");
+                }
+                this.tell_those_who_wait();
+            }
+            if result.is_ok() || is_stopping {
+                this.freed.notify_all();
+            }
+        }));
+    }
+
+    /// Tries again to write a group or to free files, where that failed before.
+    pub fn retry(self: &Rc<Self>) {
+        self.state.borrow_mut().is_retried = true;
+        if self.is_write_stuck() {
+            self.freed.notify_all();
+        }
+        let all_are_used = self.state.borrow().files.len() == self.files.len();
+        if all_are_used {
+            self.start_releasing();
+        }
+    }
+
+    /// Empties all files but the one that is written, where these are half of them.
+    async fn release_files(self: &Rc<Self>) -> io::Result<()> {
+        while let Some(full) = self.full_files() {
+            let mut failure = None;
+            for some in full.members.chunks(RELEASED_AT_A_TIME) {
+                for result in self.release_some(some, full.number).await {
+                    failure = failure.or(result.err());
+                }
+                yield_now().await;
+            }
+            let is_stopping = self.state.borrow().is_stopping;
+            let result = match failure {
+                None if is_stopping => return Ok(()),
+                None => (self.before_reuse)(full.last_sequence).await,
+                Some(error) => Err(error),
+            };
+            result?;
+            let files = &mut self.state.borrow_mut().files;
+            files.retain(|file| file.number > full.number);
+            self.freed.notify_all();
+        }
+        Ok(())
+    }
+
+    /// The files to be emptied, as one; nothing where there is time for more of them to be filled, or where the
+    /// log stops: who found no room then is asked for nothing any more.
+    fn full_files(&self) -> Option<FileInUse> {
+        let state = self.state.borrow();
+        let full = state.files.len().checked_sub(1)?;
+        if full < RELEASED_FILES_MIN || state.is_stopping {
+            return None;
+        }
+        let newest = state.files.get(full - 1)?;
+        let mut known = HashSet::new();
+        let members = state.files.range(..full).flat_map(|file| &file.members);
+        let members = members.filter(|member| known.insert(Rc::as_ptr(member).cast::<()>()));
+        Some(FileInUse {
+            number: newest.number,
+            last_sequence: newest.last_sequence,
+            members: members.cloned().collect(),
+        })
+    }
+
+    async fn release_some(
+        &self,
+        members: &[Rc<dyn CommitMember>],
+        number: u64,
+    ) -> Vec<io::Result<()>> {
+        let mut answers = Vec::with_capacity(members.len());
+        for member in members {
+            let (sender, receiver) = oneshot();
+            let released = Rc::clone(member).release(number);
+            (self.spawn)(local_task(async move {
+                let _ = sender.send(released.await);
+            }));
+            answers.push(receiver);
+        }
+        let mut results = Vec::with_capacity(answers.len());
+        for answer in answers {
+            results.push(
+                answer
+                    .await
+                    .map_err(io::Error::other)
+                    .and_then(|result| result),
+            );
+        }
+        results
+    }
+}
