@@ -101,7 +101,14 @@ export interface Limit {
 
 /** GET /v1/cores: the last two minutes. */
 export interface Cores {
-  nodes: { id: number; error: string | null; time_ms: number[]; cores: Core[]; disk: Limit | null; network: Limit | null }[];
+  nodes: {
+    id: number;
+    error: string | null;
+    time_ms: number[];
+    cores: Core[];
+    disk: Limit | null;
+    network: Limit | null;
+  }[];
 }
 
 /** Lists take `search`, `offset` and `limit` (default 50, at most 500). */
@@ -110,7 +117,12 @@ export interface Page<T> {
   items: T[];
 }
 
-/** GET /v1/topics?internal=false gives a Page of these. */
+/** A response that is put together from several nodes. `errors` says what is missing and why. */
+export interface Incomplete {
+  errors: string[];
+}
+
+/** GET /v1/topics gives a Page of these; `internal=true` includes the internal topics. */
 export interface TopicSummary {
   name: string;
   is_internal: boolean;
@@ -156,7 +168,9 @@ export interface KafkaRecord {
   timestamp_ms: number;
   key: Data;
   value: Data;
+  /** The first 256 of `header_count`. */
   headers: { key: string; value: Data }[];
+  header_count: number;
 }
 
 /**
@@ -166,16 +180,19 @@ export interface KafkaRecord {
  * POST {partition?, key, value, headers?: {key, value}[], encoding?: "text" | "base64"} answers {partition, offset}.
  */
 export interface Records {
+  /** Oldest first. */
   records: KafkaRecord[];
   /** Continues after what was scanned. */
   cursor: string;
   scanned: number;
   at_end: boolean;
+  /** The time or byte limit ended the scan. With `from=latest`, older matches may be missing. */
+  limited: boolean;
   /** Partitions that could not be read. */
   errors: { partition: number; message: string }[];
 }
 
-/** GET /v1/groups gives a Page of these, the highest lag first. */
+/** GET /v1/groups gives an Incomplete Page of these, the highest lag first. */
 export interface GroupSummary {
   id: string;
   state: string;
@@ -185,13 +202,26 @@ export interface GroupSummary {
 }
 
 /** GET /v1/group?id=ID. The id is a query parameter, since it can be any text, such as `..`. */
-export interface Group {
+export interface Group extends Incomplete {
   id: string;
   state: string;
   protocol: string;
   coordinator: number | null;
-  members: { id: string; instance_id: string | null; client_id: string; host: string; assignment: { topic: string; partitions: number[] }[] }[];
-  offsets: { topic: string; partition: number; committed: Offset | null; end_offset: Offset | null; lag: number | null; member_id: string | null }[];
+  members: {
+    id: string;
+    instance_id: string | null;
+    client_id: string;
+    host: string;
+    assignment: { topic: string; partitions: number[] }[];
+  }[];
+  offsets: {
+    topic: string;
+    partition: number;
+    committed: Offset | null;
+    end_offset: Offset | null;
+    lag: number | null;
+    member_id: string | null;
+  }[];
 }
 
 /** GET /v1/group/lag?id=ID. */
@@ -221,11 +251,26 @@ export interface Reset {
  * GET /v1/transactions/hanging?older_than_ms=900000.
  * POST /v1/transactions/abort {topic, partition, start_offset} answers {}.
  */
-export interface HangingTransactions {
-  items: { topic: string; partition: number; producer_id: number; producer_epoch: number; start_offset: Offset; last_timestamp_ms: number }[];
+export interface HangingTransactions extends Incomplete {
+  items: {
+    topic: string;
+    partition: number;
+    producer_id: number;
+    producer_epoch: number;
+    start_offset: Offset;
+    last_timestamp_ms: number;
+  }[];
 }
 
 /** GET /v1/reassignments. */
 export interface Reassignments {
-  items: { topic: string; partition: number; replicas: number[]; adding: number[]; removing: number[]; copied_bytes: number | null; total_bytes: number | null }[];
+  items: {
+    topic: string;
+    partition: number;
+    replicas: number[];
+    adding: number[];
+    removing: number[];
+    copied_bytes: number | null;
+    total_bytes: number | null;
+  }[];
 }

@@ -1,0 +1,41 @@
+import { useRoute } from "../lib/router";
+import { CoresPage } from "../pages/cores/CoresPage";
+import { GroupPage } from "../pages/groups/GroupPage";
+import { GroupsPage } from "../pages/groups/GroupsPage";
+import { OverviewPage } from "../pages/overview/OverviewPage";
+import { ReassignmentsPage } from "../pages/ReassignmentsPage";
+import { TransactionsPage } from "../pages/TransactionsPage";
+import { TopicPage } from "../pages/topics/TopicPage";
+import { TopicsPage } from "../pages/topics/TopicsPage";
+import { Card } from "../ui/Card";
+import { Empty } from "../ui/Notice";
+import { PageHeader } from "../ui/PageHeader";
+
+export function CurrentPage() {
+  const { segments, params } = useRoute();
+  const [section = "", name] = segments;
+  const id = params.get("id");
+  switch (section) {
+    case "":
+      return <OverviewPage />;
+    case "cores":
+      return <CoresPage />;
+    case "topics":
+      return name === undefined ? <TopicsPage /> : <TopicPage key={name} name={name} />;
+    case "groups":
+      return id === null ? <GroupsPage /> : <GroupPage key={id} id={id} />;
+    case "transactions":
+      return <TransactionsPage />;
+    case "reassignments":
+      return <ReassignmentsPage />;
+    default:
+      return (
+        <>
+          <PageHeader title="Not found" />
+          <Card>
+            <Empty title="The console has no such page" action={<a href="#/">Go to the overview</a>} />
+          </Card>
+        </>
+      );
+  }
+}

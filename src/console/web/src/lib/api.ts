@@ -1,0 +1,42 @@
+import type { ApiFailure } from "../types";
+import { createStore } from "./store";
+
+/** Longer than the node's own timeouts, whose errors say more. */
+const TIMEOUT_MS = 45_000;
+
+export class ApiError extends Error {
+  /** 0 if there was no response. */
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+export const asApiError = (error: unknown) => (error instanceof ApiError ? error : new ApiError(0, String(error)));
+
+/** Counts the responses that asked for a log-in. */
+export const loginDemands = createStore(0);
+
+async function request<T>(path: string, init: RequestInit): Promise<T> {
+  const timeout = AbortSignal.timeout(TIMEOUT_MS);
+  const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout;
+  let response: Response;
+  try {
+    response = await fetch(path, { ...init, signal, cache: "no-store" });
+  } catch {
+    throw new ApiError(0, "This node does not respond. Check that it runs, or open the console on another node.");
+  }
+  const body: unknown = await response.json().catch(() => undefined);
+  if (response.ok && body !== undefined) return body as T;
+  if (response.status === 401 && path !== "/v1/session") loginDemands.set(loginDemands.get() + 1);
+  const message = (body as Partial<ApiFailure> | null | undefined)?.error?.message;
+  throw new ApiError(response.status, message ?? `The response could not be read (HTTP ${response.status}).`);
+}
+
+export const get = <T>(path: string, signal: AbortSignal) => request<T>(path, { signal });
+
+export function send<T = unknown>(method: "POST" | "PATCH" | "DELETE", path: string, body?: object): Promise<T> {
+  return request<T>(path, { method, headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+}

@@ -1,0 +1,111 @@
+import { send } from "../lib/api";
+import { ago, count, duration, timestamp, UNKNOWN } from "../lib/format";
+import { choiceParam, setParams, useRoute } from "../lib/router";
+import { url } from "../lib/url";
+import { usePoll } from "../lib/usePoll";
+import type { HangingTransactions } from "../types";
+import { ChangeButton } from "../ui/Button";
+import { Card } from "../ui/Card";
+import { FormDialog } from "../ui/Dialog";
+import { Select } from "../ui/Field";
+import { Loaded } from "../ui/Loaded";
+import { Missing } from "../ui/Missing";
+import { Empty } from "../ui/Notice";
+import { PageHeader } from "../ui/PageHeader";
+import { type Column, PagedTable, partitionKey } from "../ui/Table";
+import { TopicName } from "../ui/Text";
+import { toast } from "../ui/Toasts";
+
+type Transaction = HangingTransactions["items"][number];
+
+const AGES_MS = ["0", "60000", "900000", "3600000"] as const;
+
+function Abort({ transaction, onChange, onClose }: { transaction: Transaction; onChange(): void; onClose(): void }) {
+  const { topic, partition, start_offset, producer_id } = transaction;
+
+  async function abort() {
+    await send("POST", "/v1/transactions/abort", { topic, partition, start_offset });
+    toast("Aborted the transaction");
+    onChange();
+    onClose();
+  }
+
+  return (
+    <FormDialog title="Abort transaction" action="Abort" destructive onSubmit={abort} onClose={onClose}>
+      <p>
+        This aborts the transaction that producer {producer_id} opened at offset {count(start_offset)} of{" "}
+        <code>{`${topic}-${partition}`}</code>. Consumers with <code>read_committed</code> will skip its records and go
+        on. It cannot be undone.
+      </p>
+    </FormDialog>
+  );
+}
+
+export function TransactionsPage() {
+  const age = choiceParam(useRoute().params, "older_than_ms", ["900000", ...AGES_MS]);
+  const resource = usePoll<HangingTransactions>(url("/v1/transactions/hanging", { older_than_ms: age }), 10_000);
+  const columns: Column<Transaction>[] = [
+    {
+      title: "Topic",
+      kind: "wide",
+      cell: ({ topic, partition, start_offset: offset }) => (
+        <TopicName name={topic} params={{ tab: "records", partition, from: "offset", offset }} />
+      ),
+    },
+    { title: "Partition", kind: "number", cell: (row) => row.partition },
+    { title: "Producer ID", kind: "number", cell: (row) => row.producer_id },
+    { title: "Epoch", kind: "number", cell: (row) => row.producer_epoch },
+    { title: "Start offset", kind: "number", cell: (row) => count(row.start_offset) },
+    {
+      title: "Last write",
+      kind: "number",
+      cell: ({ last_timestamp_ms: time }) => (time < 0 ? UNKNOWN : <span title={timestamp(time)}>{ago(time)}</span>),
+    },
+    {
+      title: "Abort",
+      kind: "action",
+      cell: (row) => (
+        <ChangeButton
+          kind="danger"
+          dialog={(close) => <Abort transaction={row} onChange={resource.reload} onClose={close} />}
+        >
+          Abort
+        </ChangeButton>
+      ),
+    },
+  ];
+  return (
+    <>
+      <PageHeader
+        title="Hanging transactions"
+        note="Open in a partition but unknown to their coordinator. They block consumers with read_committed."
+      >
+        <Select
+          label="Idle for at least"
+          value={age}
+          onValue={(older_than_ms) => setParams({ older_than_ms, page: null })}
+          options={AGES_MS.map((ms) => [ms, duration(Number(ms) / 1000)])}
+        />
+      </PageHeader>
+      <Loaded resource={resource}>
+        {({ items, errors }) => (
+          <>
+            <Missing errors={errors} />
+            <Card>
+              {items.length > 0 ? (
+                <PagedTable
+                  label="Hanging transactions"
+                  columns={columns}
+                  rows={items}
+                  rowKey={(row) => `${partitionKey(row)}/${row.producer_id}`}
+                />
+              ) : (
+                <Empty icon="check" title="No hanging transactions found" />
+              )}
+            </Card>
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}

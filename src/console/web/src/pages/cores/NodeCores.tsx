@@ -1,0 +1,75 @@
+import { plural, rate } from "../../lib/format";
+import { countParam, setParams, useRoute } from "../../lib/router";
+import { sum } from "../../lib/series";
+import type { Core, Cores } from "../../types";
+import { Card } from "../../ui/Card";
+import { Empty } from "../../ui/Notice";
+import { Prose } from "../../ui/Prose";
+import { Gauge } from "./Gauge";
+import { HeatMap } from "./HeatMap";
+import { Hottest } from "./Hottest";
+import type { Metric } from "./scale";
+
+/** As many as fit beside the heat map. */
+const hottestRows = (cores: number) => Math.min(Math.max(Math.floor(cores / 4), 5), 16);
+
+/** A node's heat map, with the figures of the selected core or of all. */
+export function NodeCores({ node, metric }: { node: Cores["nodes"][number]; metric: Metric }) {
+  const { params } = useRoute();
+  const title = `Node ${node.id}`;
+  if (node.cores.length === 0) {
+    return (
+      <Card title={title}>
+        <Empty icon="alert" title="No data from this node">
+          {node.error && <Prose value={node.error} />}
+        </Empty>
+      </Card>
+    );
+  }
+
+  const isSelected = ({ core }: Core) => countParam(params, "node") === node.id && countParam(params, "core") === core;
+  const selected = node.cores.find(isSelected);
+  const shown = selected ? [selected] : node.cores;
+  const total = (field: (core: Core) => number) => sum(shown.map(field));
+  const facts = (
+    <div class="legend">
+      <b>{selected ? `Core ${selected.core}` : plural(shown.length, "core")}</b>
+      <span>
+        {plural(
+          total((core) => core.partitions),
+          "partition",
+        )}
+      </span>
+      <span>
+        {plural(
+          total((core) => core.connections),
+          "connection",
+        )}
+      </span>
+      <span>
+        In <b>{rate(total((core) => core.in_bytes_per_second))}</b>
+      </span>
+      <span>
+        Out <b>{rate(total((core) => core.out_bytes_per_second))}</b>
+      </span>
+    </div>
+  );
+  return (
+    <Card title={title} aside={facts}>
+      <div class="node-cores">
+        <HeatMap
+          cores={node.cores}
+          times={node.time_ms}
+          metric={metric}
+          selected={selected}
+          onSelect={(core) => setParams({ node: core && node.id, core: core?.core })}
+        />
+        <Hottest cores={shown} shown={hottestRows(node.cores.length)} />
+      </div>
+      <div class="gauges">
+        {node.disk && <Gauge title="Disk writes" limit={node.disk} />}
+        {node.network && <Gauge title="Network" limit={node.network} />}
+      </div>
+    </Card>
+  );
+}

@@ -1,0 +1,85 @@
+import { compact, count, plural, UNKNOWN } from "../../lib/format";
+import { choiceParam, useRoute, withParams } from "../../lib/router";
+import { sum } from "../../lib/series";
+import { groupApi } from "../../lib/url";
+import { usePoll } from "../../lib/usePoll";
+import type { Group, LagHistory } from "../../types";
+import { ChangeButton } from "../../ui/Button";
+import { ChartCard } from "../../ui/ChartCard";
+import { Loaded } from "../../ui/Loaded";
+import { Missing } from "../../ui/Missing";
+import { PageHeader } from "../../ui/PageHeader";
+import { Stat, Stats } from "../../ui/Stats";
+import { Tabs } from "../../ui/Tabs";
+import { Members } from "./Members";
+import { Offsets } from "./Offsets";
+import { ResetOffsets } from "./ResetOffsets";
+
+const TABS = { offsets: "Lag by partition", members: "Members" };
+
+function Summary({ group: { state, protocol, coordinator, members, offsets } }: { group: Group }) {
+  const lags = offsets.map(({ lag }) => lag);
+  const known = lags.filter((lag) => lag !== null).length;
+  return (
+    <Stats>
+      <Stat
+        label="Lag"
+        note={known < lags.length ? `In ${count(known)} of ${plural(lags.length, "partition")}` : "Records"}
+      >
+        {known > 0 ? count(sum(lags)) : UNKNOWN}
+      </Stat>
+      <Stat label="State" note={`Protocol: ${protocol}`}>
+        {state}
+      </Stat>
+      <Stat label="Members" note={coordinator !== null && `Coordinator: node ${coordinator}`}>
+        {count(members.length)}
+      </Stat>
+      <Stat label="Topics" note={plural(offsets.length, "partition")}>
+        {count(new Set(offsets.map(({ topic }) => topic)).size)}
+      </Stat>
+    </Stats>
+  );
+}
+
+function LagChart({ id }: { id: string }) {
+  const { data, error } = usePoll<LagHistory>(groupApi(id, "/lag"), 5000);
+  const current = error ? undefined : data;
+  return (
+    <ChartCard
+      title="Lag over time"
+      times={current?.time_ms ?? []}
+      series={[{ label: "Records", values: current?.lag ?? [] }]}
+      format={compact}
+      empty={error?.message}
+    />
+  );
+}
+
+export function GroupPage({ id }: { id: string }) {
+  const tab = choiceParam(useRoute().params, "tab", ["offsets", "members"]);
+  const resource = usePoll<Group>(groupApi(id), 3000);
+  const { data, reload } = resource;
+  const tabs = Object.entries(TABS).map(([id, title]) => ({ id, title, href: withParams({ tab: id, page: null }) }));
+  return (
+    <>
+      <PageHeader title={id} parent={{ title: "Groups", href: "#/groups" }}>
+        {data && (
+          <ChangeButton dialog={(close) => <ResetOffsets group={data} onChange={reload} onClose={close} />}>
+            Reset offsets
+          </ChangeButton>
+        )}
+      </PageHeader>
+      <Loaded resource={resource}>
+        {(group) => (
+          <>
+            <Missing errors={group.errors} />
+            <Summary group={group} />
+            <LagChart id={id} />
+            <Tabs current={tab} tabs={tabs} />
+            {tab === "offsets" ? <Offsets group={group} /> : <Members members={group.members} />}
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}

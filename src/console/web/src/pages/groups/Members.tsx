@@ -1,0 +1,45 @@
+import { ranges } from "../../lib/format";
+import type { Group } from "../../types";
+import { Card } from "../../ui/Card";
+import { Empty } from "../../ui/Notice";
+import { type Column, PagedTable } from "../../ui/Table";
+import { Name, TopicName } from "../../ui/Text";
+
+type Member = Group["members"][number];
+
+function Assignment({ member: { assignment } }: { member: Member }) {
+  if (assignment.length === 0) return <span class="muted">None</span>;
+  return (
+    <>
+      {assignment.map(({ topic, partitions }) => (
+        <span key={topic} class="inline">
+          <TopicName name={topic} />
+          <Name value={ranges(partitions)} />
+        </span>
+      ))}
+    </>
+  );
+}
+
+const COLUMNS: Column<Member>[] = [
+  { title: "Client", cell: (member) => <Name value={member.client_id} /> },
+  { title: "Host", cell: (member) => <Name value={member.host} /> },
+  { title: "Member ID", cell: (member) => <Name value={member.id} /> },
+  {
+    title: "Instance ID",
+    cell: ({ instance_id: id }) => (id === null ? <span class="muted">None</span> : <Name value={id} />),
+  },
+  { title: "Partitions", kind: "wide", cell: (member) => <Assignment member={member} /> },
+];
+
+export function Members({ members }: { members: Member[] }) {
+  return (
+    <Card>
+      {members.length > 0 ? (
+        <PagedTable label="Members" columns={COLUMNS} rows={members} rowKey={({ id }) => id} />
+      ) : (
+        <Empty title="No members">No consumer of this group is running.</Empty>
+      )}
+    </Card>
+  );
+}

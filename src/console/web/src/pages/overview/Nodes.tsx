@@ -1,0 +1,69 @@
+import { count, duration, percent, rate, size, UNKNOWN } from "../../lib/format";
+import type { NodeSummary } from "../../types";
+import { Badge } from "../../ui/Badge";
+import { Card } from "../../ui/Card";
+import { Meter } from "../../ui/Meter";
+import { Empty } from "../../ui/Notice";
+import { type Column, Table } from "../../ui/Table";
+import { Name } from "../../ui/Text";
+
+function State({ node }: { node: NodeSummary }) {
+  if (node.state === "fenced") return <Badge tone="critical">Fenced</Badge>;
+  if (node.state === "shutting_down") return <Badge tone="warning">Shutting down</Badge>;
+  return node.stats ? <Badge tone="good">Active</Badge> : <Badge tone="warning">Not reporting</Badge>;
+}
+
+const COLUMNS: Column<NodeSummary>[] = [
+  {
+    title: "Node",
+    cell: (node) => (
+      <span class="inline">
+        <strong title={node.stats ? `Version ${node.stats.version}` : undefined}>{node.id}</strong>
+        <span title={node.error ?? undefined}>
+          <State node={node} />
+        </span>
+        {node.is_controller && <Badge>Controller</Badge>}
+      </span>
+    ),
+  },
+  {
+    title: "Address",
+    kind: "wide",
+    cell: ({ address, rack }) => <Name value={[address, rack && `rack ${rack}`].filter(Boolean).join(" · ")} />,
+  },
+  {
+    title: "Load",
+    kind: "measure",
+    cell: ({ stats }) =>
+      stats ? (
+        <Meter share={stats.load} warns>
+          {percent(stats.load)}
+        </Meter>
+      ) : (
+        UNKNOWN
+      ),
+  },
+  { title: "In", kind: "number", cell: ({ stats }) => rate(stats?.in_bytes_per_second) },
+  { title: "Out", kind: "number", cell: ({ stats }) => rate(stats?.out_bytes_per_second) },
+  { title: "Leaders / replicas", kind: "number", cell: (node) => `${count(node.leaders)} / ${count(node.replicas)}` },
+  { title: "Connections", kind: "number", cell: ({ stats }) => count(stats?.connections) },
+  { title: "Memory", kind: "number", cell: ({ stats }) => size(stats?.resident_bytes) },
+  {
+    title: "Disk free",
+    kind: "number",
+    cell: ({ stats }) => <span title={`Of ${size(stats?.disk_total_bytes)}`}>{size(stats?.disk_free_bytes)}</span>,
+  },
+  { title: "Uptime", kind: "number", cell: ({ stats }) => duration(stats?.uptime_seconds) },
+];
+
+export function Nodes({ nodes }: { nodes: NodeSummary[] }) {
+  return (
+    <Card title="Nodes" aside={<a href="#/cores">View cores</a>}>
+      {nodes.length > 0 ? (
+        <Table label="Nodes" columns={COLUMNS} rows={nodes} rowKey={(node) => node.id} />
+      ) : (
+        <Empty title="This node has not joined a cluster yet" />
+      )}
+    </Card>
+  );
+}

@@ -1,0 +1,107 @@
+import { compact, count, latency, plural, rate } from "../../lib/format";
+import { choiceParam, setParams, useRoute } from "../../lib/router";
+import { latest } from "../../lib/series";
+import { url } from "../../lib/url";
+import { usePoll } from "../../lib/usePoll";
+import type { History, Overview } from "../../types";
+import { ChartCard } from "../../ui/ChartCard";
+import { Segmented } from "../../ui/Field";
+import { Loaded } from "../../ui/Loaded";
+import { PageHeader } from "../../ui/PageHeader";
+import { Stat, Stats } from "../../ui/Stats";
+import { HotTopics } from "./HotTopics";
+import { Nodes } from "./Nodes";
+import { Problems } from "./Problems";
+
+const HEALTH = { healthy: ["good", "Healthy"], degraded: ["warning", "Degraded"], critical: ["critical", "Critical"] };
+
+function Summary({ overview: { health, nodes, problems, history, topics, partitions } }: { overview: Overview }) {
+  const [tone, title] = HEALTH[health];
+  const up = nodes.filter((node) => node.state !== "fenced").length;
+  return (
+    <Stats>
+      <Stat label="Health" note={problems.length > 0 ? plural(problems.length, "problem") : "No problems"}>
+        <span class={`health ${tone}`}>{title}</span>
+      </Stat>
+      <Stat
+        label="Nodes up"
+        note={plural(
+          nodes.reduce((cores, node) => cores + (node.stats?.cores ?? 0), 0),
+          "core",
+        )}
+      >
+        {up} of {nodes.length}
+      </Stat>
+      <Stat label="Topics" note={plural(partitions, "partition")}>
+        {count(topics)}
+      </Stat>
+      <Stat label="Produced" note={`${compact(latest(history.in_records_per_second))} records/s`}>
+        {rate(latest(history.in_bytes_per_second))}
+      </Stat>
+      <Stat label="Consumed" note="Without replication">
+        {rate(latest(history.out_bytes_per_second))}
+      </Stat>
+      <Stat label="Produce p99" note={`p50 ${latency(latest(history.produce_p50_seconds))}`}>
+        {latency(latest(history.produce_p99_seconds))}
+      </Stat>
+    </Stats>
+  );
+}
+
+function Charts({ history }: { history: History }) {
+  return (
+    <div class="columns">
+      <ChartCard
+        title="Throughput"
+        times={history.time_ms}
+        format={rate}
+        series={[
+          { label: "In", values: history.in_bytes_per_second },
+          { label: "Out", values: history.out_bytes_per_second },
+        ]}
+      />
+      <ChartCard
+        title="Produce latency"
+        times={history.time_ms}
+        format={latency}
+        empty="No produce requests in this period"
+        series={[
+          { label: "p50", values: history.produce_p50_seconds },
+          { label: "p99", values: history.produce_p99_seconds },
+        ]}
+      />
+    </div>
+  );
+}
+
+export function OverviewPage() {
+  const seconds = choiceParam(useRoute().params, "window", ["900", "300", "3600"]);
+  const overview = usePoll<Overview>(url("/v1/overview", { window_seconds: seconds }), 2000);
+  return (
+    <>
+      <PageHeader title="Overview" note={`Cluster ${overview.data?.cluster_id ?? ""}`}>
+        <Segmented
+          label="Period"
+          value={seconds}
+          onValue={(window) => setParams({ window })}
+          options={[
+            ["300", "5 min"],
+            ["900", "15 min"],
+            ["3600", "1 h"],
+          ]}
+        />
+      </PageHeader>
+      <Loaded resource={overview}>
+        {(data) => (
+          <>
+            <Summary overview={data} />
+            <Problems problems={data.problems} />
+            <Charts history={data.history} />
+            <Nodes nodes={data.nodes} />
+            <HotTopics topics={data.hot_topics} />
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}

@@ -1,0 +1,35 @@
+import { groupLink, topicLink } from "../../lib/url";
+import type { Problem } from "../../types";
+import { Badge } from "../../ui/Badge";
+import { Card } from "../../ui/Card";
+import { Prose } from "../../ui/Prose";
+
+function Details({ problem: { kind, topic, group } }: { problem: Problem }) {
+  if (kind.includes("transaction")) return <a href="#/transactions">View transactions</a>;
+  if (group !== null) return <a href={groupLink(group)}>View group</a>;
+  return topic === null ? null : <a href={topicLink(topic)}>View topic</a>;
+}
+
+export function Problems({ problems }: { problems: Problem[] }) {
+  if (problems.length === 0) return null;
+  return (
+    <Card title="Problems">
+      <ul class="problems">
+        {problems.map((problem, index) => (
+          <li key={index}>
+            <Badge tone={problem.severity}>{problem.severity === "critical" ? "Critical" : "Warning"}</Badge>
+            <div>
+              <strong>
+                <Prose value={problem.summary} />
+              </strong>
+              <p>
+                <Prose value={problem.action} />
+              </p>
+            </div>
+            <Details problem={problem} />
+          </li>
+        ))}
+      </ul>
+    </Card>
+  );
+}

@@ -1,0 +1,63 @@
+import { count, plural } from "../../lib/format";
+import type { Records } from "../../types";
+import { Button } from "../../ui/Button";
+import { Card } from "../../ui/Card";
+import { Loaded } from "../../ui/Loaded";
+import { Missing } from "../../ui/Missing";
+import { Empty } from "../../ui/Notice";
+import type { PayloadFormat } from "./Payload";
+import type { RecordQuery } from "./query";
+import { RecordTable } from "./RecordTable";
+import { useRecords } from "./useRecords";
+
+function summary({ records, scanned, limited, at_end }: Records, query: RecordQuery, follow: boolean): string {
+  const newestFirst = query.from === "latest";
+  const facts = [
+    `${plural(records.length, "record")}, ${newestFirst ? "newest" : "oldest"} first`,
+    query.filter && `${count(scanned)} scanned`,
+    follow && (at_end ? "following" : "following, behind the end"),
+    !follow && newestFirst && limited && "older records were not scanned; read from the start or a time to reach them",
+    !newestFirst && at_end && "end reached",
+  ];
+  return facts.filter(Boolean).join(" · ");
+}
+
+export function RecordList({ query, follow, format }: { query: RecordQuery; follow: boolean; format: PayloadFormat }) {
+  const feed = useRecords(query, follow);
+  const newestFirst = query.from === "latest";
+  return (
+    <Loaded resource={feed}>
+      {(data) => (
+        <>
+          <Missing errors={data.errors.map(({ partition, message }) => `Partition ${partition}: ${message}`)} />
+          <Card>
+            <div class="card-status">
+              <span class={follow ? "live" : undefined}>{summary(data, query, follow)}</span>
+              {!follow && (
+                <Button kind="quiet" icon="refresh" aria-disabled={feed.busy} onClick={feed.reload}>
+                  Refresh
+                </Button>
+              )}
+            </div>
+            {data.records.length > 0 ? (
+              <RecordTable
+                topic={query.topic}
+                records={newestFirst ? data.records.toReversed() : data.records}
+                format={format}
+              />
+            ) : (
+              <Empty title={follow ? "Waiting for records" : query.filter ? "No record matches" : "No records"} />
+            )}
+            {!newestFirst && !data.at_end && (
+              <div class="card-footer">
+                <Button aria-disabled={feed.busy} onClick={feed.more}>
+                  {query.filter ? "Search further" : "Load more"}
+                </Button>
+              </div>
+            )}
+          </Card>
+        </>
+      )}
+    </Loaded>
+  );
+}

@@ -1,0 +1,53 @@
+import { count, size, UNKNOWN } from "../../lib/format";
+import { topicLink } from "../../lib/url";
+import type { Partition, Topic } from "../../types";
+import { Badge } from "../../ui/Badge";
+import { Card } from "../../ui/Card";
+import { Meter } from "../../ui/Meter";
+import { NodeChips } from "../../ui/NodeChips";
+import { Pager } from "../../ui/Pager";
+import { type Column, Table } from "../../ui/Table";
+
+function State({ partition: { leader, isr, replicas } }: { partition: Partition }) {
+  if (leader === null) return <Badge tone="critical">Offline</Badge>;
+  return isr.length < replicas.length ? (
+    <Badge tone="warning">Under-replicated</Badge>
+  ) : (
+    <Badge tone="good">In sync</Badge>
+  );
+}
+
+export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
+  const largest = Math.max(...partitions.items.map((row) => row.size_bytes ?? 0));
+  const columns: Column<Partition>[] = [
+    { title: "Partition", cell: (row) => <strong>{row.partition}</strong> },
+    { title: "State", cell: (row) => <State partition={row} /> },
+    { title: "Leader", cell: ({ leader }) => (leader === null ? UNKNOWN : <NodeChips ids={[leader]} />) },
+    {
+      title: "Replicas",
+      cell: ({ replicas, isr }) => (
+        <NodeChips ids={replicas} mark={(id) => (isr.includes(id) ? undefined : ["critical", "out of sync"])} />
+      ),
+    },
+    { title: "In sync", cell: ({ isr }) => <NodeChips ids={isr} /> },
+    { title: "Start offset", kind: "number", cell: (row) => count(row.start_offset) },
+    { title: "End offset", kind: "number", cell: (row) => count(row.end_offset) },
+    {
+      title: "Size",
+      kind: "measure",
+      cell: ({ size_bytes: bytes }) =>
+        bytes === null ? UNKNOWN : <Meter share={bytes / largest}>{size(bytes)}</Meter>,
+    },
+    {
+      title: "Records",
+      kind: "action",
+      cell: ({ partition }) => <a href={topicLink(name, { tab: "records", partition })}>Records</a>,
+    },
+  ];
+  return (
+    <Card>
+      <Table label="Partitions" columns={columns} rows={partitions.items} rowKey={(row) => row.partition} />
+      <Pager total={partitions.total} />
+    </Card>
+  );
+}

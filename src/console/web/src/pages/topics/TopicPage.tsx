@@ -1,0 +1,73 @@
+import { plural, size } from "../../lib/format";
+import { choiceParam, useRoute } from "../../lib/router";
+import { sum } from "../../lib/series";
+import { topicApi, topicLink, url } from "../../lib/url";
+import { usePoll } from "../../lib/usePoll";
+import type { Topic } from "../../types";
+import { ChangeButton } from "../../ui/Button";
+import { Loaded } from "../../ui/Loaded";
+import { PageHeader } from "../../ui/PageHeader";
+import { usePage } from "../../ui/Pager";
+import { Tabs } from "../../ui/Tabs";
+import { ProduceRecord } from "../records/ProduceRecord";
+import { RecordBrowser } from "../records/RecordBrowser";
+import { AddPartitions } from "./AddPartitions";
+import { Configs } from "./Configs";
+import { DeleteTopic } from "./DeleteTopic";
+import { Partitions } from "./Partitions";
+
+const TABS = { partitions: "Partitions", records: "Records", configs: "Configs" };
+
+function describe({ id, partitions: { total, items } }: Topic): string {
+  const sizes = items.map((partition) => partition.size_bytes);
+  const sizeIsKnown = items.length === total && !sizes.includes(null);
+  const facts = [
+    plural(total, "partition"),
+    items[0] && plural(items[0].replicas.length, "replica"),
+    sizeIsKnown && size(sum(sizes)),
+    `ID ${id}`,
+  ];
+  return facts.filter(Boolean).join(" · ");
+}
+
+function Actions({ topic, onChange }: { topic: Topic; onChange(): void }) {
+  return (
+    <>
+      <ChangeButton kind="danger" dialog={(close) => <DeleteTopic name={topic.name} onClose={close} />}>
+        Delete topic
+      </ChangeButton>
+      <ChangeButton dialog={(close) => <AddPartitions topic={topic} onChange={onChange} onClose={close} />}>
+        Add partitions
+      </ChangeButton>
+      <ChangeButton kind="primary" icon="plus" dialog={(close) => <ProduceRecord topic={topic} onClose={close} />}>
+        Produce record
+      </ChangeButton>
+    </>
+  );
+}
+
+export function TopicPage({ name }: { name: string }) {
+  const tab = choiceParam(useRoute().params, "tab", ["partitions", "records", "configs"]);
+  const resource = usePoll<Topic>(url(topicApi(name), usePage()), 3000);
+  const { data, reload } = resource;
+  return (
+    <>
+      <PageHeader title={name} parent={{ title: "Topics", href: "#/topics" }} note={data ? describe(data) : "\u00a0"}>
+        {data && !data.is_internal && <Actions topic={data} onChange={reload} />}
+      </PageHeader>
+      <Tabs
+        current={tab}
+        tabs={Object.entries(TABS).map(([id, title]) => ({ id, title, href: topicLink(name, { tab: id }) }))}
+      />
+      <Loaded resource={resource}>
+        {(topic) => (
+          <>
+            {tab === "partitions" && <Partitions topic={topic} />}
+            {tab === "records" && <RecordBrowser topic={topic} />}
+            {tab === "configs" && <Configs topic={topic} onChange={reload} />}
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}

@@ -1,0 +1,28 @@
+import { escapeInvisible, INVISIBLE, INVISIBLE_BUT_LAYOUT } from "../lib/escape";
+import { groupLink, type Params, topicLink } from "../lib/url";
+
+/** Text that a client chose. Invisible characters are marked, and its direction does not affect its neighbours. */
+export function Text({ value, multiline }: { value: string; multiline?: boolean }) {
+  const parts = value.split(multiline ? INVISIBLE_BUT_LAYOUT : INVISIBLE);
+  return (
+    <bdi dir="ltr">
+      {parts.map((part, index) => (index % 2 ? <span class="escape">{escapeInvisible(part)}</span> : part))}
+    </bdi>
+  );
+}
+
+/** An id on one line, cut off if it is long. */
+export function Name({ value, href }: { value: string; href?: string }) {
+  const Tag = href ? "a" : "span";
+  return (
+    <Tag class="name" href={href} title={escapeInvisible(value)}>
+      {value === "" ? <i class="muted">empty</i> : <Text value={value} />}
+    </Tag>
+  );
+}
+
+export const TopicName = ({ name, params }: { name: string; params?: Params }) => (
+  <Name value={name} href={topicLink(name, params)} />
+);
+
+export const GroupName = ({ id }: { id: string }) => <Name value={id} href={groupLink(id)} />;

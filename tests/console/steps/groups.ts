@@ -1,0 +1,62 @@
+import assert from "node:assert/strict";
+import type { Steps } from "../support/step";
+import { kcat, MARKUP_GROUP, markup, produceInvoices } from "../support/workload";
+
+export const groups: Steps = {
+  async "a group's id and client ids stay text, and its address is linkable"(tab) {
+    await tab.go("/groups");
+    await tab.see("3 groups");
+    await tab.screenshot("groups");
+    await tab.follow(MARKUP_GROUP);
+    await tab.see(markup("client"), tab.rows("Offsets"));
+    await tab.follow("Members");
+    await tab.page.reload();
+    await tab.see(markup("client"), tab.rows("Members"));
+    await tab.see("0–2", tab.rows("Members"));
+    assert.equal(await tab.page.locator("h1").innerText(), MARKUP_GROUP);
+    await tab.screenshot("members");
+  },
+
+  async "an active group's offsets cannot be reset"(tab) {
+    await tab.click("Reset offsets");
+    await tab.see("Stop its consumers", tab.dialog);
+    await tab.click("Cancel");
+  },
+
+  async "a reset executes exactly what its preview showed"(tab, cluster) {
+    await tab.go("/groups/detail?id=billing");
+    await tab.see(/^30$/, tab.rows("Offsets"));
+    await tab.click("Reset offsets");
+    await tab.click("Preview");
+    await tab.see("Rereads 120");
+    await tab.select("Reset to", "Latest offset");
+    assert.equal(await tab.rows("Preview").count(), 0);
+    await tab.click("Preview");
+    await tab.see("Skips 30");
+    assert.ok(await tab.dialog.getByRole("button", { name: "Reset 1 offset" }).isDisabled());
+    await tab.dialog.getByRole("checkbox").check();
+    await tab.screenshot("reset");
+
+    await produceInvoices(cluster, 5);
+    await tab.click("Reset 1 offset");
+    await tab.see(/^5$/, tab.rows("Offsets"));
+    const next = await kcat(cluster, [
+      "-C",
+      "-t",
+      "invoices",
+      "-p",
+      "0",
+      "-o",
+      "stored",
+      "-X",
+      "group.id=billing",
+      "-X",
+      "enable.auto.commit=false",
+      "-c",
+      "1",
+      "-f",
+      "%o",
+    ]);
+    assert.equal(next, "150");
+  },
+};

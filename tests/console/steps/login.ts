@@ -1,0 +1,70 @@
+import assert from "node:assert/strict";
+import type { Tab } from "../support/browser";
+import type { Steps } from "../support/step";
+import { kcat } from "../support/workload";
+
+export const SECURED = {
+  "listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT",
+  "sasl.enabled.mechanisms": "PLAIN",
+  "listener.name.client.plain.sasl.jaas.config":
+    'org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin-secret" user_alice="alice-secret";',
+  "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+  "super.users": "User:admin;User:ANONYMOUS",
+  "ringmain.admin.security.listener": "CLIENT",
+};
+
+const AS_ADMIN = [
+  "security.protocol=SASL_PLAINTEXT",
+  "sasl.mechanism=PLAIN",
+  "sasl.username=admin",
+  "sasl.password=admin-secret",
+].flatMap((setting) => ["-X", setting]);
+
+async function logIn(tab: Tab, user: string, password: string): Promise<void> {
+  await tab.fill("User", user);
+  await tab.fill("Password", password);
+  await tab.page.keyboard.press("Enter");
+}
+
+export const login: Steps = {
+  async "a wrong password is refused, and the right one opens the linked page"(tab) {
+    await tab.go("/topics");
+    await logIn(tab, "admin", "wrong");
+    await tab.page.getByRole("alert").waitFor();
+    await tab.screenshot("login");
+    await logIn(tab, "admin", "admin-secret");
+    await tab.see("User:admin");
+    await tab.see("No topics");
+    await tab.screenshot("empty");
+    await tab.click("Create topic");
+    await tab.fill("Name", "secrets");
+    await tab.click("Create");
+    await tab.see("1 partition · 1 replica");
+    await tab.click("Log out");
+    await tab.see("Use your Kafka credentials");
+    assert.equal((await tab.page.request.get(`${tab.origin}/v1/topics`)).status(), 401);
+  },
+
+  async "a user without rights is denied"(tab, cluster) {
+    await logIn(tab, "alice", "alice-secret");
+    await tab.see("Not allowed");
+    await tab.screenshot("denied");
+    await tab.follow("Topics");
+    await tab.see("No topics");
+    await tab.click("Create topic");
+    await tab.fill("Name", "mine");
+    await tab.click("Create");
+    await tab.dialog.getByRole("alert").waitFor();
+    await tab.screenshot("denied-change");
+    await tab.click("Cancel");
+    const listing = await kcat(cluster, ["-L", ...AS_ADMIN]);
+    assert.match(listing, /"secrets"/);
+    assert.doesNotMatch(listing, /"mine"/);
+  },
+
+  async "an ended session leads back to the log-in"(tab) {
+    await tab.page.context().clearCookies();
+    await tab.go("/groups");
+    await tab.see("Use your Kafka credentials");
+  },
+};

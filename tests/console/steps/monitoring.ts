@@ -1,0 +1,71 @@
+import assert from "node:assert/strict";
+import type { Cores } from "../../../src/console/web/src/types";
+import type { Steps } from "../support/step";
+
+export const monitoring: Steps = {
+  async "the overview shows the nodes and their traffic"(tab) {
+    await tab.go("/");
+    await tab.see("3 of 3");
+    await tab.see("orders", tab.rows("Busiest topics").first());
+    await tab.see(/In [1-9][\d.]* [kM]B\/s/, tab.page.getByRole("region", { name: "Throughput" }));
+    await tab.page.getByRole("region", { name: "Produce latency" }).locator("canvas").waitFor();
+    assert.equal(await tab.rows("Nodes").filter({ hasText: "Controller" }).count(), 1);
+    await tab.click("5 min");
+    await tab.page.waitForResponse(/window_seconds=300/);
+    await tab.screenshot("overview");
+  },
+
+  async "the heat map shows each core of each node"(tab) {
+    await tab.go("/cores");
+    for (const id of [1, 2, 3]) {
+      const node = tab.page.getByRole("region", { name: `Node ${id}` });
+      await node.getByRole("button", { name: /^Core 0, load \d+%/ }).waitFor();
+      await tab.see(/^orders-\d$/, node);
+      await tab.see("ringmain bench disk", node);
+    }
+    const colours = await tab.page
+      .locator(".strip canvas")
+      .first()
+      .evaluate((canvas: HTMLCanvasElement) => {
+        const pixels = canvas.getContext("2d")?.getImageData(0, 0, canvas.width, 1).data.buffer;
+        return new Set(new Uint32Array(pixels ?? new ArrayBuffer(0))).size;
+      });
+    assert.ok(colours > 2, "a row has more colours than those of gaps and of missing samples");
+    await tab.screenshot("cores");
+    await tab.click("Flush time");
+    await tab.page
+      .getByRole("button", { name: /^Core \d+, flush time [\d.]+ [µm]?s/ })
+      .first()
+      .click();
+    assert.match(tab.page.url(), /metric=flush&node=\d&core=\d/);
+    await tab.screenshot("cores-flush");
+  },
+
+  async "the heat map takes 64 cores and measured limits"(tab) {
+    const { nodes } = await tab.api<Cores>("/v1/cores");
+    for (const node of nodes) {
+      const real = node.cores;
+      node.cores = Array.from({ length: 64 }, (_, core) => ({
+        ...(real[core % real.length] as (typeof real)[0]),
+        core,
+      }));
+      node.disk = { used_bytes_per_second: 4e8, limit_bytes_per_second: 5e8, measured_at_ms: Date.now(), command: "" };
+    }
+    await tab.page.route("**/v1/cores", (route) => route.fulfill({ json: { nodes } }));
+    await tab.go("/cores");
+    await tab.see("80% of 500 MB/s");
+    await tab.page.locator("button.heat-row").first().press("End");
+    await tab.page.keyboard.press("ArrowUp");
+    assert.match(tab.page.url(), /node=1&core=62/);
+    await tab.screenshot("cores-64");
+    await tab.go("/groups");
+    await tab.page.unroute("**/v1/cores");
+  },
+
+  async "a group's lag is charted"(tab) {
+    await tab.go("/groups/detail?id=shipping");
+    await tab.page.getByRole("region", { name: "Lag over time" }).locator("canvas").waitFor();
+    assert.equal(await tab.rows("Offsets").count(), 6);
+    await tab.screenshot("group");
+  },
+};

@@ -1,0 +1,45 @@
+import assert from "node:assert/strict";
+import type { Topic } from "../../../src/console/web/src/types";
+import type { Tab } from "../support/browser";
+import type { Cluster, Node } from "../support/cluster";
+import { eventually } from "../support/processes";
+import type { Steps } from "../support/step";
+import { hangTransaction, reassign } from "../support/wire";
+import { kcat } from "../support/workload";
+
+async function leaderOf(tab: Tab, cluster: Cluster, topic: string): Promise<Node> {
+  const { partitions } = await tab.api<Topic>(`/v1/topics/${topic}`);
+  const leader = cluster.nodes.find(({ id }) => id === partitions.items[0]?.leader);
+  assert.ok(leader);
+  return leader;
+}
+
+export const operations: Steps = {
+  async "aborting a hanging transaction unblocks read_committed"(tab, cluster) {
+    await hangTransaction((await leaderOf(tab, cluster, "invoices")).port, "invoices", 77_777);
+    await kcat(cluster, ["-P", "-t", "invoices"], "blocked\n");
+    await tab.go("/transactions");
+    await tab.see("77777", tab.rows("Hanging transactions"));
+    await tab.screenshot("transactions");
+    await tab.click("Abort");
+    await tab.see("cannot be undone", tab.dialog);
+    await tab.screenshot("abort");
+    await tab.click("Abort");
+    await tab.see("No hanging transactions");
+    const committed = ["-C", "-t", "invoices", "-o", "155", "-c", "1", "-X", "isolation.level=read_committed"];
+    assert.equal(await kcat(cluster, committed), "blocked\n");
+  },
+
+  async "a running reassignment shows its progress"(tab, cluster) {
+    await tab.go("/reassignments");
+    await tab.see("No replica is moving");
+    await cluster.ringmain("topic", "create", "archive", "--replicas", "1", "--config", "min.insync.replicas=1");
+    await kcat(cluster, ["-P", "-t", "archive"], `${"x".repeat(99_999)}\n`.repeat(60));
+    await cluster.ringmain("cluster", "reassignments", "--throttle", "10kB");
+    const leader = await eventually(() => leaderOf(tab, cluster, "archive"));
+    await reassign(leader.port, "archive", (leader.id % 3) + 1);
+    await tab.see(/ of 5\.7\d MiB/, tab.rows("Reassignments").filter({ hasText: "archive" }));
+    await tab.screenshot("reassignments");
+    await cluster.ringmain("topic", "delete", "archive", "--yes");
+  },
+};

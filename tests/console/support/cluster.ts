@@ -1,0 +1,71 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createWriteStream } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
+import { eventually, run, start } from "./processes";
+
+export interface Node {
+  id: number;
+  port: number;
+  admin: string;
+  dataDir: string;
+  kill(): void;
+}
+
+export interface Cluster {
+  nodes: [Node, ...Node[]];
+  bootstrap: string;
+  ringmain(...args: string[]): Promise<string>;
+}
+
+async function freePorts(count: number): Promise<number[]> {
+  const servers = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(servers.map((server) => once(server, "listening")));
+  const ports = servers.map((server) => (server.address() as AddressInfo).port);
+  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  return ports;
+}
+
+/** The nodes' data is in `prefix-ID`, and their logs in `prefix-ID.log`. */
+export async function startCluster(
+  binary: string,
+  prefix: string,
+  size: number,
+  settings: Record<string, string>,
+): Promise<Cluster> {
+  const ports = await freePorts(4 * size);
+  const ids = Array.from({ length: size }, (_, index) => index + 1);
+  const port = (id: number, listener: number) => ports[(id - 1) * 4 + listener] as number;
+  const address = (id: number, listener: number) => `127.0.0.1:${port(id, listener)}`;
+
+  const nodes = ids.map((id): Node => {
+    const dataDir = `${prefix}-${id}`;
+    const config = {
+      "node.id": id,
+      "process.roles": "broker,controller",
+      "log.dirs": dataDir,
+      listeners: `CLIENT://${address(id, 0)},CONTROLLER://${address(id, 1)},INTERNAL://${address(id, 2)}`,
+      "listener.security.protocol.map": "CLIENT:PLAINTEXT,CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT",
+      "controller.listener.names": "CONTROLLER",
+      "inter.broker.listener.name": "INTERNAL",
+      "controller.quorum.voters": ids.map((voter) => `${voter}@${address(voter, 1)}`).join(),
+      "ringmain.admin.listener": address(id, 3),
+      "default.replication.factor": size,
+      "offsets.topic.num.partitions": 3,
+      "group.initial.rebalance.delay.ms": 0,
+      // The browser may keep the machine busy for longer than the default.
+      "broker.session.timeout.ms": 20_000,
+      ...settings,
+    };
+    const overrides = Object.entries(config).flatMap(([name, value]) => ["--override", `${name}=${value}`]);
+    const child = start(binary, ["serve", "--cores", "all", ...overrides]);
+    child.stdout.resume();
+    child.stderr.pipe(createWriteStream(`${dataDir}.log`));
+    return { id, port: port(id, 0), admin: `http://${address(id, 3)}`, dataDir, kill: () => child.kill("SIGKILL") };
+  }) as Cluster["nodes"];
+
+  for (const node of nodes)
+    await eventually(async () => assert.equal((await fetch(`${node.admin}/readyz`)).status, 200));
+  const bootstrap = ids.map((id) => address(id, 0)).join();
+  return { nodes, bootstrap, ringmain: (...args) => run(binary, [...args, "--bootstrap", bootstrap]) };
+}
