@@ -17,6 +17,12 @@ use std::rc::Rc;
 use super::CommitMember;
 use crate::io::local::Gate;
 
+/// A backlog of so many full commit groups on all cores together means that their device is the bottleneck.
+const BACKLOG_GROUPS: usize = 2;
+
+/// The backlog is divided among at most so many cores. Less than half a commit group is not worth its fsyncs.
+const SHARES_MAX: u16 = 4;
+
 /// A direct group takes no further member beyond this many times its minimum, since small appends wait for it.
 const BYTES_MAX_FACTOR: usize = 8;
 
@@ -29,9 +35,10 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub fn new(bytes_min: usize) -> Self {
+    pub fn new(group_bytes_max: usize, shard_count: u16) -> Self {
+        let shares = usize::from(shard_count.clamp(1, SHARES_MAX));
         Self {
-            bytes_min: Cell::new(bytes_min),
+            bytes_min: Cell::new(BACKLOG_GROUPS * group_bytes_max / shares),
             bytes_estimate: Cell::new(0),
         }
     }
@@ -115,5 +122,16 @@ impl DirectTicket {
         FlushTicket {
             _flushing: self.flushing,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cores_share_the_backlog_that_starts_a_direct_group() {
+        let kibibytes = |cores| Backlog::new(1 << 20, cores).bytes_min.get() >> 10;
+        assert_eq!([1, 2, 4, 64].map(kibibytes), [2048, 1024, 512, 512]);
     }
 }

@@ -35,9 +35,6 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 /// them have a group of their own, and the others wait for its flush.
 const GATHERING_TURNS: usize = 2;
 
-/// A backlog of so many full groups means that the device is the bottleneck: see [`super::direct_group`].
-const BACKLOG_GROUPS: usize = 2;
-
 /// Work that runs on the log's executor.
 pub type LocalResult<T> = Pin<Box<dyn Future<Output = io::Result<T>>>>;
 
@@ -253,7 +250,7 @@ impl<D: Disk> CommitLog<D> {
             idle: Gate::opened(),
             between_groups: Gate::opened(),
             has_arrivals: Cell::default(),
-            backlog: Backlog::new(BACKLOG_GROUPS * group_bytes_max),
+            backlog: Backlog::new(group_bytes_max, header.shard_count),
             counters: Counters::default(),
         }))
     }
