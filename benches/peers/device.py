@@ -13,7 +13,8 @@ from measuring import Machine
 SECTOR_BYTES = 512
 WRITERS = 8
 WRITE_BYTES = 4 << 20
-FILE_BYTES = 1 << 30
+LONG_FILE_BYTES = 1 << 30
+SHORT_FILE_BYTES = 128 << 20
 # The start of a long run fills the caches, and does not count.
 LEAD_IN_SHARE = 0.25
 
@@ -28,36 +29,49 @@ def bytes_written(directory: Path) -> int | None:
     return None
 
 
-def write_limit(directory: Path, seconds: float) -> dict[str, Any]:
-    """Direct writes to new preallocated files, each followed by fdatasync, as for large batches."""
-    before, started = Machine.read(), time.monotonic()
-    spent = time.process_time()
-    with ThreadPoolExecutor(WRITERS) as pool:
-        writers = [pool.submit(write_until, directory, started + seconds) for _ in range(WRITERS)]
-    ends = [end - started for writer in writers for end in writer.result()]
-    lead_in = seconds * LEAD_IN_SHARE
-    written = WRITE_BYTES * sum(end > lead_in for end in ends)
-    run = {"megabytes_per_second": written / 1e6 / (max(ends) - lead_in), "seconds": seconds}
-    return run | Machine.read().noise_since(before, time.process_time() - spent)
+class Probe:
+    """Direct writes to preallocated files, each followed by fdatasync, as for large batches.
 
+    The files stay open between runs, since freeing their blocks may pause the disk.
+    """
 
-def write_until(directory: Path, deadline: float) -> list[float]:
-    """The time at which each write was durable."""
-    ends: list[float] = []
-    with mmap.mmap(-1, WRITE_BYTES) as aligned:
+    def __init__(self, directory: Path, file_bytes: int):
+        self.file_bytes = file_bytes
+        self.files: list[int] = []
         # A virtual disk may skip zeros.
-        aligned.write(os.urandom(WRITE_BYTES))
-        handle, path = tempfile.mkstemp(dir=directory)
-        os.close(handle)
-        file = os.open(path, os.O_WRONLY | os.O_DIRECT)
-        try:
-            os.posix_fallocate(file, 0, FILE_BYTES)
-            while not ends or ends[-1] < deadline:
-                # A fast disk goes round the file, so that the test needs a bounded amount of space.
-                os.pwrite(file, aligned, len(ends) * WRITE_BYTES % FILE_BYTES)
-                os.fdatasync(file)
-                ends.append(time.monotonic())
-        finally:
-            os.close(file)
+        self.aligned = mmap.mmap(-1, WRITE_BYTES)
+        self.aligned.write(os.urandom(WRITE_BYTES))
+        for _ in range(WRITERS):
+            handle, path = tempfile.mkstemp(dir=directory)
+            os.close(handle)
+            self.files.append(os.open(path, os.O_WRONLY | os.O_DIRECT))
             os.unlink(path)
-    return ends
+            os.posix_fallocate(self.files[-1], 0, file_bytes)
+
+    def close(self) -> None:
+        while self.files:
+            os.close(self.files.pop())
+
+    def write_limit(self, seconds: float, lead_in: float) -> dict[str, Any]:
+        """The throughput of the `seconds` after `lead_in`."""
+        before, started = Machine.read(), time.monotonic()
+        spent = time.process_time()
+        with ThreadPoolExecutor(WRITERS) as pool:
+            writers = [pool.submit(self.write_until, it, started + lead_in + seconds) for it in self.files]
+        writes = [(began - started, end - started) for writer in writers for began, end in writer.result()]
+        # A write counts with the part of its time that is inside the window.
+        inside = sum(
+            max(min(end, lead_in + seconds) - max(began, lead_in), 0) / (end - began) for began, end in writes
+        )
+        run = {"megabytes_per_second": inside * WRITE_BYTES / 1e6 / seconds, "seconds": seconds}
+        return run | Machine.read().noise_since(before, time.process_time() - spent)
+
+    def write_until(self, file: int, deadline: float) -> list[tuple[float, float]]:
+        """When each write began, and when it was durable."""
+        writes: list[tuple[float, float]] = []
+        while (began := time.monotonic()) < deadline:
+            # A fast disk goes round the file, so that the test needs a bounded amount of space.
+            os.pwrite(file, self.aligned, len(writes) * WRITE_BYTES % self.file_bytes)
+            os.fdatasync(file)
+            writes.append((began, time.monotonic()))
+        return writes

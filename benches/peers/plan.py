@@ -48,6 +48,8 @@ class Step:
     # Warms up without a slow client's start, or a long run's length.
     warm_up: Workload | None = None
     topic_settings: tuple[str, ...] = ()
+    # Each round also measures the disk, whose speed depends on the moment and on the length of a run.
+    has_disk_limit: bool = False
 
     def seconds(self, rounds: int) -> float:
         return self.setup_seconds + rounds * self.round_seconds
@@ -115,9 +117,10 @@ class Plan:
         runs = len(systems) * (rounds + 1) + self.options.warm_up / seconds
         run_bytes = min(RUN_BYTES_MAX, seconds * (warm_up.rate * 8192 if warm_up.rate else 400e6))
         space = int(runs * run_bytes)
-        return Step(
-            part, name, cores, systems, rounds, setup, each, space, warm_up.partitions, measure, warm_up
-        )
+        has_disk_limit = "disk" in self.options.only and not warm_up.rate
+        each += has_disk_limit * (seconds + LEAD_IN_SECONDS)
+        shape = (warm_up.partitions, measure, warm_up, (), has_disk_limit)
+        return Step(part, name, cores, systems, rounds, setup, each, space, *shape)
 
     def generated(self, part: str, workload: Workload, cores: int) -> Step:
         # Ringmain copies to segments only when a partition has 128 KiB, which takes longer with many.

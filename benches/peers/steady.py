@@ -16,7 +16,7 @@ import jvm
 import workloads
 from measuring import Server, is_quiet, progress
 from plan import FIRST_WARM_UP, Plan, Step
-from producers import FREE_BYTES_MIN, Producers, Run, with_disk_writes, without_compiler
+from producers import FREE_BYTES_MIN, LEAD_IN_SECONDS, Producers, Run, with_disk_writes, without_compiler
 from systems import Kafka, System, Tools
 from testbed import Testbed
 from workloads import Workload
@@ -42,13 +42,14 @@ class SteadyState:
         self.has_gaps = False
         self.testbed = Testbed(tools, self.options.baseline, directory)
         self.producers = Producers(self.options.load_core)
+        self.probe = device.Probe(directory, device.SHORT_FILE_BYTES)
 
     def run(self) -> None:
         steps, rounds = self.plan.steps, max(self.options.repeats, self.options.two_core_repeats)
         whole, least = (clock(self.plan.seconds(steps, it, False) + CLOSING_SECONDS) for it in (rounds, 1))
         limit = f"; limit {clock(self.options.time_limit)}" if self.options.time_limit else ""
         progress(f"{len(steps)} steps, estimated at {whole}, or {least} with one round of each{limit}")
-        with contextlib.closing(self.testbed):
+        with contextlib.closing(self.testbed), contextlib.closing(self.probe):
             for index, step in enumerate(steps):
                 self.take_in_time(step, steps[index + 1 :])
         self.say("done")
@@ -79,7 +80,9 @@ class SteadyState:
         if step.part == "disk":
             with self.attempt(step, "disk"):
                 os.sync()
-                self.record(step, "disk", 1, device.write_limit(self.directory, step.round_seconds))
+                lead_in = step.round_seconds * device.LEAD_IN_SHARE
+                with contextlib.closing(device.Probe(self.directory, device.LONG_FILE_BYTES)) as probe:
+                    self.record(step, "disk", 1, probe.write_limit(step.round_seconds - lead_in, lead_in))
             return
         ready = []
         for name in sorted(step.systems, key=lambda it: it != "kafka"):
@@ -91,6 +94,10 @@ class SteadyState:
             for system, topic in ready if number % 2 else reversed(ready):
                 with self.attempt(step, system.name):
                     self.record(step, system.name, number, self.measure(step, system, topic))
+            if step.has_disk_limit:
+                with self.attempt(step, "disk"):
+                    limit = self.probe.write_limit(self.options.seconds, LEAD_IN_SECONDS)
+                    self.record(step, "disk", number, limit)
             now = time.monotonic()
             if number < step.rounds and now + (now - began) + reserved > self.deadline:
                 self.say(f"  only {number} of {step.rounds} rounds, to keep to the time limit")

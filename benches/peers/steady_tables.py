@@ -127,12 +127,17 @@ def disk_limit(results: Results) -> Figure | None:
 
 def disk_share(results: Results, cell: Cell, system: str) -> str:
     """What the device wrote, duplicates and padding included, as a share of its limit."""
-    limit = disk_limit(results)
-    rate, amplification = (results.figure(cell, system, key) for key in (RATE, AMPLIFICATION))
-    if not (limit and rate and amplification):
+    if cell.part == "sustained":
+        limit, rate = disk_limit(results), results.figure(cell, system, RATE)
+        share = (
+            limit and rate and Figure([rate.median / limit.median], limit.is_disturbed or rate.is_disturbed)
+        )
+    else:
+        share = results.ratio(cell, system, "disk", RATE)
+    amplification = results.figure(cell, system, AMPLIFICATION)
+    if not (share and amplification):
         return NONE
-    mark = "†" * (limit.is_disturbed or rate.is_disturbed)
-    return f"{100 * rate.median * amplification.median / limit.median:.0f} %{mark}"
+    return f"{100 * share.median * amplification.median:.0f} %{'†' * share.is_disturbed}"
 
 
 def absolute(results: Results) -> list[str]:
@@ -143,14 +148,12 @@ def absolute(results: Results) -> list[str]:
         written = [
             show(results.figure(cell, it, AMPLIFICATION)) for it in ("ringmain", "ringmain-relaxed", "kafka")
         ]
-        return [*label(cell), *rates, *written, disk_share(results, cell, "ringmain")]
+        limit = show(results.figure(cell, "disk", RATE))
+        return [*label(cell), *rates, *written, limit, disk_share(results, cell, "ringmain")]
 
     head = ["Load", "Cores", *(f"{NAMES[it]}, MB/s" for it in systems)]
-    head += ["Write amplification: Ringmain", "Relaxed", "Kafka", "Ringmain's disk use"]
-    lines = table(head, (row(cell) for cell in short_runs(results) if not results.rate(cell)))
-    if limit := disk_limit(results):
-        lines = [f"The disk's limit was {show(limit)} MB/s.", *([""] if lines else []), *lines]
-    return lines
+    head += ["Write amplification: Ringmain", "Relaxed", "Kafka", "Disk limit, MB/s", "Ringmain's disk use"]
+    return table(head, (row(cell) for cell in short_runs(results) if not results.rate(cell)))
 
 
 def sustained(results: Results) -> list[str]:
@@ -163,7 +166,10 @@ def sustained(results: Results) -> list[str]:
 
     head = ["System", "Cores", "Measured, s", "MB/s", "CPU-s/GB", "p99, ms", "Write amplification"]
     rows = (row(cell, system) for cell in results.cells if cell.part == "sustained" for system in NAMES)
-    return table([*head, "Disk use", "Memory, MB"], rows)
+    lines = table([*head, "Disk use", "Memory, MB"], rows)
+    if limit := disk_limit(results):
+        lines = [f"The disk's sustained limit was {show(limit)} MB/s.", *([""] if lines else []), *lines]
+    return lines
 
 
 def latencies(results: Results) -> list[str]:
