@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{self as api, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
-use tracing::{error, warn};
+use tracing::error;
 
 use super::authorization::members::{refuse_join, refuse_sync};
 use super::authorization::{Call, Rule};
@@ -23,6 +24,9 @@ use crate::io::local::Permit;
 use crate::net::{
     ConnectionContext, Frame, Outcome, Reply, ReplyCharge, SentBytes, Service, Started,
 };
+use crate::observability::request_log;
+use crate::observability::request_trace::RequestTrace;
+use crate::protocol::error_codes::ErrorCodes;
 use crate::protocol::fetch::FetchRequest;
 use crate::protocol::frame::{RequestHeader, encode_response};
 use crate::protocol::{DecodeError, decode, versions};
@@ -52,7 +56,7 @@ impl Service<<ShardDisk as Disk>::File> for BrokerService {
         let started = executor::named_as(request_name(api_key), answering).await;
         if let Started::Done(Outcome::Close(reason)) = &started {
             self.0.shard().metrics().count_error(api_key);
-            warn!(peer = %context.peer, reason, "closing a connection");
+            request_log::invalid(context.peer, reason);
         }
         started
     }
@@ -105,9 +109,22 @@ impl BrokerService {
                 header.api_key, header.api_version
             ));
         };
+        charge.trace().begin(
+            self.0.shard().request_observer(),
+            api.key,
+            connection.peer,
+            &connection.principal,
+            header.client_id.as_deref(),
+        );
         if api.key == ApiKey::ApiVersions {
             return match features::handshake(&self.0, &header, &frame.bytes) {
-                Ok(bytes) => done(bytes),
+                Ok(bytes) => {
+                    // In every version, the code follows the length and the correlation id.
+                    if let Some(&[high, low]) = bytes.get(8..10) {
+                        charge.trace().error(i16::from_be_bytes([high, low]));
+                    }
+                    done(bytes)
+                }
                 Err(reason) => close(reason),
             };
         }
@@ -140,10 +157,15 @@ impl BrokerService {
         charge: &Rc<ReplyCharge>,
     ) -> BrokerStarted {
         match api {
-            ApiKey::Produce => produce::handle(&self.0, &context, header, frame).await,
+            ApiKey::Produce => {
+                produce::handle(&self.0, &context, header, frame, Some(Rc::clone(charge))).await
+            }
             ApiKey::Fetch => self.start_fetch(context, header, frame, charge),
-            ApiKey::JoinGroup => self.start_join(&context, connection, header, frame).await,
-            ApiKey::SyncGroup => self.start_sync(&context, header, frame).await,
+            ApiKey::JoinGroup => {
+                self.start_join(&context, connection, header, frame, charge)
+                    .await
+            }
+            ApiKey::SyncGroup => self.start_sync(&context, header, frame, charge).await,
             // The rest is rare and short: one at a time on a connection, as in Kafka.
             _ => {
                 let call = Call {
@@ -152,7 +174,9 @@ impl BrokerService {
                     connection,
                     header: &header,
                 };
-                answer(api, call, frame).await.map_or_else(close, done)
+                answer(api, call, frame, charge.trace())
+                    .await
+                    .map_or_else(close, done)
             }
         }
     }
@@ -172,12 +196,15 @@ impl BrokerService {
                 let bytes_max = fetch::response_bytes_max(&broker, &request, charge.is_core_over());
                 charge.expect(bytes_max);
                 let task = executor::spawn_local(async move {
-                    let fetching =
-                        pin!(fetch::handle(broker, &context, header, request, bytes_max));
+                    let trace = charge.trace();
+                    let fetching = pin!(fetch::handle(
+                        broker, &context, header, request, bytes_max, trace
+                    ));
                     let outcome = match &context.meter {
                         None => fetching.await,
                         Some(meter) => meter.timed(fetching).await,
                     };
+                    trace.ready();
                     if let Outcome::Reply(reply) = &outcome {
                         // From now on, not only when its turn to be sent has come.
                         charge.settle(reply.memory_bytes());
@@ -196,16 +223,17 @@ impl BrokerService {
         connection: &ConnectionContext,
         header: RequestHeader,
         frame: Frame,
+        charge: &Rc<ReplyCharge>,
     ) -> BrokerStarted {
-        let joining = match Request::new(&header, frame).decode() {
+        let joining = match Request::new(&header, frame, charge.trace()).decode() {
             Ok(request) => match refuse_join(context, header.api_version, &request) {
-                Some(refusal) => return at_once(&header, &refusal),
+                Some(refusal) => return at_once(&header, &refusal, charge.trace()),
                 None => members::join_request(connection, &header, &request),
             },
             Err(reason) => return close(reason),
         };
         let response = members::join_group(&self.0, header.api_version, joining).await;
-        alone(header, response)
+        alone(header, response, Rc::clone(charge))
     }
 
     async fn start_sync(
@@ -213,21 +241,27 @@ impl BrokerService {
         context: &RequestContext,
         header: RequestHeader,
         frame: Frame,
+        charge: &Rc<ReplyCharge>,
     ) -> BrokerStarted {
-        let syncing = match Request::new(&header, frame).decode() {
+        let syncing = match Request::new(&header, frame, charge.trace()).decode() {
             Ok(request) => match refuse_sync(context, header.api_version, &request) {
-                Some(refusal) => return at_once(&header, &refusal),
+                Some(refusal) => return at_once(&header, &refusal, charge.trace()),
                 None => members::sync_request(&request),
             },
             Err(reason) => return close(reason),
         };
         let response = members::sync_group(&self.0, header.api_version, syncing).await;
-        alone(header, response)
+        alone(header, response, Rc::clone(charge))
     }
 }
 
-async fn answer(key: ApiKey, call: Call<'_>, frame: Frame) -> Result<Bytes, String> {
-    let request = Request::new(call.header, frame);
+async fn answer(
+    key: ApiKey,
+    call: Call<'_>,
+    frame: Frame,
+    trace: &RequestTrace,
+) -> Result<Bytes, String> {
+    let request = Request::new(call.header, frame, trace);
     match key {
         ApiKey::Heartbeat => request.serve::<api::HeartbeatRequest>(call).await,
         ApiKey::ConsumerGroupHeartbeat => {
@@ -350,17 +384,23 @@ async fn answer(key: ApiKey, call: Call<'_>, frame: Frame) -> Result<Bytes, Stri
     }
 }
 
-fn at_once(header: &RequestHeader, response: &impl Encodable) -> BrokerStarted {
-    encode(header, response).map_or_else(close, done)
+fn at_once(
+    header: &RequestHeader,
+    response: &(impl Encodable + ErrorCodes),
+    trace: &RequestTrace,
+) -> BrokerStarted {
+    encode(header, response, trace).map_or_else(close, done)
 }
 
 /// A response that may take a whole rebalance.
-fn alone<R: Encodable>(
+fn alone<R: Encodable + ErrorCodes>(
     header: RequestHeader,
     response: impl Future<Output = R> + 'static,
+    charge: Rc<ReplyCharge>,
 ) -> BrokerStarted {
+    charge.trace().allow_wait(Duration::MAX);
     Started::Alone(Box::pin(async move {
-        match encode(&header, &response.await) {
+        match encode(&header, &response.await, charge.trace()) {
             Ok(bytes) => Outcome::Reply(Reply::from_bytes(bytes)),
             Err(reason) => Outcome::Close(reason),
         }
@@ -385,17 +425,19 @@ fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), St
 /// A request whose header was read.
 struct Request<'a> {
     header: &'a RequestHeader,
+    trace: &'a RequestTrace,
     body: Bytes,
     /// The frame's share of the network budget.
     _permits: Vec<Permit>,
 }
 
 impl<'a> Request<'a> {
-    fn new(header: &'a RequestHeader, frame: Frame) -> Self {
+    fn new(header: &'a RequestHeader, frame: Frame, trace: &'a RequestTrace) -> Self {
         let mut body = frame.bytes.freeze();
         body.advance(header.body_start.min(body.len()));
         Self {
             header,
+            trace,
             body,
             _permits: frame.permits,
         }
@@ -415,16 +457,21 @@ impl<'a> Request<'a> {
         })
     }
 
-    async fn serve<R: Rule>(&self, call: Call<'_>) -> Result<Bytes, String> {
+    async fn serve<R: Rule<Response: ErrorCodes>>(&self, call: Call<'_>) -> Result<Bytes, String> {
         self.encode(&self.decode::<R>()?.serve(call).await)
     }
 
-    fn encode(&self, response: &impl Encodable) -> Result<Bytes, String> {
-        encode(self.header, response)
+    fn encode(&self, response: &(impl Encodable + ErrorCodes)) -> Result<Bytes, String> {
+        encode(self.header, response, self.trace)
     }
 }
 
-fn encode(header: &RequestHeader, response: &impl Encodable) -> Result<Bytes, String> {
+fn encode(
+    header: &RequestHeader,
+    response: &(impl Encodable + ErrorCodes),
+    trace: &RequestTrace,
+) -> Result<Bytes, String> {
+    response.visit_error_codes(&mut |code| trace.error(code));
     encode_response(header, response).map_err(|reason| {
         // `kafka-protocol` has no typed errors. Our own strings are cut to fit, so this is the client's.
         if reason.starts_with("String is too long") {

@@ -27,6 +27,8 @@ use crate::io::disk::Extent;
 use crate::io::executor;
 use crate::io::local::Gate;
 use crate::net::{Outcome, Reply};
+use crate::observability::request_log::Refused;
+use crate::observability::request_trace::RequestTrace;
 use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
 use crate::protocol::fetch::{
@@ -35,10 +37,8 @@ use crate::protocol::fetch::{
 };
 use crate::protocol::frame::RequestHeader;
 use crate::protocol::leader_hints::{FETCH_HINTS_FROM, LeaderHints};
-use crate::shard::messages::{
-    Call, CallReply, PartitionKey, PartitionRead, ReadCall, ReadItem, SharedExtent, Watcher,
-};
-use crate::shard::scatter::{ask_all, scatter};
+use crate::shard::messages::{PartitionKey, PartitionRead, ReadItem, SharedExtent, Watcher};
+use crate::shard::reads::{CountedRead, Read, Unwatch};
 
 /// Topics are named by id from this version on (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
@@ -55,7 +55,11 @@ struct Terms {
 }
 
 /// What came of one partition: what was read, or a code.
-type Found = Result<PartitionRead, ResponseError>;
+type Found = Result<CountedRead, ResponseError>;
+
+fn reads(found: &[Found]) -> impl Iterator<Item = &PartitionRead> {
+    found.iter().flatten().map(|counted| &counted.read)
+}
 
 /// The most records that a request gets, in bytes, a first batch apart; little while the core holds
 /// too many unsent replies.
@@ -80,7 +84,8 @@ pub async fn fetch(
     bytes_max: usize,
 ) -> BrokerOutcome {
     let caller = RequestContext::anonymous(&broker, ApiKey::Fetch);
-    handle(broker, &caller, header, request, bytes_max).await
+    let trace = RequestTrace::default();
+    handle(broker, &caller, header, request, bytes_max, &trace).await
 }
 
 pub(super) async fn handle(
@@ -89,7 +94,10 @@ pub(super) async fn handle(
     header: RequestHeader,
     request: FetchRequest,
     bytes_max: usize,
+    trace: &RequestTrace,
 ) -> BrokerOutcome {
+    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    trace.allow_wait(max_wait);
     let fetcher = Fetcher::of(caller, &request);
     let meter = caller.meter.as_ref();
     let bytes_max = meter.map_or(bytes_max, |it| bytes_max.min(it.fetch_bytes_max()));
@@ -100,8 +108,7 @@ pub(super) async fn handle(
             .unwrap_or(0)
             .min(bytes_max as u64),
         bytes_max,
-        deadline: Instant::now()
-            + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        deadline: Instant::now() + max_wait,
         isolation: if request.isolation_level == READ_COMMITTED {
             Isolation::Committed
         } else {
@@ -115,29 +122,50 @@ pub(super) async fn handle(
         .begin(view, TimestampMs::now());
     let context = match begun {
         Ok(context) => context,
-        Err(error) => return refused(&header, error),
+        Err(error) => return refused(&header, error, trace),
     };
     let places = resolve(&broker.image(), &context.partitions, terms, caller, fetcher);
     let preferred = replica_selector::select(&broker, &rack.unwrap_or_default(), &places).await;
     let mut found = match preferred.is_empty() {
         true => find_records(&broker, &places, terms).await,
-        false => read_unless_redirected(&broker, places, terms, &preferred).await,
+        false => read_unless_redirected(&broker, places.clone(), terms, &preferred).await,
     };
-    if meter
-        .is_some_and(|it| !it.admit_fetched(found.iter().flatten().map(|read| read.bytes).sum()))
-    {
-        for read in found.iter_mut().flatten() {
+    if meter.is_some_and(|it| !it.admit_fetched(reads(&found).map(|read| read.bytes).sum())) {
+        for CountedRead { read, .. } in found.iter_mut().flatten() {
             (read.extents, read.bytes) = (Vec::new(), 0);
         }
     }
     let partitions = context.partitions.clone();
     match finish_session(&broker, context, &found, &preferred) {
-        Ok(answer) => respond(&broker, &header, partitions, found, answer, &preferred),
-        Err(error) => refused(&header, error),
+        Ok(answer) => {
+            count_traffic(&broker, &places, &found);
+            respond(
+                &broker, &header, partitions, found, answer, &preferred, trace,
+            )
+        }
+        Err(error) => refused(&header, error, trace),
     }
 }
 
-fn refused(header: &RequestHeader, error: SessionError) -> BrokerOutcome {
+/// Here and not on the owners, whose reads may be repeated or left out of the response.
+fn count_traffic(broker: &Broker, places: &[Result<ReadItem, ResponseError>], found: &[Found]) {
+    for (place, found) in places.iter().zip(found) {
+        if let (Ok(item), Ok(CountedRead { read, records })) = (place, found)
+            && read.bytes > 0
+        {
+            broker
+                .shard()
+                .partitions()
+                .count_traffic(item.key, |traffic| {
+                    traffic.out_bytes += read.bytes;
+                    traffic.out_records += records;
+                });
+        }
+    }
+}
+
+fn refused(header: &RequestHeader, error: SessionError, trace: &RequestTrace) -> BrokerOutcome {
+    trace.error(session_code(&error).code());
     let response: FetchResponse<Vec<SharedExtent>> = FetchResponse {
         error_code: session_code(&error).code(),
         session_id: 0,
@@ -256,13 +284,14 @@ async fn read_unless_redirected(
     }
     let mut found = read_once(broker, &places, terms, None).await;
     for (&position, &(_, info)) in preferred {
-        found[position] = Ok(PartitionRead {
+        let read = PartitionRead {
             extents: Vec::new(),
             bytes: 0,
             has_more: false,
             info,
             aborted: None,
-        });
+        };
+        found[position] = Ok(CountedRead { read, records: 0 });
     }
     found
 }
@@ -285,7 +314,7 @@ async fn find_records(
         if is_enough(&found, terms) {
             return found;
         }
-        let has_records = found.iter().flatten().any(|read| read.bytes > 0);
+        let has_records = reads(&found).any(|read| read.bytes > 0);
         if has_records {
             // They would stay in memory for as long as the client likes; they are read again.
             found.clear();
@@ -300,8 +329,7 @@ async fn find_records(
 
 /// Also where more is there than the limits let through: the client is to come back for it at once.
 fn is_enough(found: &[Found], terms: Terms) -> bool {
-    let reads = || found.iter().flatten();
-    let bytes: u64 = reads().map(|read| read.bytes).sum();
+    let bytes: u64 = reads(found).map(|read| read.bytes).sum();
     // A partition that is offline stays so, and its consumers ask again at once.
     let is_news = |found: &Found| {
         found
@@ -310,7 +338,7 @@ fn is_enough(found: &[Found], terms: Terms) -> bool {
     };
     found.is_empty()
         || bytes >= terms.bytes_min
-        || (bytes > 0 && reads().any(|read| read.has_more))
+        || (bytes > 0 && reads(found).any(|read| read.has_more))
         || found.iter().any(is_news)
         || Instant::now() >= terms.deadline
 }
@@ -323,26 +351,11 @@ async fn read_once(
     watcher: Option<Watcher>,
 ) -> Vec<Found> {
     let items = || places.iter().filter_map(|place| place.ok()).collect();
-    let close = |partitions| {
-        Call::Read(ReadCall {
-            partitions,
-            bytes_max: terms.bytes_max,
-            watcher,
-        })
+    let call = Read {
+        bytes_max: terms.bytes_max,
+        watcher,
     };
-    let open = |reply| match reply {
-        CallReply::Read(answers) => Some(answers),
-        _ => None,
-    };
-    let answers = ask_all(
-        broker.shard(),
-        items,
-        |item: &ReadItem| item.key,
-        close,
-        open,
-    )
-    .await;
-    let mut answers = answers.into_iter();
+    let mut answers = broker.shard.read_all(call, items).await.into_iter();
     let mut room = terms.bytes_max as u64;
     let mut is_first = true;
     let (image, node) = (broker.image(), broker.node_id());
@@ -366,7 +379,8 @@ async fn read_once(
             {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
-            let mut read = answer.map_err(|error| partition_code(&error))?;
+            let mut counted = answer.map_err(|error| partition_code(&error))?;
+            let read = &mut counted.read;
             // Each owner read with the whole limit: what is too much together is left for the
             // next fetch. Only the very first batch may be larger than the limits (KIP-74).
             let is_too_much = read.bytes > room || read.bytes > item.bytes_max as u64;
@@ -377,7 +391,7 @@ async fn read_once(
             }
             is_first &= read.bytes == 0;
             room = room.saturating_sub(read.bytes);
-            Ok(read)
+            Ok(counted)
         })
         .collect()
 }
@@ -414,15 +428,7 @@ impl Drop for Parked {
         broker.shard().router().unpark(watcher.id);
         let keys = std::mem::take(&mut self.keys);
         executor::spawn_local(async move {
-            let close = |keys| Call::Unwatch {
-                watch: watcher,
-                keys,
-            };
-            let open = |_| None::<Vec<Result<(), PartitionError>>>;
-            scatter(broker.shard(), keys, |key| *key, close, open)
-                .await
-                .gather()
-                .await;
+            drop(broker.shard.fan_out(Unwatch(watcher), keys).await);
         })
         .detach();
     }
@@ -435,7 +441,7 @@ fn finish_session(
     preferred: &PreferredReplicas,
 ) -> Result<FetchAnswer, SessionError> {
     let outcome = |(position, found): (usize, &Found)| match found {
-        Ok(read) => FetchOutcome {
+        Ok(CountedRead { read, .. }) => FetchOutcome {
             high_watermark: read.info.high_watermark,
             log_start_offset: read.info.log_start_offset,
             has_records: read.bytes > 0,
@@ -464,6 +470,7 @@ fn respond(
     found: Vec<Found>,
     answer: FetchAnswer,
     preferred: &PreferredReplicas,
+    trace: &RequestTrace,
 ) -> BrokerOutcome {
     let mut topics: Vec<FetchTopicResponse<Vec<SharedExtent>>> = Vec::new();
     let mut memory_bytes = 0;
@@ -477,6 +484,11 @@ fn respond(
         read_replicas.extend(preferred.get(&position).map(|(node, _)| (place, *node)));
         let found = found.map_err(|code| code_for(header.api_version, code));
         let response = partition_response(partition, found);
+        trace.error_of(response.error_code, || Refused {
+            topic: partition.topic.as_deref().map(str::to_owned),
+            partition: Some(partition.partition),
+            reason: None,
+        });
         for extent in &response.records {
             if let Extent::Memory(bytes) = extent {
                 memory_bytes += bytes.len() as u64;
@@ -520,7 +532,7 @@ fn partition_response(
     found: Found,
 ) -> FetchPartitionResponse<Vec<SharedExtent>> {
     match found {
-        Ok(read) => FetchPartitionResponse {
+        Ok(CountedRead { read, .. }) => FetchPartitionResponse {
             partition: partition.partition,
             error_code: 0,
             high_watermark: read.info.high_watermark,

@@ -1,5 +1,7 @@
 //! Produce: batches go to their owners at once, the response when they are committed.
 
+use std::rc::Rc;
+
 use kafka_protocol::messages::ApiKey;
 
 use super::authorization::records::{may_produce, may_produce_transaction};
@@ -13,7 +15,9 @@ use crate::base::{Offset, TimestampMs};
 use crate::coordinator::Text;
 use crate::io::executor;
 use crate::io::local::oneshot;
-use crate::net::{Frame, Outcome, Reply, Started};
+use crate::net::{Frame, Outcome, Reply, ReplyCharge, Started};
+use crate::observability::request_log::Refused;
+use crate::observability::request_trace::{AppendTimes, RequestTrace};
 use crate::partition::replica::commit::CommitError;
 use crate::partition::{PartitionError, Produced};
 use crate::protocol::frame::RequestHeader;
@@ -23,13 +27,13 @@ use crate::protocol::produce::{
 };
 use crate::protocol::records::{RecordError, RecordsError};
 use crate::shard::calls::Replies;
-use crate::shard::commits::{Produce, deadline_after};
+use crate::shard::commits::{Produce, ProduceReply, deadline_after};
 use crate::shard::messages::ProduceItem;
 
 /// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
 pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> BrokerStarted {
     let context = RequestContext::anonymous(broker, ApiKey::Produce);
-    handle(broker, &context, header, frame).await
+    handle(broker, &context, header, frame, None).await
 }
 
 pub(super) async fn handle(
@@ -37,6 +41,7 @@ pub(super) async fn handle(
     context: &RequestContext,
     header: RequestHeader,
     frame: Frame,
+    charge: Option<Rc<ReplyCharge>>,
 ) -> BrokerStarted {
     // The connection yields by bytes read, but a few bytes of a compressed batch can take milliseconds.
     executor::yield_if_needed().await;
@@ -124,6 +129,7 @@ pub(super) async fn handle(
         wants_reply,
         Redirects::new(broker),
         throttle_ms,
+        charge,
     );
     if permits.is_empty() {
         return Started::Pending(Box::pin(finishing));
@@ -156,15 +162,22 @@ fn unknown_code(topic: &TopicRef, is_topic_known: bool) -> ResponseError {
 async fn finish(
     header: RequestHeader,
     mut topics: Vec<ProduceTopicResponse>,
-    replies: Replies<Result<Produced, CommitError>>,
+    replies: Replies<ProduceReply>,
     wants_reply: bool,
     redirects: Redirects,
     throttle_ms: i32,
+    charge: Option<Rc<ReplyCharge>>,
 ) -> BrokerOutcome {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     let asked = partitions.filter(|one| one.error_code == 0);
-    for (partition, answer) in asked.zip(replies.await) {
-        *partition = answered(header.api_version, partition.index, answer);
+    let replies = replies.await;
+    let times = replies.iter().filter_map(|reply| reply.times);
+    let last = times.max_by_key(|times| times.ended_ns);
+    for (partition, reply) in asked.zip(replies) {
+        *partition = answered(header.api_version, partition.index, reply.result);
+    }
+    if let Some(charge) = charge {
+        record(charge.trace(), last, &topics, &redirects);
     }
     if wants_reply {
         let partitions = topics.iter().flat_map(|topic| {
@@ -193,6 +206,28 @@ async fn finish(
             one.error_message.as_deref().unwrap_or_default()
         )),
         None => Outcome::Nothing,
+    }
+}
+
+/// `times` are those of the core that finished last.
+fn record(
+    trace: &RequestTrace,
+    times: Option<AppendTimes>,
+    topics: &[ProduceTopicResponse],
+    redirects: &Redirects,
+) {
+    match times {
+        Some(times) => trace.appended(times),
+        None => trace.ready(),
+    }
+    for topic in topics {
+        for partition in &topic.partitions {
+            trace.error_of(partition.error_code, || Refused {
+                topic: Some(redirects.topic_name(&topic.topic)),
+                partition: Some(partition.index),
+                reason: partition.error_message.clone(),
+            });
+        }
     }
 }
 

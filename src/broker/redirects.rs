@@ -25,6 +25,17 @@ impl Redirects {
         }
     }
 
+    /// For messages. An unknown topic is named as in the request.
+    pub fn topic_name(&self, topic: &TopicRef) -> String {
+        match topic {
+            TopicRef::Name(name) => name.clone(),
+            TopicRef::Id(id) => match self.shard.image().topic_by_id(*id) {
+                Some(topic) => topic.name.to_string(),
+                None => id.to_string(),
+            },
+        }
+    }
+
     /// `partitions` are those of a response, in its order, with their error codes.
     pub fn hints<'a>(
         &self,

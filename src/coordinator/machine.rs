@@ -3,6 +3,7 @@
 mod committing;
 mod consumers;
 mod migrating;
+mod progress;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,8 @@ use super::{GroupError, Text};
 use crate::base::TimestampMs;
 use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use transactions::Transactions;
+
+pub(crate) use progress::GroupProgress;
 
 /// Kafka's settings of groups, by their names there.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -26,6 +26,7 @@ use crate::io::disk::DiskFile;
 use crate::io::executor;
 use crate::io::local::Notify;
 use crate::io::socket::Socket;
+use crate::observability::request_trace::now_ns;
 use crate::security::ANONYMOUS;
 
 /// Who is at the other end.
@@ -133,11 +134,13 @@ pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
         turn_bytes += frame.bytes.len();
         service.count_received(frame.bytes.len() as u64 + 4);
         let charge = Rc::new(unsent.charge());
+        charge.trace().received(reader.read_at_ns());
         let started = match service.start(&context, frame, &charge).await {
             Started::Alone(outcome) => Started::Done(unless_ended(&socket, outcome).await),
             started => started,
         };
         if let Started::Done(outcome) = &started {
+            charge.trace().ready();
             turn_bytes += memory_bytes(outcome);
         }
         outbound.push(Queued { started, charge });
@@ -295,7 +298,7 @@ impl<F: DiskFile> Outbound<F> {
                         break;
                     }
                 }
-                Outcome::Nothing => {}
+                Outcome::Nothing => charge.trace().finish(None),
                 Outcome::Close(reason) => {
                     batch.close = Some(reason);
                     break;
@@ -334,6 +337,10 @@ async fn write_replies<F: DiskFile, S: Service<F>>(
         let failure = match reply::send_over::<F>(&transport, batch.reply, &reading).await {
             Ok(sent_bytes) => {
                 service.count_sent(sent_bytes);
+                let sent_ns = now_ns();
+                for charge in &batch.charges {
+                    charge.trace().finish(Some(sent_ns));
+                }
                 batch.close
             }
             Err(error) => Some(error.to_string()),

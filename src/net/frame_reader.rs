@@ -17,6 +17,7 @@ use crate::base::limits::{
 use crate::io::executor;
 use crate::io::local::{Permit, Semaphore};
 use crate::io::socket::Socket;
+use crate::observability::request_trace::now_ns;
 
 /// Why no further frame can be read. The connection is closed in every case.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +75,10 @@ impl RequestBudget {
         }
     }
 
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.bytes.capacity().saturating_sub(self.bytes.free())
+    }
+
     /// Whether requests wait for memory.
     pub fn is_short(&self) -> bool {
         self.bytes.waiters() > 0 || self.node.is_out_of_bytes()
@@ -87,6 +92,7 @@ pub struct FrameReader {
     read_bytes: usize,
     /// The last read brought little. After a full one that is the rest of the same requests.
     was_small: bool,
+    read_at_ns: u64,
     frame_bytes_max: usize,
     budget: RequestBudget,
 }
@@ -106,6 +112,7 @@ impl FrameReader {
             buffer: BytesMut::new(),
             read_bytes: SOCKET_READ_BYTES_MIN,
             was_small: false,
+            read_at_ns: 0,
             frame_bytes_max,
             budget,
         }
@@ -113,6 +120,11 @@ impl FrameReader {
 
     pub(crate) fn transport(&self) -> &Transport {
         &self.transport
+    }
+
+    /// When the last frame's last byte was read. Frames that came together share one clock reading.
+    pub(crate) fn read_at_ns(&self) -> u64 {
+        self.read_at_ns
     }
 
     pub(crate) fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
@@ -178,6 +190,7 @@ impl FrameReader {
             .transport
             .read_into(&mut self.buffer, self.read_bytes)
             .await?;
+        self.read_at_ns = now_ns();
         let is_small = count < self.read_bytes / 4;
         if count == self.read_bytes {
             self.read_bytes = (self.read_bytes * 2).min(SOCKET_READ_BYTES_MAX);
@@ -216,6 +229,7 @@ impl FrameReader {
         // After a large frame comes another, mostly: its start is copied, so little of it should be
         // read along with its length.
         self.read_bytes = SOCKET_READ_BYTES_MIN;
+        self.read_at_ns = now_ns();
         let permits = charge.permits;
         Ok((Frame { bytes, permits }, charge.node))
     }

@@ -64,11 +64,11 @@ impl From<FrameError> for PeerError {
     }
 }
 
-/// Connects, negotiates the protocol version and logs in. The caller bounds the time.
+/// Connects, negotiates the protocol version and logs in. Returns the version too. The caller bounds the time.
 pub(crate) async fn connect(
     endpoint: &Endpoint,
     node: &NodeSecurity,
-) -> Result<Transport, PeerError> {
+) -> Result<(Transport, u16), PeerError> {
     let address = match endpoint.host.parse() {
         Ok(ip) => std::net::SocketAddr::new(ip, endpoint.port),
         Err(_) => {
@@ -93,13 +93,13 @@ pub(crate) async fn connect(
     };
     let mut transport = Transport::new(socket, tls);
     write_preamble(&transport).await?;
-    PEER_PROTOCOL.negotiate(read_preamble(&transport).await?)?;
+    let version = PEER_PROTOCOL.negotiate(read_preamble(&transport).await?)?;
     let sasl = match loaded.peer_sasl.clone() {
         Some(client) => Some(on_own_thread("login", move || peer_login::start(&client)).await??),
         None => None,
     };
     peer_login::log_in(&mut transport, security.protocol(), sasl).await?;
-    Ok(transport)
+    Ok((transport, version))
 }
 
 /// A slow name server or token issuer must not hold up the executor's file operations.

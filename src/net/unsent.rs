@@ -12,6 +12,7 @@ use crate::base::limits::{
     UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
 use crate::io::local::{Notified, Notify};
+use crate::observability::request_trace::{ConnectionTrace, RequestTrace};
 
 /// The unsent replies of a core.
 #[derive(Debug)]
@@ -75,6 +76,7 @@ pub struct ConnectionUnsent {
     changed: Notify,
     /// A quota keeps further requests from starting until then.
     muted_until: Cell<Option<Instant>>,
+    trace: Rc<ConnectionTrace>,
 }
 
 impl ConnectionUnsent {
@@ -85,6 +87,7 @@ impl ConnectionUnsent {
             expected_bytes: Cell::new(0),
             changed: Notify::new(),
             muted_until: Cell::new(None),
+            trace: Rc::default(),
         })
     }
 
@@ -97,6 +100,7 @@ impl ConnectionUnsent {
     pub fn charge(self: &Rc<Self>) -> ReplyCharge {
         ReplyCharge {
             connection: Rc::clone(self),
+            trace: RequestTrace::new(Rc::clone(&self.trace)),
             is_last: Cell::new(false),
             held_bytes: Cell::new(0),
             expected_bytes: Cell::new(0),
@@ -138,12 +142,18 @@ impl ConnectionUnsent {
 #[derive(Debug)]
 pub struct ReplyCharge {
     connection: Rc<ConnectionUnsent>,
+    trace: RequestTrace,
     is_last: Cell<bool>,
     held_bytes: Cell<usize>,
     expected_bytes: Cell<usize>,
 }
 
 impl ReplyCharge {
+    /// The request's times and errors. They are kept here, since the charge lasts exactly from request to response.
+    pub(crate) fn trace(&self) -> &RequestTrace {
+        &self.trace
+    }
+
     /// The reply will bring at most so many bytes: they count for the connection until it is there.
     /// One reply counts for half of the limit at most, so that other requests, perhaps the one
     /// that it waits for, can start beside a parked fetch.

@@ -1,19 +1,27 @@
-//! What the broker tells of itself: counters of each shard, health, and logs.
+//! Metrics, health and logs.
 //!
-//! In reading order: [`shard_metrics`] (what a shard counts), [`executor_usage`] (what its executor says of
-//! itself), [`registry`] (all of it as
-//! Prometheus text), [`process`] (what the kernel says of us), [`health`] (whether the broker is
-//! ready, and why not), [`logging`].
+//! In reading order: [`shard_metrics`] (what a shard counts), `request_trace` (a request's stages and errors, which go
+//! to `api_metrics` and `request_log`), `traffic` (by partition and topic), `snapshot` and `node_metrics` (what shards
+//! publish periodically), [`executor_usage`], [`process`], [`registry`] with its `collectors` (all of it as Prometheus
+//! text), [`health`] (whether the broker is ready, and why not), [`logging`].
 //!
 //! Deliberately absent: HTTP (see `admin`), and any lock on the way of a record.
 
+mod api_metrics;
+mod collectors;
 pub mod executor_usage;
 pub mod health;
+pub(crate) mod histogram;
 pub mod logging;
+pub(crate) mod node_metrics;
 pub mod process;
 pub(crate) mod rate_limit;
 pub mod registry;
+pub(crate) mod request_log;
+pub(crate) mod request_trace;
 pub mod shard_metrics;
+pub(crate) mod snapshot;
+pub(crate) mod traffic;
 
 pub use executor_usage::{CoreTime, ExecutorUsage, RingUsage};
 pub use health::Health;

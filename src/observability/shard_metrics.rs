@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use kafka_protocol::messages::ApiKey;
 use serde::Serialize;
 
+use super::api_metrics::{API_KEYS, ByApi};
 use super::executor_usage::ExecutorUsage;
+use super::histogram::HistogramSnapshot;
+use super::node_metrics::NodeMetrics;
+use super::snapshot::Snapshots;
 use crate::base::TimestampMs;
-
-/// Counted apart are the API keys below this; Kafka 4.1's highest is 92. The rest share one
-/// place, whatever number a client sends.
-const API_KEYS: usize = 128;
 
 /// The counters of one shard, written by that shard and read by the admin thread.
 ///
@@ -26,6 +27,9 @@ pub struct ShardMetrics {
     shard: u16,
     /// The number of the core that it is pinned to.
     core: usize,
+    node: Arc<NodeMetrics>,
+    snapshots: Snapshots,
+    pub(super) apis: ByApi,
     requests: PerApi,
     request_errors: PerApi,
     pub(super) received_bytes: Count,
@@ -73,9 +77,16 @@ pub struct ShardMetrics {
 
 impl ShardMetrics {
     pub fn new(shard: u16, core: usize) -> Self {
+        Self::of_node(Arc::default(), shard, core)
+    }
+
+    pub(super) fn of_node(node: Arc<NodeMetrics>, shard: u16, core: usize) -> Self {
         Self {
             shard,
             core,
+            node,
+            snapshots: Snapshots::default(),
+            apis: ByApi::default(),
             requests: PerApi::default(),
             request_errors: PerApi::default(),
             received_bytes: Count::default(),
@@ -124,6 +135,32 @@ impl ShardMetrics {
 
     pub fn core(&self) -> usize {
         self.core
+    }
+
+    pub(crate) fn node(&self) -> &NodeMetrics {
+        &self.node
+    }
+
+    pub(crate) fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// Of the Produce requests on this core's connections.
+    pub(crate) fn produce_latency(&self) -> HistogramSnapshot {
+        let produce = self.apis.get(ApiKey::Produce);
+        produce.map(|api| api.total.snapshot()).unwrap_or_default()
+    }
+
+    pub(crate) fn damaged_replicas(&self) -> u64 {
+        self.damaged_replicas.get()
+    }
+
+    pub(crate) fn coordinator_bytes(&self) -> usize {
+        self.coordinator_bytes.get() as usize
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.disk_full.get() != 0
     }
 
     /// A batch accepted into a log of this shard: its records and its bytes.
@@ -250,7 +287,7 @@ impl ShardMetrics {
     }
 
     /// How long the oldest open transaction has been open.
-    pub(super) fn oldest_transaction_ms(&self) -> u64 {
+    pub(crate) fn oldest_transaction_ms(&self) -> u64 {
         match self.oldest_transaction_start.get() {
             0 => 0,
             start => u64::try_from(TimestampMs::now().0).map_or(0, |now| now.saturating_sub(start)),
@@ -439,7 +476,7 @@ pub(super) struct ExecutorMetrics {
     pub operations_waiting: Count,
 }
 
-fn nanoseconds(duration: Duration) -> u64 {
+pub(super) fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 

@@ -114,6 +114,13 @@ pub struct PartitionRead<S> {
     pub aborted: Option<Vec<AbortedTransaction>>,
 }
 
+/// A read, and how many offsets it covers from the one asked for.
+#[derive(Debug)]
+pub(crate) struct CountedRead<S> {
+    pub read: PartitionRead<S>,
+    pub records: u64,
+}
+
 type SharedFile<D> = <<D as Disk>::File as DiskFile>::Shared;
 
 /// One partition of this node, on the executor that owns it.
@@ -334,6 +341,19 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
+        let read = self.read_on_leader(offset, leader_epoch, isolation, bytes_max, at_least_one);
+        Ok(read.await?.read)
+    }
+
+    /// [`Partition::read`] with the number of records.
+    pub(crate) async fn read_on_leader(
+        &self,
+        offset: Offset,
+        leader_epoch: LeaderEpoch,
+        isolation: Isolation,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         let range = self
             .state
             .borrow()
@@ -351,17 +371,18 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         at_least_one: bool,
         recheck: impl Fn() -> Result<(), PartitionError>,
-    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         let info = ReadInfo::of(&range);
         let lists_aborted = isolation == Isolation::Committed;
         if range.from >= range.until {
-            return Ok(PartitionRead {
+            let read = PartitionRead {
                 extents: Vec::new(),
                 bytes: 0,
                 has_more: false,
                 info,
                 aborted: lists_aborted.then(Vec::new),
-            });
+            };
+            return Ok(CountedRead { read, records: 0 });
         }
         let found = self
             .log
@@ -373,19 +394,21 @@ impl<D: Disk> Partition<D> {
             return Err(PartitionError::NotLeader);
         }
         let found = found.map_err(read_error)?;
+        let until = found.end.min(range.until);
         let aborted = lists_aborted.then(|| {
-            let until = found.end.min(range.until);
             let producers = &self.replayed.borrow().producers;
             producers.transactions().aborted_within(range.from, until)
         });
         self.count_cost(found.len);
-        Ok(PartitionRead {
+        let read = PartitionRead {
             bytes: found.len,
             has_more: found.has_more,
             extents: found.extents,
             info,
             aborted,
-        })
+        };
+        let records = u64::try_from(until.0.saturating_sub(range.from.0)).unwrap_or(0);
+        Ok(CountedRead { read, records })
     }
 
     /// Reads committed batches from `offset` on into memory, as [`Partition::read`] finds them; nothing

@@ -93,6 +93,10 @@ impl AppendQueues {
         }
     }
 
+    pub(super) fn used_bytes(&self) -> usize {
+        self.memory.capacity().saturating_sub(self.memory.free())
+    }
+
     /// Whether a batch of the partition is queued or on a worker thread.
     pub(super) fn is_busy(&self, key: PartitionKey) -> bool {
         self.queues.borrow().contains_key(&key)
@@ -323,6 +327,10 @@ impl Shard {
         partition.count_cost(produced.bytes);
         self.metrics()
             .count_append(produced.record_count, produced.bytes);
+        self.partitions().count_traffic(key, |traffic| {
+            traffic.in_bytes += produced.bytes;
+            traffic.in_records += produced.record_count;
+        });
         Ok(AppendedBatch {
             leader_epoch: partition.leader_epoch(),
             partition,

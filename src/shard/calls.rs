@@ -29,6 +29,7 @@ pub(crate) enum Lane {
     Client,
     Marker,
     Commit,
+    Read,
     Replication,
 }
 

@@ -10,6 +10,7 @@ use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 use crate::base::time::monotonic_now;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::coordinator::Text;
+use crate::observability::request_trace::{AppendTimes, now_ns};
 use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
 use crate::partition::{Partition, PartitionError, Produced};
 
@@ -31,16 +32,23 @@ pub(crate) struct Produce {
     pub refused: Vec<FirstBatch>,
 }
 
+pub(crate) struct ProduceReply {
+    pub result: Result<Produced, CommitError>,
+    /// Of the whole call, on its last reply, if a batch has reached its log.
+    pub times: Option<AppendTimes>,
+}
+
 impl PartitionCall for Produce {
     const LANE: Lane = Lane::Client;
     type Item = ProduceItem;
-    type Reply = Result<Produced, CommitError>;
+    type Reply = ProduceReply;
 
     fn key(item: &ProduceItem) -> PartitionKey {
         item.key
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<ProduceItem>) -> Replies<Self::Reply> {
+        let started_ns = now_ns();
         for first in self
             .refused
             .into_iter()
@@ -60,40 +68,62 @@ impl PartitionCall for Produce {
         };
         let shard = Rc::clone(shard);
         Box::pin(async move {
+            let batches = appending.appended().await.unwrap_or_default();
+            let has_appended = batches.iter().any(Result::is_ok);
+            let mut flushed_ns = None;
+            if requires_all
+                && batches
+                    .iter()
+                    .flatten()
+                    .any(|it| !it.partition.is_sole_replica())
+            {
+                // Only to tell the flush from replication: the waits below report its failure.
+                for batch in batches.iter().flatten() {
+                    let _ = batch.wait_durable().await;
+                }
+                flushed_ns = Some(now_ns());
+            }
             let mut replies = Vec::with_capacity(count);
-            for appended in appending.appended().await.unwrap_or_default() {
-                replies.push(
-                    async {
-                        let AppendedBatch {
-                            partition,
-                            produced,
-                            leader_epoch,
-                        } = appended?;
-                        let end = produced.last_offset.next();
-                        if requires_all {
-                            let wait = CommitWait {
-                                target: CommitTarget::Records(end),
-                                leader_epoch,
-                                deadline: Some(self.deadline),
-                            };
-                            shard.wait_for_commit(&partition, wait).await?;
-                        } else {
-                            partition.wait_durable(end, leader_epoch).await?;
-                        }
-                        Ok(produced)
+            for batch in batches {
+                let acknowledged = async {
+                    let batch = batch?;
+                    if requires_all {
+                        let wait = CommitWait {
+                            target: CommitTarget::Records(batch.produced.last_offset.next()),
+                            leader_epoch: batch.leader_epoch,
+                            deadline: Some(self.deadline),
+                        };
+                        shard.wait_for_commit(&batch.partition, wait).await?;
+                    } else {
+                        batch.wait_durable().await?;
                     }
-                    .await,
-                );
+                    Ok(batch.produced)
+                };
+                replies.push(ProduceReply {
+                    result: acknowledged.await,
+                    times: None,
+                });
             }
             replies.resize_with(count, Self::stopping);
+            let replication_ns = flushed_ns.map(|flushed_ns| now_ns() - flushed_ns);
             // A producer that hears nothing sends no more than fits its share of the memory for requests.
             shard.partitions().wait_for_room().await;
+            if let Some(last) = replies.last_mut().filter(|_| has_appended) {
+                last.times = Some(AppendTimes {
+                    started_ns,
+                    ended_ns: now_ns(),
+                    replication_ns,
+                });
+            }
             replies
         })
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        ProduceReply {
+            result: Err(PartitionError::Stopping.into()),
+            times: None,
+        }
     }
 }
 
@@ -102,6 +132,13 @@ pub(super) struct AppendedBatch {
     pub partition: Rc<Partition<ShardDisk>>,
     pub produced: Produced,
     pub leader_epoch: LeaderEpoch,
+}
+
+impl AppendedBatch {
+    fn wait_durable(&self) -> impl Future<Output = Result<(), PartitionError>> {
+        let end = self.produced.last_offset.next();
+        self.partition.wait_durable(end, self.leader_epoch)
+    }
 }
 
 /// Waits for the ISR on whichever core has the partition.

@@ -19,6 +19,7 @@
 
 mod ends;
 pub mod groups;
+mod lag;
 mod log;
 mod outbox;
 mod subscriptions;
@@ -53,6 +54,7 @@ use crate::protocol::marker::EndMarker;
 use outbox::Outbox;
 
 pub use groups::{GroupCoordinators, OFFSETS_TOPIC};
+pub(super) use lag::publish_lag;
 pub(crate) use subscriptions::{Sender, TakeHeartbeat};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinators};
 

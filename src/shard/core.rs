@@ -18,11 +18,11 @@ use super::events;
 use super::mailbox::{Router, Stopping};
 use super::markers::key_of;
 use super::messages::{
-    Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey, PartitionRead, ProduceItem,
-    ReadCall, ShardDisk,
+    Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey, ProduceItem, ShardDisk,
 };
 use super::openings::Openings;
 use super::partitions::{Found, Partitions};
+use super::reads::Read;
 use super::replication::Peers;
 use crate::base::{LeaderEpoch, Offset, ShardId};
 use crate::cluster::MetadataImage;
@@ -32,6 +32,7 @@ use crate::coordinator::{GroupError, MemoryBudget, Reply, Request, Text};
 use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
+use crate::observability::request_trace::RequestObserver;
 use crate::partition::{Partition, PartitionError, Produced};
 use crate::protocol::marker::EndMarker;
 use crate::security::image::SecurityImage;
@@ -79,6 +80,7 @@ pub struct Shard {
     peers: Peers,
     security: OnceCell<Arc<NodeSecurity>>,
     metrics: Arc<ShardMetrics>,
+    request_observer: Rc<RequestObserver>,
     request_budget: RequestBudget,
     unsent: Rc<CoreUnsent>,
     offsets_commit_timeout: Duration,
@@ -110,6 +112,7 @@ impl Shard {
             &config.transactions,
             budget,
         );
+        let observer = RequestObserver::new(Arc::clone(&metrics), config.slow_request_threshold());
         let shard = Rc::new_cyclic(|this| Self {
             this: this.clone(),
             coordinators,
@@ -123,6 +126,7 @@ impl Shard {
             image: RefCell::new(image),
             partitions,
             metrics,
+            request_observer: Rc::new(observer),
             request_budget: RequestBudget::new(request_budget_bytes),
             unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
             offsets_commit_timeout: config.offsets_commit_timeout(),
@@ -181,6 +185,10 @@ impl Shard {
         &self.metrics
     }
 
+    pub(crate) fn request_observer(&self) -> &Rc<RequestObserver> {
+        &self.request_observer
+    }
+
     pub fn partitions(&self) -> &Partitions {
         &self.partitions
     }
@@ -226,6 +234,7 @@ impl Shard {
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
         *self.image.borrow_mut() = Arc::clone(image);
         self.coordinators.follow(image);
+        self.coordinators.withdraw_lag(&self.metrics);
         self.transactions.follow(image);
         let is_registered = self.partitions.own_id().is_some();
         self.peers.follow(image, is_registered);
@@ -338,12 +347,15 @@ impl Shard {
                 items,
             } => self.start_produce(Some(transactional_id), items),
             Call::Read(read) => {
-                // Before the first wait: whoever asked may go during the read, and `Unwatch` comes then.
-                if let Some(watcher) = read.watcher {
-                    partitions.watch(watcher, read.partitions.iter().map(|item| item.key));
-                }
-                let shard = self.strong();
-                StartedCall::local(async move { CallReply::Read(read_all(&shard, read).await) })
+                let call = Read {
+                    bytes_max: read.bytes_max,
+                    watcher: read.watcher,
+                };
+                let replies = call.start(&self.strong(), read.partitions);
+                StartedCall::local(async {
+                    let replies = replies.await.into_iter();
+                    CallReply::Read(replies.map(|reply| Ok(reply?.read)).collect())
+                })
             }
             Call::Unwatch { watch, keys } => {
                 partitions.unwatch(watch, &keys);
@@ -420,7 +432,7 @@ impl Shard {
                 replies
                     .await
                     .into_iter()
-                    .map(|reply| reply.map_err(Into::into))
+                    .map(|reply| reply.result.map_err(Into::into))
                     .collect(),
             )
         })
@@ -439,37 +451,6 @@ impl Shard {
             CallReply::EndTransactions(answers)
         })
     }
-}
-
-/// Less room than the response's limit divided by this is not worth a look into further files: the
-/// client comes back for those partitions anyway, and asks for them first then.
-const ROOM_WORTH_A_READ_DIVISOR: usize = 8;
-
-/// Reads the partitions in order within the call's budget.
-async fn read_all(shard: &Shard, call: ReadCall) -> Vec<Result<PartitionRead, PartitionError>> {
-    let mut room = call.bytes_max;
-    let mut found_bytes = 0_u64;
-    let mut answers = Vec::with_capacity(call.partitions.len());
-    for item in &call.partitions {
-        let is_first = found_bytes == 0;
-        let is_full = !is_first && room < call.bytes_max / ROOM_WORTH_A_READ_DIVISOR;
-        let bytes_max = if is_full { 0 } else { item.bytes_max.min(room) };
-        let answer = shard.read_replica(item, bytes_max, is_first).await;
-        match (&answer, call.watcher) {
-            (Ok(read), _) => {
-                found_bytes += read.bytes;
-                room = room.saturating_sub(usize::try_from(read.bytes).unwrap_or(usize::MAX));
-            }
-            // A commit there does not mend what cannot be read.
-            (Err(PartitionError::Storage(_)), Some(watcher)) => {
-                shard.partitions().unwatch(watcher, &[item.key]);
-            }
-            (Err(_), _) => {}
-        }
-        answers.push(answer);
-        executor::yield_if_needed().await;
-    }
-    answers
 }
 
 async fn list_offsets(

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
-use super::messages::{PartitionKey, PartitionRead, ReadItem};
+use super::messages::{PartitionKey, ReadItem};
+use super::reads::CountedRead;
 use crate::base::{NodeId, ShardId};
 use crate::partition::PartitionError;
 use crate::partition::replica::ReadInfo;
@@ -58,7 +59,7 @@ impl Shard {
         item: &ReadItem,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<PartitionRead, PartitionError> {
+    ) -> Result<CountedRead, PartitionError> {
         let partition = self.partitions().get(item.key)?;
         let is_heard = |leader| self.peers().leader_contacts.is_within(leader, SILENCE_MAX);
         if !partition.is_leader() && partition.leader().is_some_and(is_heard) {
@@ -73,7 +74,7 @@ impl Shard {
                 .await
         } else {
             partition
-                .read(
+                .read_on_leader(
                     item.offset,
                     item.leader_epoch,
                     item.isolation,

@@ -157,7 +157,7 @@ async fn send_to(
         .await
     {
         Some(PeerResponse::Markers(outcomes)) => outcomes,
-        Some(PeerResponse::Verify(_) | PeerResponse::Busy) | None => Vec::new(),
+        _ => Vec::new(),
     }
 }
 

@@ -10,6 +10,7 @@
 //! [`compaction`], `events` (for the event log), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
 //! before the start). In a cluster also: `calls` (typed calls), `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `verification` (of transactions).
+//! Consumers are served by `reads`; `snapshots` and `watermarks` feed the metrics.
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
@@ -31,14 +32,17 @@ pub mod moves;
 pub mod openings;
 pub mod partitions;
 pub(crate) mod patterns;
+pub(crate) mod reads;
 pub mod removal;
 mod replication;
 pub mod routes;
 pub mod runtime;
 pub mod scatter;
+mod snapshots;
 pub mod sweep;
 pub mod timers;
 mod verification;
+mod watermarks;
 
 pub use core::Shard;
 pub(crate) use replication::{ClusterLink, status::ReplicaLag};

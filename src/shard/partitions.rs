@@ -2,6 +2,7 @@
 
 mod dropping;
 mod high_watermarks;
+mod metrics;
 mod moving;
 mod producers;
 mod repair;
@@ -27,6 +28,7 @@ use crate::cluster::{MetadataImage, TopicImage, placement};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
 use crate::io::executor;
+use crate::observability::traffic::CoreTraffic;
 use crate::observability::{CommitLogUsage, ShardMetrics};
 use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
@@ -58,6 +60,7 @@ struct Inner {
     image: RefCell<MetadataImage>,
     router: Rc<Router>,
     metrics: Arc<ShardMetrics>,
+    traffic: CoreTraffic,
     logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
     repairs: Repairs<ShardDisk>,
     admission: RefCell<Admission>,
@@ -125,6 +128,7 @@ impl Partitions {
             image: RefCell::new(MetadataImage::empty("")),
             router,
             metrics,
+            traffic: CoreTraffic::default(),
             admission: RefCell::new(admission),
             incarnation: Cell::new(None),
             lost: RefCell::default(),

@@ -11,6 +11,7 @@ use tracing::{info, warn};
 
 use super::compaction::{DiskShare, keep_compact};
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
+use super::coordinators::publish_lag;
 use super::core::Shard;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
@@ -19,6 +20,7 @@ use super::partitions::Partitions;
 use super::removal::keep_short;
 use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
+use super::snapshots::{publish_disk_space, publish_snapshots};
 use crate::base::ShardId;
 use crate::cluster::{MetadataImage, placement};
 use crate::config::BrokerConfig;
@@ -602,6 +604,14 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         }
         let upkeep = partitions.clone().keep_up(Arc::clone(&self.config));
         self.background.push(executor::spawn_local(upkeep));
+        let snapshots = publish_snapshots(Rc::clone(&self.shard));
+        self.background.push(executor::spawn_local(snapshots));
+        let lag = publish_lag(Rc::clone(&self.shard));
+        self.background.push(executor::spawn_local(lag));
+        if self.shard.id() == ShardId(0) {
+            let space = publish_disk_space(Rc::clone(&self.shard));
+            self.background.push(executor::spawn_local(space));
+        }
         let removal = keep_short(partitions.clone());
         self.background.push(executor::spawn_local(removal));
         if self.config.cleaner_enable {

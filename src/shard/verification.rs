@@ -54,9 +54,7 @@ impl Shard {
         });
         match self.request_peer(coordinator.leader, request).await {
             Some(PeerResponse::Verify(verdicts)) => verdicts,
-            Some(PeerResponse::Markers(_) | PeerResponse::Busy) | None => {
-                Err(TransactionError::NotAvailable)
-            }
+            _ => Err(TransactionError::NotAvailable),
         }
     }
 

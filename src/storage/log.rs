@@ -72,6 +72,7 @@ use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::base::{Offset, PartitionIndex, TimestampMs, TopicId};
 use crate::io::disk::{Disk, Spawn};
 use crate::io::local::Semaphore;
+use crate::observability::snapshot::DiskWrites;
 use data_dir::DataDirFlushes;
 use in_flight::InFlight;
 use segment::Segment;
@@ -114,6 +115,7 @@ pub struct CoreStorage<D: Disk> {
     in_flight: InFlight,
     noted_keys: Rc<keys::KeyMemory>,
     unwritten_bytes: Cell<usize>,
+    segment_writes: RefCell<DiskWrites>,
     /// What stored batches decompressed to on the executor since that last yielded for it.
     expanded_bytes: Cell<usize>,
     direct_bytes_min: Cell<usize>,
@@ -171,6 +173,7 @@ impl<D: Disk> CoreStorage<D> {
             in_flight: InFlight::default(),
             noted_keys: Rc::default(),
             unwritten_bytes: Cell::new(0),
+            segment_writes: RefCell::default(),
             expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),
             reserve: Reserve::default(),
@@ -207,6 +210,11 @@ impl<D: Disk> CoreStorage<D> {
 
     pub fn commit_log(&self) -> Option<Rc<CommitLog<D>>> {
         self.commit_log.borrow().clone()
+    }
+
+    /// What the logs' writers have done since the start.
+    pub(crate) fn segment_writes(&self) -> DiskWrites {
+        *self.segment_writes.borrow()
     }
 
     /// Of batches that are in no segment yet: they stay in memory, whatever the budget says.

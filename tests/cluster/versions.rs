@@ -14,7 +14,7 @@ fn offer(stream: &mut TcpStream, magic: &[u8], min: u8, max: u8) -> std::io::Res
     stream.write_all(&[magic, &[0, min, 0, max]].concat())?;
     let mut theirs = vec![0; magic.len() + 4];
     stream.read_exact(&mut theirs)?;
-    assert_eq!(theirs, [magic, &[0, 1, 0, 1]].concat());
+    assert_eq!(theirs, [magic, &[0, 1, 0, 2]].concat());
     Ok(())
 }
 
@@ -35,7 +35,7 @@ fn peers_need_a_common_version() {
         let mut stream = TcpStream::connect(cluster[2].address(port)).unwrap();
         offer(&mut stream, magic, 7, 9).unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap(), 0);
-        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 1"]);
+        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 1 to 2"]);
     }
 
     let listener = TcpListener::bind(&advertised).unwrap();
@@ -59,10 +59,10 @@ fn act_as_later_releases(cluster: &Cluster, listener: &TcpListener, magic: &[u8]
         Ok(stream.read(&mut [0])? > 0)
     };
     wait_for("a complaint", || {
-        assert!(!matches!(gets_a_frame(2), Ok(true)));
+        assert!(!matches!(gets_a_frame(3), Ok(true)));
         let logs: String = cluster.up().map(|node| node.log()).collect();
         logs.lines()
-            .any(|it| it.contains(complaint) && it.contains("version 2 to 5"))
+            .any(|it| it.contains(complaint) && it.contains("version 3 to 5"))
             .then_some(())
             .ok_or(complaint)
     });

@@ -1,7 +1,7 @@
 //! Consumers that read from a follower (KIP-392): where the leader sends them, and when a follower serves them.
 
 use super::role::Role;
-use super::{Partition, PartitionRead, ReadInfo, SharedFile};
+use super::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::base::{LeaderEpoch, NodeId, Offset};
 use crate::io::disk::Disk;
 use crate::partition::PartitionError;
@@ -46,7 +46,7 @@ impl<D: Disk> Partition<D> {
         isolation: Isolation,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         let committed = self.check_serving(leader_epoch)?;
         let current = self.leader_epoch();
         if self.log_end() < offset && offset <= committed {

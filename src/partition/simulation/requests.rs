@@ -158,6 +158,7 @@ impl Broker {
                 replica
                     .read_on_follower(from, epoch, isolation, 2_000, true)
                     .await?
+                    .read
             }
         };
         if read.bytes > 0 && !replica.is_leader() {

@@ -26,7 +26,7 @@ pub(super) enum Verdict {
     Serve,
     Respond(Bytes),
     /// The log-in has failed: send this after the delay, then close.
-    Fail(Option<Bytes>),
+    Fail(Option<(ResponseError, Bytes)>),
     /// The client has broken the protocol, or its session has expired.
     Close(String),
 }
@@ -96,6 +96,17 @@ impl SaslSession {
         self.listener.current().failure_delay
     }
 
+    /// The API and header of a frame that is a SASL request.
+    pub fn request_in(&self, frame: &[u8]) -> Option<(ApiKey, RequestHeader)> {
+        let key = i16::from_be_bytes(*frame.first_chunk()?);
+        let mut apis = [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].into_iter();
+        let api = apis.find(|api| *api as i16 == key)?;
+        if matches!(self.state, State::Exchanging { is_bare: true, .. }) {
+            return None;
+        }
+        Some((api, RequestHeader::parse(frame).ok()?))
+    }
+
     pub fn handle(&mut self, frame: &[u8]) -> Verdict {
         let key = frame.first_chunk().map(|it| i16::from_be_bytes(*it));
         let is = |api: ApiKey| key == Some(api as i16);
@@ -153,8 +164,9 @@ impl SaslSession {
         let Some((mechanism, exchange)) = mechanism.and_then(|it| Some((it, server.start(it)?)))
         else {
             self.audit(&request.mechanism, None, "the mechanism is not enabled");
-            let response = response.with_error_code(ResponseError::UnsupportedSaslMechanism.code());
-            return Ok(Verdict::Fail(Some(encode(&header, &response)?)));
+            let error = ResponseError::UnsupportedSaslMechanism;
+            let response = response.with_error_code(error.code());
+            return Ok(Verdict::Fail(Some((error, encode(&header, &response)?))));
         };
         let state = State::Exchanging {
             mechanism,
@@ -184,10 +196,11 @@ impl SaslSession {
                     Verdict::Respond(encode(&header, &response)?)
                 }
                 Err(message) => {
+                    let error = ResponseError::SaslAuthenticationFailed;
                     let response = response
-                        .with_error_code(ResponseError::SaslAuthenticationFailed.code())
+                        .with_error_code(error.code())
                         .with_error_message(Some(message.into()));
-                    Verdict::Fail(Some(encode(&header, &response)?))
+                    Verdict::Fail(Some((error, encode(&header, &response)?)))
                 }
             },
         )

@@ -20,6 +20,7 @@ use crate::net::{
     SentBytes, Service, Started, reply,
 };
 use crate::observability::ShardMetrics;
+use crate::observability::request_trace::now_ns;
 use crate::security::listener::ListenerSecurity;
 use crate::security::{ANONYMOUS, audit};
 use crate::shard::core::Shard;
@@ -128,14 +129,17 @@ impl<S: Service<File>> Session<S> {
             loop {
                 let frame = reader.next().await.map_err(|error| error.to_string())?;
                 self.count_received(frame.bytes.len() as u64 + 4);
+                charge.trace().received(reader.read_at_ns());
                 let outcome = match self.start(context, frame, &charge).await {
                     Started::Done(outcome) => outcome,
                     Started::Pending(outcome) | Started::Alone(outcome) => outcome.await,
                 };
+                charge.trace().ready();
                 match outcome {
                     Outcome::Reply(response) => {
                         let sent = reply::send_over::<File>(&transport, response, &charge).await;
                         self.count_sent(sent.map_err(|error| error.to_string())?);
+                        charge.trace().finish(Some(now_ns()));
                     }
                     Outcome::Nothing => {}
                     Outcome::Close(reason) => return Err(reason),
@@ -187,6 +191,13 @@ impl<S: Service<File>> Service<File> for Session<S> {
         if sasl.borrow().has_failed() {
             return Started::Done(Outcome::Close("the log-in has failed".to_owned()));
         }
+        if let Some((api, header)) = sasl.borrow().request_in(&frame.bytes) {
+            let (observer, client_id) =
+                (self.shard.request_observer(), header.client_id.as_deref());
+            charge
+                .trace()
+                .begin(observer, api, context.peer, &context.principal, client_id);
+        }
         let verdict = sasl.borrow_mut().handle(&frame.bytes);
         let respond = |bytes| Outcome::Reply(Reply::from_bytes(bytes));
         Started::Done(match verdict {
@@ -197,10 +208,13 @@ impl<S: Service<File>> Service<File> for Session<S> {
                 let delay = sasl.borrow().failure_delay();
                 executor::sleep(delay).await;
                 charge.mark_last();
-                response.map_or_else(
-                    || Outcome::Close("the log-in has failed".to_owned()),
-                    respond,
-                )
+                match response {
+                    Some((error, bytes)) => {
+                        charge.trace().error(error.code());
+                        respond(bytes)
+                    }
+                    None => Outcome::Close("the log-in has failed".to_owned()),
+                }
             }
             Verdict::Close(reason) => {
                 self.shard.metrics().count_failed_authentication();

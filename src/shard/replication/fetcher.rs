@@ -135,7 +135,7 @@ impl Fetcher {
             partition_bytes_max: self.config.replica_fetch_bytes_max,
             response_bytes_max: self.config.replica_fetch_response_bytes_max,
         };
-        let transport = self
+        let (transport, _) = self
             .unless_stopped(handshake::connect(&self.shard, self.leader, purpose))
             .await?;
         let (this, sending) = (Rc::clone(self), transport.clone());
@@ -244,6 +244,11 @@ impl Fetcher {
                 let length = length.ok_or(PeerError::Malformed("a response lacks its batches"))?;
                 let batches = batches.split_to(length);
                 self.throttle.record(fetched.key, fetched.batch_bytes);
+                if length > 0 {
+                    let partitions = self.shard.partitions();
+                    partitions
+                        .count_traffic(fetched.key, |it| it.replication_in_bytes += length as u64);
+                }
                 let cuts = matches!(
                     fetched.response.outcome,
                     FetchOutcome::Diverged(_) | FetchOutcome::Reset { .. }

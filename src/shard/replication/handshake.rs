@@ -21,11 +21,12 @@ use crate::shard::core::Shard;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const HELLO_BYTES_MAX: usize = 4096;
 
+/// Returns the connection and its protocol version.
 pub(super) async fn connect(
     shard: &Shard,
     to: NodeId,
     purpose: Purpose,
-) -> Result<Transport, PeerError> {
+) -> Result<(Transport, u16), PeerError> {
     let image = shard.partitions().image();
     let (from, registration) = shard
         .partitions()
@@ -40,13 +41,14 @@ pub(super) async fn connect(
         purpose,
     };
     within_timeout(async {
-        let transport = peer::connect(&registration.inter_broker, shard.security()).await?;
+        let (transport, version) =
+            peer::connect(&registration.inter_broker, shard.security()).await?;
         peer::send(&transport, &hello).await?;
         let (response, _) = PeerReader::new(&transport, HELLO_BYTES_MAX)
             .next::<Result<(), String>>()
             .await?;
         response.map_err(PeerError::Refused)?;
-        Ok(transport)
+        Ok((transport, version))
     })
     .await
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerSession};
+use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession};
 use crate::coordinator::transaction::TransactionError;
 use crate::partition::replication::{FetchResponse, MarkerStamp, Position, ReplicaId};
 use crate::protocol::marker::EndMarker;
@@ -56,6 +56,17 @@ pub(crate) struct Fetched {
 pub(crate) enum PeerRequest {
     Markers(Vec<StampedMarker>),
     Verify(Verify),
+    Watermarks(Vec<PartitionKey>),
+}
+
+impl PeerRequest {
+    /// The first protocol version that has it.
+    pub fn version(&self) -> u16 {
+        match self {
+            Self::Markers(_) | Self::Verify(_) => 1,
+            Self::Watermarks(_) => 2,
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -64,6 +75,14 @@ pub(crate) enum PeerResponse {
     Verify(Verdicts),
     /// Too many requests of this kind are in progress.
     Busy,
+    /// `None` for a partition that the node does not lead.
+    Watermarks(Vec<Option<ReadableRange>>),
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct ReadableRange {
+    pub log_start: Offset,
+    pub high_watermark: Offset,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

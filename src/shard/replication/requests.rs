@@ -1,4 +1,4 @@
-//! Requests of transaction coordinators and leaders to other nodes. Responses come in any order, so a verification
+//! Requests of coordinators and leaders to other nodes. Responses come in any order, so a verification
 //! that waits for a marker does not hold that marker up.
 
 use std::cell::{Cell, RefCell};
@@ -20,6 +20,7 @@ use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::shard::core::Shard;
 use crate::shard::markers::WriteMarkers;
+use crate::shard::watermarks::ReadWatermarks;
 
 /// Requests of each kind that a connection may have in progress. Further ones fail at once, and are retried.
 const IN_PROGRESS_MAX: usize = 1024;
@@ -88,8 +89,12 @@ impl Client {
         queue: flume::Receiver<(u64, PeerRequest)>,
     ) {
         let exchange = async {
-            let transport = handshake::connect(&shard, node, Purpose::Requests).await?;
-            or(send_all(&transport, queue), self.receive(&transport)).await
+            let (transport, version) = handshake::connect(&shard, node, Purpose::Requests).await?;
+            or(
+                self.send(&transport, version, queue),
+                self.receive(&transport),
+            )
+            .await
         };
         let Err(error) = or(exchange, async {
             self.closed.pass().await;
@@ -97,9 +102,26 @@ impl Client {
         })
         .await;
         if !matches!(error, PeerError::Closed) && shard.peers().request_failures.allows() {
-            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions; retrying");
+            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions or lag; retrying");
         }
         self.close();
+    }
+
+    /// A request that the peer's version lacks fails here, since the peer would close the connection.
+    async fn send(
+        &self,
+        transport: &Transport,
+        version: u16,
+        queue: flume::Receiver<(u64, PeerRequest)>,
+    ) -> Result<Infallible, PeerError> {
+        loop {
+            let (id, request) = queue.recv_async().await.map_err(|_| PeerError::Closed)?;
+            if request.version() <= version {
+                peer::send(transport, &(id, request)).await?;
+            } else {
+                self.waiting.borrow_mut().remove(&id);
+            }
+        }
     }
 
     async fn receive(&self, transport: &Transport) -> Result<Infallible, PeerError> {
@@ -115,9 +137,9 @@ impl Client {
     }
 }
 
-async fn send_all(
+async fn send_responses(
     transport: &Transport,
-    queue: flume::Receiver<impl serde::Serialize>,
+    queue: flume::Receiver<(u64, PeerResponse)>,
 ) -> Result<Infallible, PeerError> {
     loop {
         let message = queue.recv_async().await.map_err(|_| PeerError::Closed)?;
@@ -132,7 +154,7 @@ pub(super) async fn serve(
     let (responses, queue) = flume::bounded(IN_PROGRESS_MAX);
     or(
         receive_requests(shard, transport, responses),
-        send_all(transport, queue),
+        send_responses(transport, queue),
     )
     .await
 }
@@ -143,16 +165,14 @@ async fn receive_requests(
     responses: flume::Sender<(u64, PeerResponse)>,
 ) -> Result<Infallible, PeerError> {
     let mut reader = PeerReader::new(transport, MESSAGE_BYTES_MAX);
-    let (markers, verifications) = (
-        Semaphore::new(IN_PROGRESS_MAX),
-        Semaphore::new(IN_PROGRESS_MAX),
-    );
+    let [markers, verifications, watermarks] = [(); 3].map(|()| Semaphore::new(IN_PROGRESS_MAX));
     loop {
         executor::yield_if_needed().await;
         let ((id, request), _) = reader.next::<(u64, PeerRequest)>().await?;
         let permits = match request {
             PeerRequest::Markers(_) => &markers,
             PeerRequest::Verify(_) => &verifications,
+            PeerRequest::Watermarks(_) => &watermarks,
         };
         let Some(permit) = permits.try_acquire(1) else {
             responses
@@ -180,6 +200,10 @@ async fn start(
         PeerRequest::Markers(markers) => {
             let outcomes = shard.fan_out(WriteMarkers, markers).await;
             Box::pin(async { PeerResponse::Markers(outcomes.await) })
+        }
+        PeerRequest::Watermarks(keys) => {
+            let ranges = shard.fan_out(ReadWatermarks, keys).await;
+            Box::pin(async { PeerResponse::Watermarks(ranges.await) })
         }
         PeerRequest::Verify(request) => {
             let shard = Rc::clone(shard);

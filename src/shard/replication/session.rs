@@ -157,6 +157,11 @@ impl Session<'_> {
                 parked.remove(&fetch.key);
                 let batch_bytes = extents.iter().map(Extent::len).sum();
                 self.throttle.record(fetch.key, batch_bytes);
+                if batch_bytes > 0 {
+                    let partitions = self.shard.partitions();
+                    partitions
+                        .count_traffic(fetch.key, |it| it.replication_out_bytes += batch_bytes);
+                }
                 responses.push(Fetched {
                     key: fetch.key,
                     response,

@@ -21,6 +21,7 @@ use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::task::Poll;
+use std::time::Instant;
 
 use futures_lite::future::zip;
 
@@ -168,7 +169,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if self.core.flaw.get() == super::Flaw::DirectWithoutFlush && written.reference.is_some() {
             return Ok(());
         }
-        flush_once(&written.file.file).await
+        let started = Instant::now();
+        flush_once(&written.file.file).await?;
+        let mut writes = self.core.segment_writes.borrow_mut();
+        writes.flushes += 1;
+        writes.flush_time += started.elapsed();
+        Ok(())
     }
 
     /// The segment that is written whole, and its successor.
@@ -303,6 +309,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         } else {
             file.file.write_pieces_at(pieces, first_block).await?;
         }
+        self.core.segment_writes.borrow_mut().bytes += write_bytes as u64;
         if end_block > segment.allocated_bytes.get() {
             segment.allocated_bytes.set(end_block);
         }

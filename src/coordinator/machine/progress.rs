@@ -1,0 +1,42 @@
+//! How far the groups have read, one group at a time, so that the host can yield between them.
+
+use std::ops::Bound;
+
+use super::GroupCoordinator;
+use crate::base::{Offset, PartitionIndex};
+use crate::coordinator::Text;
+
+pub(crate) struct GroupProgress {
+    pub group: Text,
+    pub members: usize,
+    /// The committed offsets, by topic name.
+    pub offsets: Vec<(Text, Vec<(PartitionIndex, Offset)>)>,
+}
+
+impl GroupCoordinator {
+    /// Of the next group after `id`; of the first one for `None`.
+    pub(crate) fn progress_after(&self, id: Option<&Text>) -> Option<GroupProgress> {
+        let from = id.map_or(Bound::Unbounded, |id| Bound::Excluded(id.clone()));
+        let (id, group) = self.groups.range((from, Bound::Unbounded)).next()?;
+        let mut offsets: Vec<(Text, Vec<_>)> = Vec::new();
+        for (topic, partition, committed, _) in group.offsets.iter() {
+            // Clients commit -1 to mean that they have no position.
+            let Some(committed) = committed.filter(|it| it.offset >= Offset::ZERO) else {
+                continue;
+            };
+            let entry = (partition, committed.offset);
+            match offsets.last_mut() {
+                Some((last, partitions)) if last == topic => partitions.push(entry),
+                _ => offsets.push((topic.clone(), vec![entry])),
+            }
+        }
+        Some(GroupProgress {
+            group: id.clone(),
+            members: match &group.consumer {
+                Some(consumer) => consumer.member_count(),
+                None => group.classic.members().len(),
+            },
+            offsets,
+        })
+    }
+}

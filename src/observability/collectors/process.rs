@@ -1,0 +1,61 @@
+//! The process as the kernel sees it, its uptime and its version.
+
+use std::fmt;
+use std::time::Instant;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::observability::process::ProcessUsage;
+
+#[derive(Debug)]
+pub(super) struct Process {
+    pub started: Instant,
+}
+
+impl Collector for Process {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let usage = ProcessUsage::read();
+        let gauges = [
+            (
+                "process_resident_bytes",
+                "Memory in use by the process",
+                usage.resident_bytes,
+            ),
+            (
+                "process_open_files",
+                "Open file descriptors",
+                usage.open_files,
+            ),
+            ("process_threads", "Threads of the process", usage.threads),
+            (
+                "uptime_seconds",
+                "Time since the start",
+                Some(self.started.elapsed().as_secs()),
+            ),
+        ];
+        for (name, help, value) in gauges {
+            if let Some(value) = value {
+                let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+                ConstGauge::new(value).encode(gauge)?;
+            }
+        }
+        if let Some(cpu_s) = usage.cpu_s {
+            let help = "User and system time of the process";
+            let counter = encoder.encode_descriptor(
+                "process_cpu_seconds",
+                help,
+                None,
+                MetricType::Counter,
+            )?;
+            ConstCounter::new(cpu_s).encode(counter)?;
+        }
+        let help = "Always 1; the labels say what runs";
+        let mut family = encoder.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
+        let labels = [("version", env!("CARGO_PKG_VERSION"))];
+        ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)
+    }
+}

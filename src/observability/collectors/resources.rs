@@ -1,0 +1,53 @@
+//! The node's disk space, and its memory by class.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::{Sources, gauge, gauges};
+
+#[derive(Debug)]
+pub(super) struct Resources(pub Sources);
+
+impl Collector for Resources {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let Sources { shards, node } = &self.0;
+        if let Some(space) = node.disk_space() {
+            let help = "Free space on the file system of the data directory";
+            gauge(&mut encoder, "disk_free_bytes", help, space.free_bytes)?;
+            let help = "Size of the file system of the data directory";
+            gauge(&mut encoder, "disk_size_bytes", help, space.total_bytes)?;
+        }
+        let mut used = BTreeMap::from([("history", node.history_bytes())]);
+        let mut limits = BTreeMap::<&str, u64>::new();
+        for shard in shards {
+            for memory in &shard.snapshots().latest().memory {
+                *used.entry(memory.class).or_default() += memory.bytes;
+                if let Some(limit_bytes) = memory.limit_bytes {
+                    let sum = limits.entry(memory.class).or_default();
+                    *sum = sum.saturating_add(limit_bytes);
+                }
+            }
+        }
+        for (name, help, classes) in [
+            (
+                "memory_bytes",
+                "Memory in use by class, summed over the cores",
+                used,
+            ),
+            (
+                "memory_limit_bytes",
+                "Budget of a memory class, summed over the cores",
+                limits,
+            ),
+        ] {
+            let series = classes
+                .into_iter()
+                .map(|(class, bytes)| ([("class", class)], bytes));
+            gauges(&mut encoder, name, help, series)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,49 @@
+//! What belongs to the node and to no single core. No lock here is on a record's path.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard};
+
+use super::snapshot::{DiskSpace, lock};
+use super::traffic::TrafficTotals;
+use crate::config::MetricsLimits;
+
+#[derive(Debug, Default)]
+pub(crate) struct NodeMetrics {
+    traffic: Mutex<TrafficTotals>,
+    disk_space: Mutex<Option<DiskSpace>>,
+    /// `None` until the shards have started.
+    limits: Mutex<Option<MetricsLimits>>,
+    history_bytes: AtomicU64,
+}
+
+impl NodeMetrics {
+    pub fn traffic(&self) -> MutexGuard<'_, TrafficTotals> {
+        lock(&self.traffic)
+    }
+
+    /// `None` if the file system does not tell.
+    pub fn disk_space(&self) -> Option<DiskSpace> {
+        *lock(&self.disk_space)
+    }
+
+    pub fn set_disk_space(&self, space: Option<DiskSpace>) {
+        *lock(&self.disk_space) = space;
+    }
+
+    pub(super) fn limits(&self) -> Option<MetricsLimits> {
+        *lock(&self.limits)
+    }
+
+    pub fn set_limits(&self, limits: MetricsLimits) {
+        *lock(&self.limits) = Some(limits);
+    }
+
+    pub(super) fn history_bytes(&self) -> u64 {
+        self.history_bytes.load(Relaxed)
+    }
+
+    /// The memory of the console's charts.
+    pub fn set_history_bytes(&self, bytes: u64) {
+        self.history_bytes.store(bytes, Relaxed);
+    }
+}

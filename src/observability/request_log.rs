@@ -1,0 +1,120 @@
+//! Rate-limited log lines for refused and slow requests.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ApiKey;
+use tracing::{info, warn};
+
+use super::api_metrics::{ERROR_CODES, Stage, error_name, error_slot};
+use super::rate_limit::RateLimit;
+use super::request_trace::Client;
+use crate::base::PartitionIndex;
+use crate::base::text::shortened;
+
+/// What was refused, as far as the handler tells.
+#[derive(Debug, Default)]
+pub(crate) struct Refused {
+    pub topic: Option<String>,
+    pub partition: Option<PartitionIndex>,
+    pub reason: Option<String>,
+}
+
+/// Whether the code is a step of the protocol that healthy clients take all the time, such as a redirection.
+pub(super) fn is_routine(api: ApiKey, code: i16) -> bool {
+    use ResponseError as Code;
+    match ResponseError::try_from_code(code) {
+        Some(Code::UnsupportedVersion) => api == ApiKey::ApiVersions,
+        Some(Code::UnknownTopicOrPartition) => api == ApiKey::Metadata,
+        Some(Code::GroupIdNotFound) => api == ApiKey::ConsumerGroupDescribe,
+        error => matches!(
+            error,
+            Some(
+                Code::NotLeaderOrFollower
+                    | Code::LeaderNotAvailable
+                    | Code::FencedLeaderEpoch
+                    | Code::UnknownLeaderEpoch
+                    | Code::OffsetNotAvailable
+                    | Code::NotCoordinator
+                    | Code::CoordinatorNotAvailable
+                    | Code::CoordinatorLoadInProgress
+                    | Code::RebalanceInProgress
+                    | Code::MemberIdRequired
+                    | Code::UnstableOffsetCommit
+                    | Code::ConcurrentTransactions
+                    | Code::FetchSessionIdNotFound
+                    | Code::InvalidFetchSessionEpoch
+                    | Code::ElectionNotNeeded
+            )
+        ),
+    }
+}
+
+/// Each code has its own limit, so that a flood of one hides no other.
+pub(super) fn refused(client: &Client, api: ApiKey, code: i16, refused: impl FnOnce() -> Refused) {
+    static LIMITS: [RateLimit; ERROR_CODES] = [const { RateLimit::per_second(1) }; ERROR_CODES];
+    let Some(admitted) = LIMITS[error_slot(code)].admit(Instant::now()) else {
+        return;
+    };
+    let refused = refused();
+    info!(
+        target: "requests",
+        event = "request_refused",
+        api = format!("{api:?}"),
+        code = error_name(code),
+        topic = refused.topic.as_deref().map(shortened).as_deref(),
+        partition = refused.partition,
+        reason = refused.reason.as_deref(),
+        peer = %client.peer,
+        principal = &*shortened(&client.principal),
+        client_id = client.id.as_deref(),
+        suppressed = admitted.suppressed,
+        "refused a request"
+    );
+}
+
+pub(super) fn slow(
+    client: &Client,
+    api: ApiKey,
+    total_ns: u64,
+    stages_ns: [Option<u64>; Stage::ALL.len()],
+) {
+    static LIMIT: RateLimit = RateLimit::per_second(5);
+    let Some(admitted) = LIMIT.admit(Instant::now()) else {
+        return;
+    };
+    let ms = |ns: u64| ns / 1_000_000;
+    let [queue_ms, handle_ms, flush_ms, replication_ms, send_ms] = stages_ns.map(|ns| ns.map(ms));
+    warn!(
+        target: "requests",
+        event = "request_slow",
+        api = format!("{api:?}"),
+        total_ms = ms(total_ns),
+        queue_ms,
+        handle_ms,
+        flush_ms,
+        replication_ms,
+        send_ms,
+        peer = %client.peer,
+        principal = &*shortened(&client.principal),
+        client_id = client.id.as_deref(),
+        suppressed = admitted.suppressed,
+        "slow request"
+    );
+}
+
+/// For a request that can get no response, and so ends its connection.
+pub(crate) fn invalid(peer: SocketAddr, reason: &str) {
+    static LIMIT: RateLimit = RateLimit::per_second(10);
+    if let Some(admitted) = LIMIT.admit(Instant::now()) {
+        warn!(
+            target: "requests",
+            event = "request_invalid",
+            %peer,
+            reason,
+            suppressed = admitted.suppressed,
+            "closing a connection"
+        );
+    }
+}

@@ -1,0 +1,157 @@
+//! What the shards publish for other threads. Snapshots are immutable, so a reader delays no core.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::traffic::Traffic;
+use crate::base::{PartitionIndex, TopicId};
+
+/// Lag that its coordinator has not renewed for this long is no longer reported.
+const LAG_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// One core's state, renewed every second. Counters start with the process.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ShardSnapshot {
+    /// `None` before the first snapshot.
+    pub taken_at: Option<Instant>,
+    /// Bytes in count on the partition's core, bytes out on the connection's.
+    pub traffic: Traffic,
+    /// The core's online replicas, in no order.
+    pub partitions: Vec<PartitionSnapshot>,
+    pub disk_writes: DiskWrites,
+    pub memory: Vec<MemoryUse>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct PartitionSnapshot {
+    pub topic: Arc<str>,
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub is_leader: bool,
+    /// Of the whole node, so it keeps rising when the partition changes its core or leader.
+    pub traffic: Traffic,
+    pub size_bytes: u64,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    pub high_watermark: i64,
+}
+
+/// Writes of records, to the commit log and to segments.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DiskWrites {
+    pub bytes: u64,
+    pub flushes: u64,
+    pub flush_time: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MemoryUse {
+    pub class: &'static str,
+    pub bytes: u64,
+    /// `None` for a class without a budget of its own.
+    pub limit_bytes: Option<u64>,
+}
+
+impl MemoryUse {
+    pub fn new(class: &'static str, bytes: usize, limit_bytes: Option<usize>) -> Self {
+        Self {
+            class,
+            bytes: bytes as u64,
+            limit_bytes: limit_bytes.map(|bytes| bytes as u64),
+        }
+    }
+}
+
+/// The file system of the data directory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DiskSpace {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct GroupLag {
+    pub group: Arc<str>,
+    pub members: usize,
+    /// The topics with committed offsets, by name.
+    pub topics: Vec<TopicLag>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct TopicLag {
+    pub topic: Arc<str>,
+    /// High watermark minus committed offset (or log start, without one), summed over the partitions.
+    pub records: u64,
+    /// Partitions whose leader did not answer. They count with the last high watermark known, if any.
+    pub stale_partitions: u32,
+    /// False if no partition's offsets are known at all.
+    pub is_known: bool,
+}
+
+/// The groups of one partition of the offsets topic.
+#[derive(Debug)]
+struct CoordinatorLag {
+    read_at: Instant,
+    groups: Arc<[GroupLag]>,
+}
+
+/// One shard's latest snapshots. The locks are held only to swap or clone pointers.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    shard: Mutex<Arc<ShardSnapshot>>,
+    lag: Mutex<BTreeMap<PartitionIndex, CoordinatorLag>>,
+}
+
+impl Snapshots {
+    pub fn latest(&self) -> Arc<ShardSnapshot> {
+        Arc::clone(&lock(&self.shard))
+    }
+
+    pub fn publish(&self, snapshot: ShardSnapshot) {
+        let _former = std::mem::replace(&mut *lock(&self.shard), Arc::new(snapshot));
+    }
+
+    pub fn publish_lag(
+        &self,
+        coordinator: PartitionIndex,
+        read_at: Instant,
+        groups: Vec<GroupLag>,
+    ) {
+        let groups = groups.into();
+        let _former = lock(&self.lag).insert(coordinator, CoordinatorLag { read_at, groups });
+    }
+
+    pub fn retain_lag(&self, is_coordinator: impl Fn(PartitionIndex) -> bool) {
+        lock(&self.lag).retain(|coordinator, _| is_coordinator(*coordinator));
+    }
+
+    pub(super) fn lag(&self, now: Instant) -> Vec<Arc<[GroupLag]>> {
+        lock(&self.lag)
+            .values()
+            .filter(|lag| now.saturating_duration_since(lag.read_at) <= LAG_AGE_MAX)
+            .map(|lag| Arc::clone(&lag.groups))
+            .collect()
+    }
+}
+
+/// No holder leaves its value half changed, so a poisoned lock is still good.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_goes_with_its_coordinator_or_with_age() {
+        let (snapshots, start) = (Snapshots::default(), Instant::now());
+        for coordinator in 0..3 {
+            snapshots.publish_lag(coordinator, start, Vec::new());
+        }
+        snapshots.retain_lag(|coordinator| coordinator != 1);
+        assert_eq!(snapshots.lag(start + LAG_AGE_MAX).len(), 2);
+        assert!(snapshots.lag(start + 2 * LAG_AGE_MAX).is_empty());
+    }
+}

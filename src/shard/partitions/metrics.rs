@@ -1,0 +1,91 @@
+//! What the metrics read of a shard's partitions and storage.
+
+use super::Partitions;
+use crate::io::executor;
+use crate::observability::snapshot::{DiskWrites, MemoryUse, PartitionSnapshot};
+use crate::observability::traffic::Traffic;
+use crate::shard::messages::PartitionKey;
+
+/// Partitions that are read under one lock, and between two chances to yield.
+const PARTITIONS_PER_STEP: usize = 256;
+
+impl Partitions {
+    /// Any core may count for any partition.
+    pub(crate) fn count_traffic(&self, key: PartitionKey, add: impl FnOnce(&mut Traffic)) {
+        self.0.traffic.count(key.topic_id, key.partition, add);
+    }
+
+    /// Adds this core's counts to the node's totals, and returns their sum.
+    pub(in crate::shard) fn report_traffic(&self, topics_max: usize) -> Traffic {
+        let (image, mut totals) = (self.0.image.borrow(), self.0.metrics.node().traffic());
+        let mut sum = Traffic::default();
+        if totals.follow_image(image.version(), |id| image.topic_by_id(id).is_some()) {
+            for (key, traffic) in self.0.traffic.take() {
+                sum += traffic;
+                if let Some(topic) = image.topic_by_id(key.0) {
+                    totals.add(key, &topic.name, traffic, topics_max);
+                }
+            }
+        }
+        sum
+    }
+
+    pub(in crate::shard) async fn snapshots(&self) -> Vec<PartitionSnapshot> {
+        let online = self.online();
+        let mut snapshots = Vec::with_capacity(online.len());
+        for step in online.chunks(PARTITIONS_PER_STEP) {
+            executor::yield_if_needed().await;
+            let (image, totals) = (self.0.image.borrow(), self.0.metrics.node().traffic());
+            snapshots.extend(step.iter().filter_map(|(key, _)| {
+                // It may have migrated while this task yielded.
+                let partition = self.get(*key).ok()?;
+                Some(PartitionSnapshot {
+                    topic: image.topic_by_id(key.topic_id)?.name.clone(),
+                    topic_id: key.topic_id,
+                    partition: key.partition,
+                    is_leader: partition.is_leader(),
+                    traffic: totals.of_partition(key.topic_id, key.partition),
+                    size_bytes: partition.size_bytes(),
+                    start_offset: partition.log_start().0,
+                    end_offset: partition.log_end().0,
+                    high_watermark: partition.high_watermark().0,
+                })
+            }));
+        }
+        snapshots
+    }
+
+    pub(in crate::shard) fn disk_writes(&self) -> DiskWrites {
+        let mut writes = self.0.storage.segment_writes();
+        if let Some(commit_log) = self.0.storage.commit_log() {
+            let counters = commit_log.counters();
+            writes.bytes += counters.bytes.get();
+            writes.flushes += counters.groups.get();
+            writes.flush_time += counters.write_time.get();
+        }
+        writes
+    }
+
+    pub(in crate::shard) fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
+        let (storage, config) = (&self.0.storage, self.config());
+        let producer_state_bytes = self.admission().used_bytes();
+        [
+            MemoryUse::new(
+                "tail_cache",
+                storage.tail.used_bytes(),
+                Some(config.tail_cache_bytes),
+            ),
+            MemoryUse::new(
+                "index_cache",
+                storage.indexes.used(),
+                Some(index_cache_bytes),
+            ),
+            MemoryUse::new("unwritten", storage.unwritten_bytes(), None),
+            MemoryUse::new(
+                "producer_state",
+                producer_state_bytes,
+                Some(config.producer_state_bytes()),
+            ),
+        ]
+    }
+}

@@ -1,0 +1,74 @@
+//! Publishes a shard's state for `/metrics` and the console, so that no reader has to ask a core.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use super::core::Shard;
+use crate::io::executor;
+use crate::observability::snapshot::{DiskSpace, MemoryUse, ShardSnapshot};
+use crate::observability::traffic::Traffic;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the task is dropped.
+pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
+    let (partitions, metrics) = (shard.partitions(), shard.metrics());
+    let config = partitions.config();
+    let limits = config.metrics_limits();
+    let budgets = config.internal_budgets(shard.shard_count().into());
+    metrics.node().set_limits(limits);
+    let mut traffic = Traffic::default();
+    loop {
+        traffic += partitions.report_traffic(limits.topics);
+        let (requests, responses) = (shard.request_budget(), shard.unsent());
+        let mut memory = vec![
+            MemoryUse::new(
+                "requests",
+                requests.used_bytes(),
+                Some(config.network_in_bytes),
+            ),
+            MemoryUse::new(
+                "responses",
+                responses.held_bytes(),
+                Some(responses.full_bytes()),
+            ),
+            MemoryUse::new(
+                "append_queue",
+                shard.append_queues().used_bytes(),
+                Some(budgets.queued_batches),
+            ),
+            MemoryUse::new(
+                "coordinator",
+                metrics.coordinator_bytes(),
+                Some(config.groups.coordinator_bytes),
+            ),
+        ];
+        memory.extend(partitions.memory(budgets.index_cache));
+        let snapshot = ShardSnapshot {
+            taken_at: Some(Instant::now()),
+            traffic,
+            disk_writes: partitions.disk_writes(),
+            memory,
+            partitions: partitions.snapshots().await,
+        };
+        metrics.snapshots().publish(snapshot);
+        executor::sleep(INTERVAL).await;
+    }
+}
+
+/// Runs on one shard. It is a task of its own, since a slow file system must not hold up the snapshots.
+pub(super) async fn publish_disk_space(shard: Rc<Shard>) {
+    loop {
+        let space = shard
+            .partitions()
+            .space()
+            .await
+            .ok()
+            .map(|space| DiskSpace {
+                free_bytes: space.free_bytes,
+                total_bytes: space.total_bytes,
+            });
+        shard.metrics().node().set_disk_space(space);
+        executor::sleep(INTERVAL).await;
+    }
+}

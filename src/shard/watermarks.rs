@@ -1,0 +1,95 @@
+//! Asks the leaders of partitions, on any node, for their log starts and high watermarks.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::calls::{Lane, PartitionCall, Replies};
+use super::core::Shard;
+use super::messages::PartitionKey;
+use super::replication::messages::{
+    ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse, ReadableRange,
+};
+use crate::base::NodeId;
+use crate::io::executor;
+
+/// How long a leader has for all of its partitions.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Partitions in one request: few enough for the owner to read them without yielding.
+const PARTITIONS_PER_REQUEST: usize = ITEMS_PER_MESSAGE_MAX / 4;
+
+/// The reply is `None` unless this node leads the partition.
+#[derive(Clone)]
+pub(super) struct ReadWatermarks;
+
+impl PartitionCall for ReadWatermarks {
+    const LANE: Lane = Lane::Replication;
+    type Item = PartitionKey;
+    type Reply = Option<ReadableRange>;
+
+    fn key(key: &PartitionKey) -> PartitionKey {
+        *key
+    }
+
+    fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
+        let range = |key| {
+            let partition = shard.partitions().get(key).ok()?;
+            partition.is_leader().then(|| ReadableRange {
+                log_start: partition.log_start(),
+                high_watermark: partition.high_watermark(),
+            })
+        };
+        Box::pin(std::future::ready(keys.into_iter().map(range).collect()))
+    }
+
+    fn stopping() -> Self::Reply {
+        None
+    }
+}
+
+/// Asks all leaders at once. Partitions whose leader does not answer in time are left out.
+pub(super) async fn ask_leaders(
+    shard: &Rc<Shard>,
+    by_leader: BTreeMap<NodeId, Vec<PartitionKey>>,
+) -> Vec<(PartitionKey, ReadableRange)> {
+    let start = |(leader, keys)| executor::spawn_local(ask_leader(Rc::clone(shard), leader, keys));
+    let tasks: Vec<_> = by_leader.into_iter().map(start).collect();
+    let mut ranges = Vec::new();
+    for task in tasks {
+        ranges.extend(task.await);
+    }
+    ranges
+}
+
+async fn ask_leader(
+    shard: Rc<Shard>,
+    leader: NodeId,
+    keys: Vec<PartitionKey>,
+) -> Vec<(PartitionKey, ReadableRange)> {
+    let is_local = leader == shard.partitions().config().node_id;
+    let mut found = Vec::with_capacity(keys.len());
+    let ask = async {
+        for keys in keys.chunks(PARTITIONS_PER_REQUEST) {
+            let ranges = if is_local {
+                shard.fan_out(ReadWatermarks, keys.to_vec()).await.await
+            } else {
+                match shard
+                    .request_peer(leader, PeerRequest::Watermarks(keys.to_vec()))
+                    .await
+                {
+                    Some(PeerResponse::Watermarks(ranges)) => ranges,
+                    _ => return,
+                }
+            };
+            found.extend(
+                keys.iter()
+                    .zip(ranges)
+                    .filter_map(|(key, range)| Some((*key, range?))),
+            );
+            executor::yield_if_needed().await;
+        }
+    };
+    // What has come by then counts.
+    let _ = executor::timeout(TIMEOUT, ask).await;
+    found
+}
