@@ -1,0 +1,150 @@
+# Prometheus alert rules for Ringmain. Scrape each cluster in a job of its own, whose name begins with "ringmain".
+groups:
+  - name: ringmain-availability
+    rules:
+      - alert: RingmainNodeDown
+        expr: up{job=~"ringmain.*"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Start the node, or check the route to its admin address.
+      - alert: RingmainNodeFenced
+        expr: max by (job) (ringmain_fenced_brokers) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has fenced nodes: {{ $value }}"
+          description: "`ringmain cluster status` names them. Start them, or decommission and unregister them."
+      - alert: RingmainNoController
+        expr: max by (job) (ringmain_quorum_controller_id) < 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no controller"
+          description: No leader can be elected. Start or reconnect a majority of the voters.
+      - alert: RingmainLeaderlessPartitions
+        expr: max by (job) (ringmain_leaderless_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has partitions without a leader: {{ $value }}"
+          description: "`ringmain cluster status` says which nodes each one waits for."
+      - alert: RingmainUnderMinIsr
+        expr: sum by (job) (ringmain_under_min_isr_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has partitions in which acks=all fails: {{ $value }}"
+          description: Start the nodes that are down, or free their disks.
+      - alert: RingmainUnderReplicated
+        expr: sum by (job) (ringmain_under_replicated_partitions) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has under-replicated partitions: {{ $value }}"
+          description: "Stop no further node. `ringmain cluster status` lists the replicas that are not in sync."
+
+  - name: ringmain-storage
+    rules:
+      - alert: RingmainOfflinePartitions
+        expr: sum by (job, instance) (ringmain_offline_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has partitions that it cannot serve: {{ $value }}"
+          description: The node's console and /v1/status give the file and what to do.
+      - alert: RingmainDamagedReplicas
+        expr: sum by (job, instance) (ringmain_damaged_replicas) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has damaged replicas that are not rebuilt yet: {{ $value }}"
+          description: Check its disk. Its log shows each step of the repair.
+      - alert: RingmainDiskNearlyFull
+        expr: ringmain_disk_free_bytes / ringmain_disk_size_bytes < 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
+          description: Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes.
+      - alert: RingmainDiskFull
+        expr: max by (job, instance) (ringmain_disk_full) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full"
+          description: The node takes no records. Free space; it then returns by itself.
+
+  - name: ringmain-service
+    rules:
+      - alert: RingmainCoreSaturated
+        expr: rate(ringmain_polling_seconds_total[5m]) + rate(ringmain_parked_seconds_total[5m]) < 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Core {{ $labels.core }} of {{ $labels.instance }} has almost no idle time"
+          description: The console's Cores page shows its hottest partitions. Add partitions or cores, or batch more.
+      - alert: RingmainCoreStalled
+        expr: increase(ringmain_stalls_total[15m]) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: "Core {{ $labels.core }} of {{ $labels.instance }} stalls repeatedly"
+          description: "The log names the task. Run `ringmain tune check` on the host."
+      - alert: RingmainSlowProduce
+        expr: >-
+          histogram_quantile(0.99,
+          sum by (job, instance, le) (rate(ringmain_request_duration_seconds_bucket{api="Produce"}[5m]))) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The slowest 1 % of produce requests on {{ $labels.instance }} take over {{ $value | humanizeDuration }}"
+          description: The dashboard's latency by stage shows whether they wait for the core, the disk or a follower.
+      - alert: RingmainRecordsRefused
+        expr: >-
+          sum by (job, code)
+          (rate(ringmain_response_errors_total{api="Produce", code!="NOT_LEADER_OR_FOLLOWER"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} keeps refusing records with {{ $labels.code }}"
+          description: The log's request_refused lines name the client and the topic.
+      - alert: RingmainOldTransaction
+        expr: max by (job, instance) (ringmain_oldest_transaction_seconds) > 600
+        labels:
+          severity: warning
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}"
+          description: "It holds back read_committed consumers. Find it with `ringmain txn list --state Ongoing`."
+      - alert: RingmainLagGrowing
+        expr: >-
+          max by (job, group, topic) (ringmain_group_lag_records) > 1000
+          and max by (job, group, topic) (deriv(ringmain_group_lag_records[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} falls behind in {{ $labels.topic }}"
+          description: "Check with `ringmain group describe` that its consumers run, and add some if they are busy."
+      - alert: RingmainMetricsOmitted
+        expr: ringmain_metrics_omitted > 0
+        for: 30m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.instance }} leaves {{ $value }} {{ $labels.kind }} out of its metrics"
+          description: "Raise ringmain.metrics.max.{{ $labels.kind }}."
