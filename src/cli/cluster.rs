@@ -10,9 +10,10 @@ use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_lines, printable};
 use super::reassign::report::running_text;
+use crate::admin::cluster::why_leaderless;
 use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
-use crate::client::{ClusterInfo, PartitionInfo, TopicInfo};
+use crate::client::{ClusterInfo, TopicInfo};
 use admin_client::AdminClient;
 use cores::{AdminOffline, AdminStatus, Node};
 use replication::Replication;
@@ -235,7 +236,7 @@ fn report(
         .map(|(topic, partition)| {
             (
                 format!("{topic}-{}", partition.index),
-                why_offline(partition),
+                why_leaderless(&partition.replicas, &partition.in_sync, &partition.offline),
             )
         })
         .collect();
@@ -284,38 +285,6 @@ fn report(
         reassignments: None,
         node,
         replication: None,
-    }
-}
-
-fn why_offline(partition: &PartitionInfo) -> String {
-    let list = |brokers: &[i32]| {
-        let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
-        brokers.join(", ")
-    };
-    let alive = partition.replicas.iter();
-    let alive: Vec<i32> = alive
-        .filter(|replica| !partition.offline.contains(replica))
-        .copied()
-        .collect();
-    // With eligible leader replicas (KIP-966), the ISR can be empty.
-    let awaited = if partition.in_sync.is_empty() {
-        &partition.offline
-    } else {
-        &partition.in_sync
-    };
-    if awaited.is_empty() {
-        "no replica is known to have all records; unless an election follows shortly, see the controller's log".to_owned()
-    } else if alive.is_empty() {
-        format!(
-            "none of its replicas is there; start broker {}",
-            list(&partition.replicas)
-        )
-    } else {
-        format!(
-            "only broker {} is there, and was not in sync; start broker {}",
-            list(&alive),
-            list(awaited)
-        )
     }
 }
 
@@ -395,7 +364,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::BrokerInfo;
+    use crate::client::{BrokerInfo, PartitionInfo};
 
     #[test]
     fn partitions_in_trouble_are_told_with_their_reason() {

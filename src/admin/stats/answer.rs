@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::query::{
-    Answer, CoreStats, GroupNow, NodeCores, NodeOverview, NodeStats, Query, Symptoms, TrafficStep,
+    Answer, CoreStats, NodeCores, NodeOverview, NodeStats, Query, Symptoms, TrafficStep,
 };
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
@@ -13,8 +13,6 @@ use crate::observability::histogram::{BOUNDS_NS, BUCKETS};
 use crate::observability::process::resident_bytes;
 use crate::observability::snapshot::GroupLag;
 
-/// Of a list of groups, as JSON.
-const GROUPS_BYTES_MAX: usize = 7 << 20;
 const OFFLINE_LISTED_MAX: usize = 20;
 const GROWING_LISTED_MAX: usize = 20;
 /// A core is saturated if it was idle for less than this share of so many samples.
@@ -27,7 +25,6 @@ pub(crate) fn answer(state: &AdminState, query: &Query) -> Answer {
             Answer::Overview(Box::new(overview(state, *from_ms, *step_ms)))
         }
         Query::Cores => Answer::Cores(cores(state)),
-        Query::Groups => Answer::Groups(groups(state)),
         Query::GroupLag { group } => {
             let samples = state.history().samples();
             Answer::GroupLag(samples.lag.points(group, TimestampMs::now().0))
@@ -39,9 +36,9 @@ pub(crate) fn latency_bounds_seconds() -> [f64; BUCKETS - 1] {
     BOUNDS_NS.map(|it| it as f64 / 1e9)
 }
 
-/// `None` for a group without committed offsets.
+/// `None` for a group without committed offsets, or if no leader has told where their partitions end.
 pub(super) fn total_lag(group: &GroupLag) -> Option<u64> {
-    let topics = group.topics.iter();
+    let topics = group.topics.iter().filter(|it| it.is_known);
     topics.map(|it| it.records).reduce(u64::saturating_add)
 }
 
@@ -136,26 +133,6 @@ fn cores(state: &AdminState) -> NodeCores {
         limits: samples.limits,
         data_dir: samples.data_dir.clone(),
     }
-}
-
-fn groups(state: &AdminState) -> Vec<GroupNow> {
-    let coordinators = state.metrics().group_lags();
-    let groups = coordinators.iter().flat_map(|groups| groups.iter());
-    let mut groups: Vec<_> = groups.map(|it| (total_lag(it), it)).collect();
-    groups.sort_by_key(|(lag, _)| Reverse(*lag));
-    let mut bytes = 0;
-    let fitting = groups.into_iter().take_while(|(_, it)| {
-        let needs_escape = |byte: &u8| matches!(byte, ..b' ' | b'"' | b'\\');
-        bytes += 64 + it.group.len() + 5 * it.group.bytes().filter(needs_escape).count();
-        bytes <= GROUPS_BYTES_MAX
-    });
-    fitting
-        .map(|(lag, it)| GroupNow {
-            id: it.group.to_string(),
-            members: u32::try_from(it.members).unwrap_or(u32::MAX),
-            lag,
-        })
-        .collect()
 }
 
 impl Samples {

@@ -13,8 +13,6 @@ pub(crate) enum Query {
         step_ms: i64,
     },
     Cores,
-    /// The groups that the node coordinates, the highest lag first.
-    Groups,
     GroupLag {
         group: String,
     },
@@ -25,7 +23,6 @@ pub(crate) enum Query {
 pub(crate) enum Answer {
     Overview(Box<NodeOverview>),
     Cores(NodeCores),
-    Groups(Vec<GroupNow>),
     GroupLag(Vec<LagPoint>),
 }
 
@@ -133,15 +130,6 @@ pub(crate) struct HotPartition {
     pub partition: i32,
     pub in_bytes_per_second: f64,
     pub out_bytes_per_second: f64,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct GroupNow {
-    pub id: String,
-    pub members: u32,
-    /// Summed over the partitions with a committed offset. `None` if it is not known.
-    pub lag: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
