@@ -16,3 +16,7 @@ mod access;
 mod api;
 mod events;
 mod http;
+mod metrics;
+mod prometheus;
+mod stats;
+mod workload;
