@@ -14,6 +14,8 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use tracing::warn;
+
 use crate::admin::AdminState;
 use crate::base::NodeId;
 use crate::client::Cluster;
@@ -21,6 +23,7 @@ use crate::client::stream::Stream;
 use crate::config::{BrokerConfig, Endpoint};
 use crate::net::console_link::{Hello, Purpose, User};
 use crate::net::peer::PeerError;
+use crate::observability::rate_limit::RateLimit;
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
 use pool::Pool;
@@ -154,6 +157,11 @@ impl Nodes {
         if handshake::is_timeout(error) {
             self.probes().insert(node, (Instant::now(), false));
             return silent(node);
+        }
+        static WARNINGS: RateLimit = RateLimit::per_second(1);
+        // Pages that work around a missing node do not show why it is missing.
+        if !matches!(error, PeerError::Io(_)) && WARNINGS.admit(Instant::now()).is_some() {
+            warn!(%node, %error, "the console cannot use another node");
         }
         match error {
             PeerError::Refused(reason) => format!("node {node} cannot be asked: {reason:.500}"),
