@@ -1,0 +1,293 @@
+//! Lists and describes consumer groups.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::http::StatusCode;
+use kafka_protocol::ResponseError::TopicAuthorizationFailed;
+use serde::{Deserialize, Serialize};
+
+use super::internal_topics;
+use super::paging::{LIMIT_DEFAULT, Page, Window, matcher};
+use crate::base::limits::GROUP_TEXT_BYTES_MAX;
+use crate::client::groups::description::DescribedGroup;
+use crate::client::groups::{GroupOffsets, MemberInfo};
+use crate::client::lag::{LagReader, topics_of};
+use crate::client::survey::{Survey, SurveyedGroup};
+use crate::client::{ClientError, Cluster};
+use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::security::acl::{Operation, ResourceType};
+
+const UNKNOWN_STATE: &str = "Unknown";
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ListQuery {
+    search: String,
+    offset: usize,
+    limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Groups {
+    #[serde(flatten)]
+    page: Page<GroupSummary>,
+    errors: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct GroupSummary {
+    id: String,
+    state: String,
+    protocol: String,
+    members: Option<usize>,
+    lag: Option<i64>,
+}
+
+impl GroupSummary {
+    fn new(group: SurveyedGroup, reader: &LagReader) -> Self {
+        let members = group.members.as_deref();
+        let lag = group
+            .offsets
+            .and_then(|it| reader.exact_total(members.unwrap_or_default(), &it));
+        Self {
+            id: group.listing.name,
+            state: group
+                .listing
+                .state
+                .unwrap_or_else(|| UNKNOWN_STATE.to_owned()),
+            protocol: group.listing.kind.unwrap_or_default().to_ascii_lowercase(),
+            members: members.map(<[_]>::len),
+            lag,
+        }
+    }
+}
+
+pub(super) async fn list(
+    session: Session,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Groups>, ApiError> {
+    let window = Window::new(query.offset, query.limit.unwrap_or(LIMIT_DEFAULT))?;
+    let mut errors = Vec::new();
+    if internal_topics::lacks_group_coordinator(&session) {
+        errors.push(
+            "groups without a coordinator are missing; `ringmain cluster status` says why"
+                .to_owned(),
+        );
+    }
+    let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let mut topics = cluster.info()?.topics;
+        let mut survey = Survey::new(cluster)?;
+        let (groups, gaps) = survey.groups(matcher(&query.search));
+        errors.extend(
+            gaps.iter()
+                .map(|(node, gap)| format!("the groups of node {node} are missing: {gap}")),
+        );
+        let mut read = BTreeSet::new();
+        for group in &groups {
+            if let Some(offsets) = &group.offsets {
+                read.extend(topics_of(
+                    group.members.as_deref().unwrap_or_default(),
+                    offsets,
+                ));
+            }
+        }
+        topics.retain(|it| read.contains(it.name.as_str()));
+        let reader = LagReader::from_survey(&mut survey, &topics);
+        let mut summaries: Vec<_> = groups
+            .into_iter()
+            .map(|it| GroupSummary::new(it, &reader))
+            .collect();
+        summaries.sort_by_key(|it| Reverse(it.lag));
+        Ok(Json(Groups {
+            page: window.cut(summaries),
+            errors,
+        }))
+    };
+    session.kafka(Need::Describe, list).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct GroupQuery {
+    id: String,
+}
+
+impl GroupQuery {
+    pub fn into_id(self) -> Result<String, ApiError> {
+        match self.id.len() <= GROUP_TEXT_BYTES_MAX {
+            true => Ok(self.id),
+            false => Err(ApiError::bad_request(format!(
+                "give an `id` of at most {GROUP_TEXT_BYTES_MAX} bytes"
+            ))),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Group {
+    id: String,
+    state: String,
+    protocol: &'static str,
+    coordinator: Option<i32>,
+    members: Vec<Member>,
+    offsets: Vec<Offset>,
+    errors: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Member {
+    id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+    assignment: Vec<Assignment>,
+}
+
+#[derive(Debug, Serialize)]
+struct Assignment {
+    topic: String,
+    partitions: BTreeSet<i32>,
+}
+
+#[derive(Debug, Serialize)]
+struct Offset {
+    topic: String,
+    partition: i32,
+    committed: Option<i64>,
+    end_offset: Option<i64>,
+    lag: Option<i64>,
+    member_id: Option<String>,
+}
+
+impl Member {
+    fn new((member, instance_id): (MemberInfo, Option<String>)) -> Self {
+        let mut topics: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+        for (topic, partition) in member.partitions {
+            topics.entry(topic).or_default().insert(partition);
+        }
+        let assignment = topics
+            .into_iter()
+            .map(|(topic, partitions)| Assignment { topic, partitions });
+        Self {
+            id: member.id,
+            instance_id,
+            client_id: member.client_id,
+            host: member.host,
+            assignment: assignment.collect(),
+        }
+    }
+}
+
+pub(super) async fn describe(
+    session: Session,
+    Query(query): Query<GroupQuery>,
+) -> Result<Json<Group>, ApiError> {
+    let id = query.into_id()?;
+    if !internal_topics::has_group_coordinators(&session) {
+        session.require(Operation::Describe, ResourceType::Group, &id)?;
+        return Err(no_group(&id));
+    }
+    let describe = move |cluster: &mut Cluster| describe_group(cluster, id).map(Json);
+    session.kafka(Need::Describe, describe).await
+}
+
+fn no_group(id: &str) -> ApiError {
+    let message = format!("there is no group `{id}`; the list of groups shows what there is");
+    ApiError::new(StatusCode::NOT_FOUND, "group_id_not_found", message)
+}
+
+fn describe_group(cluster: &mut Cluster, id: String) -> Result<Group, ApiError> {
+    let (address, described, committed) = cluster.ask_coordinator(&id, |client| {
+        let described = match client.describe_group(&id) {
+            // A group of the consumer protocol is described only to users who may see all its topics.
+            Err(ClientError::Refused { code, .. }) if code == TopicAuthorizationFailed.code() => {
+                None
+            }
+            described => Some(described?),
+        };
+        Ok((
+            client.address().to_owned(),
+            described,
+            client.group_offsets(&id)?,
+        ))
+    })?;
+    let mut errors = Vec::new();
+    let (DescribedGroup { info, instance_ids }, is_consumer) = match described {
+        Some(Some(group)) => {
+            let is_consumer = group.info.epoch.is_some();
+            (group, is_consumer)
+        }
+        Some(None) if committed.is_empty() => return Err(no_group(&id)),
+        Some(None) => (without_members("Empty"), false),
+        None => {
+            errors.push(
+                "the members are hidden; they need Describe on every topic that the group reads"
+                    .to_owned(),
+            );
+            (without_members(UNKNOWN_STATE), true)
+        }
+    };
+    let offsets = offsets(cluster, &info.members, &committed)?;
+    if let unknown @ 1.. = offsets.iter().filter(|it| it.lag.is_none()).count() {
+        errors.push(format!(
+            "the lag is unknown in {unknown} of {} partitions, which are offline, deleted or hidden from this user",
+            offsets.len()
+        ));
+    }
+    let brokers = cluster.live_brokers()?;
+    Ok(Group {
+        id,
+        state: info.state,
+        protocol: if is_consumer { "consumer" } else { "classic" },
+        coordinator: brokers
+            .iter()
+            .find(|it| it.address == address)
+            .map(|it| it.id),
+        members: info
+            .members
+            .into_iter()
+            .zip(instance_ids)
+            .map(Member::new)
+            .collect(),
+        offsets,
+        errors,
+    })
+}
+
+fn without_members(state: &str) -> DescribedGroup {
+    let mut group = DescribedGroup::default();
+    state.clone_into(&mut group.info.state);
+    group
+}
+
+fn offsets(
+    cluster: &mut Cluster,
+    members: &[MemberInfo],
+    committed: &GroupOffsets,
+) -> Result<Vec<Offset>, ClientError> {
+    let names: Vec<&str> = topics_of(members, committed).into_iter().collect();
+    let topics = cluster.metadata(Some(&names))?.topics;
+    let reader = LagReader::from_survey(&mut Survey::new(cluster)?, &topics);
+    let mut owners = BTreeMap::new();
+    for member in members {
+        owners.extend(
+            member
+                .partitions
+                .iter()
+                .map(|(topic, index)| ((topic.as_str(), *index), &member.id)),
+        );
+    }
+    let partitions = reader.known_partitions(members, committed);
+    let offsets = partitions.iter().map(|it| Offset {
+        topic: it.topic.clone(),
+        partition: it.partition,
+        committed: it.committed,
+        end_offset: it.range.map(|(_, end)| end),
+        lag: it.lag(),
+        member_id: owners
+            .get(&(it.topic.as_str(), it.partition))
+            .map(|id| (*id).clone()),
+    });
+    Ok(offsets.collect())
+}

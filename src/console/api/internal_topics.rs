@@ -1,0 +1,34 @@
+//! The coordinators' topics. The local image is consulted, since most users may not describe them.
+
+use crate::console::{ApiError, Session};
+use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+
+/// `action` completes "cannot ...".
+pub(super) fn refuse(name: &str, action: &str) -> Result<(), ApiError> {
+    match [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
+        false => Ok(()),
+        true => Err(ApiError::bad_request(format!(
+            "cannot {action} `{name}`: it is an internal topic, which the brokers manage; choose another topic"
+        ))),
+    }
+}
+
+/// Until it is true there is no group, and asking for a group's coordinator would create a topic.
+pub(super) fn has_group_coordinators(session: &Session) -> bool {
+    session.state().image().topic(OFFSETS_TOPIC).is_some()
+}
+
+/// If so, the brokers' lists of groups are incomplete without saying it.
+pub(super) fn lacks_group_coordinator(session: &Session) -> bool {
+    lacks_leader(session, OFFSETS_TOPIC)
+}
+
+pub(super) fn lacks_transaction_coordinator(session: &Session) -> bool {
+    lacks_leader(session, TRANSACTIONS_TOPIC)
+}
+
+fn lacks_leader(session: &Session, name: &str) -> bool {
+    let image = session.state().image();
+    let topic = image.topic(name);
+    topic.is_some_and(|topic| topic.partitions.iter().any(|it| it.leader.0 < 0))
+}

@@ -1,0 +1,76 @@
+//! The `/v1` routes that speak Kafka's protocol to the brokers as the calling user, through [`crate::client`].
+//!
+//! Reading routes use a [`crate::client::survey::Survey`], so they respond with what is known while a node is down.
+
+mod cursor;
+mod groups;
+mod internal_topics;
+mod offset_reset;
+mod paging;
+mod produce;
+mod reassignments;
+mod records;
+mod topic_changes;
+mod topics;
+mod transactions;
+
+use axum::Router;
+use axum::routing::{get, post};
+
+use super::{ApiError, Console};
+use crate::base::limits::TOPIC_NAME_CHARS_MAX;
+use crate::client::{Cluster, TopicInfo};
+
+/// How long a broker may take over a change. It is below the time that a connection waits for a response.
+const CHANGE_TIMEOUT_MS: i32 = 8_000;
+
+pub(super) fn routes() -> Router<Console> {
+    Router::new()
+        .route("/v1/topics", get(topics::list).post(topic_changes::create))
+        .route(
+            "/v1/topics/{name}",
+            get(topics::describe)
+                .patch(topic_changes::alter)
+                .delete(topic_changes::delete),
+        )
+        .route(
+            "/v1/topics/{name}/records",
+            get(records::read).post(produce::produce),
+        )
+        .route("/v1/groups", get(groups::list))
+        .route("/v1/group", get(groups::describe))
+        .route("/v1/group/reset", post(offset_reset::reset))
+        .route("/v1/transactions/hanging", get(transactions::list_hanging))
+        .route("/v1/transactions/abort", post(transactions::abort))
+        .route("/v1/reassignments", get(reassignments::list))
+}
+
+/// Keeps text that no topic can have as its name out of requests, messages and the log.
+fn check_topic_name(name: &str) -> Result<(), ApiError> {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    match (1..=TOPIC_NAME_CHARS_MAX).contains(&name.len()) && name.bytes().all(is_legal) {
+        true => Ok(()),
+        false => Err(ApiError::bad_request(format!(
+            "give a topic name of 1 to {TOPIC_NAME_CHARS_MAX} letters, digits, dots, underscores and hyphens"
+        ))),
+    }
+}
+
+fn find_topic(cluster: &mut Cluster, name: &str) -> Result<TopicInfo, ApiError> {
+    check_topic_name(name)?;
+    Ok(cluster.topic(name)?)
+}
+
+fn check_partition(topic: &TopicInfo, partition: i32) -> Result<(), ApiError> {
+    match topic
+        .partitions
+        .binary_search_by_key(&partition, |it| it.index)
+    {
+        Ok(_) => Ok(()),
+        Err(_) => Err(ApiError::bad_request(format!(
+            "`{}` has no partition {partition}; choose one from 0 to {}",
+            topic.name,
+            topic.partitions.len().saturating_sub(1)
+        ))),
+    }
+}

@@ -1,0 +1,213 @@
+//! Previews and executes a reset of a group's offsets in one topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::http::StatusCode;
+use kafka_protocol::ResponseError::UnknownMemberId;
+use serde::{Deserialize, Serialize};
+
+use super::groups::GroupQuery;
+use super::{check_partition, check_topic_name, find_topic, internal_topics};
+use crate::base::TimestampMs;
+use crate::client::groups::GroupOffsets;
+use crate::client::offset_reset::{self, PlanError, Reset, Target};
+use crate::client::positions::{PlaceError, When};
+use crate::client::{ClientError, Cluster, TopicInfo};
+use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::security::acl::{Operation, ResourceType};
+use crate::security::audit::shorten;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ResetRequest {
+    topic: String,
+    partitions: Option<BTreeSet<i32>>,
+    to: To,
+    value: Option<i64>,
+    offsets: Option<Vec<PartitionOffset>>,
+    #[serde(default)]
+    execute: bool,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum To {
+    Earliest,
+    Latest,
+    Offset,
+    Time,
+    Shift,
+    Offsets,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PartitionOffset {
+    partition: i32,
+    offset: i64,
+}
+
+impl ResetRequest {
+    fn target(&self) -> Result<Target, ApiError> {
+        let refuse = |advice: &str| Err(ApiError::bad_request(advice));
+        match (self.to, self.value, &self.offsets) {
+            (To::Earliest, None, None) => Ok(Target::Place(When::Start)),
+            (To::Latest, None, None) => Ok(Target::Place(When::End)),
+            (To::Offset, Some(offset @ 0..), None) => Ok(Target::Place(When::Offset(offset))),
+            (To::Time, Some(time @ 0..), None) => Ok(Target::Place(When::Time(TimestampMs(time)))),
+            (To::Shift, Some(by), None) => Ok(Target::Shift(by)),
+            (To::Offsets, None, Some(list)) => {
+                let offsets: BTreeMap<i32, i64> =
+                    list.iter().map(|it| (it.partition, it.offset)).collect();
+                if offsets.len() < list.len() {
+                    return refuse("name each partition once in `offsets`");
+                }
+                if self
+                    .partitions
+                    .as_ref()
+                    .is_some_and(|it| !it.iter().eq(offsets.keys()))
+                {
+                    return refuse("leave out `partitions`; `offsets` names them");
+                }
+                Ok(Target::Offsets(offsets))
+            }
+            (To::Offsets, ..) => refuse("with `to: offsets`, give `offsets` and no `value`"),
+            (_, _, Some(_)) => refuse("give `offsets` only with `to: offsets`"),
+            (To::Earliest | To::Latest, ..) => {
+                refuse("leave out `value` with `to: earliest` and `to: latest`")
+            }
+            (To::Offset, ..) => refuse("give an offset of 0 or more as `value`"),
+            (To::Time, ..) => refuse("give milliseconds since 1970 as `value`"),
+            (To::Shift, ..) => {
+                refuse("give a number of offsets as `value`, a negative one to go back")
+            }
+        }
+    }
+
+    fn partitions(&self, target: &Target, topic: &TopicInfo) -> Result<Vec<i32>, ApiError> {
+        let partitions: Vec<i32> = match (target, &self.partitions) {
+            (Target::Offsets(offsets), _) => offsets.keys().copied().collect(),
+            (_, Some(named)) => named.iter().copied().collect(),
+            (_, None) => topic.partitions.iter().map(|it| it.index).collect(),
+        };
+        if partitions.is_empty() {
+            return Err(ApiError::bad_request("name at least one partition"));
+        }
+        partitions
+            .iter()
+            .try_for_each(|it| check_partition(topic, *it))?;
+        // A plan would leave it out.
+        let mut leaderless = topic.partitions.iter().filter(|it| it.leader.is_none());
+        match leaderless.find(|it| partitions.binary_search(&it.index).is_ok()) {
+            Some(it) => Err(unavailable(ClientError::NoLeader {
+                topic: topic.name.clone(),
+                partition: it.index,
+            })),
+            None => Ok(partitions),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Outcome {
+    executed: bool,
+    partitions: Vec<PartitionReset>,
+}
+
+#[derive(Debug, Serialize)]
+struct PartitionReset {
+    topic: String,
+    partition: i32,
+    current: Option<i64>,
+    target: i64,
+}
+
+pub(super) async fn reset(
+    session: Session,
+    Query(query): Query<GroupQuery>,
+    Json(request): Json<ResetRequest>,
+) -> Result<Json<Outcome>, ApiError> {
+    let group = query.into_id()?;
+    check_topic_name(&request.topic)?;
+    let target = request.target()?;
+    session.require(Operation::Describe, ResourceType::Group, &group)?;
+    let has_coordinators = internal_topics::has_group_coordinators(&session);
+    let need = match request.execute {
+        true => Need::Change(format!(
+            "reset the offsets of group {} in topic {}",
+            shorten(&group),
+            request.topic
+        )),
+        false => Need::Describe,
+    };
+    let reset = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let topic = find_topic(cluster, &request.topic)?;
+        let partitions = request.partitions(&target, &topic)?;
+        let committed = match has_coordinators {
+            true => cluster.ask_coordinator(&group, |it| it.group_offsets(&group))?,
+            false => GroupOffsets::new(),
+        };
+        let resets = offset_reset::plan(cluster, &topic, &partitions, &committed, &target)
+            .map_err(explain)?;
+        if request.execute {
+            execute(cluster, &group, &resets)?;
+        }
+        let partitions = resets.into_iter().map(|it| PartitionReset {
+            topic: it.topic,
+            partition: it.partition,
+            current: it.old_offset,
+            target: it.new_offset,
+        });
+        Ok(Json(Outcome {
+            executed: request.execute,
+            partitions: partitions.collect(),
+        }))
+    };
+    session.kafka(need, reset).await
+}
+
+fn execute(cluster: &mut Cluster, group: &str, resets: &[Reset]) -> Result<(), ApiError> {
+    let active = || {
+        let message = format!(
+            "group `{group}` has members, which would overwrite the new offsets; stop its consumers first"
+        );
+        ApiError::new(StatusCode::CONFLICT, "group_active", message)
+    };
+    if offset_reset::member_count(cluster, group)? > 0 {
+        return Err(active());
+    }
+    match offset_reset::apply(cluster, group, resets) {
+        Ok(_) => Ok(()),
+        // A member has joined since.
+        Err(ClientError::Refused { code, .. }) if code == UnknownMemberId.code() => Err(active()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn explain(error: PlanError) -> ApiError {
+    match error {
+        PlanError::Unavailable(error) => unavailable(error),
+        PlanError::Place(PlaceError::Client(error)) => error.into(),
+        PlanError::Place(PlaceError::Outside {
+            topic,
+            offset,
+            partition,
+            first,
+            end,
+        }) => ApiError::new(
+            StatusCode::BAD_REQUEST,
+            "offset_out_of_range",
+            format!(
+                "offset {offset} is outside of partition {partition} of `{topic}`; choose one from {first} to {end}, or other partitions"
+            ),
+        ),
+    }
+}
+
+fn unavailable(error: ClientError) -> ApiError {
+    let mut error = ApiError::from(error);
+    error
+        .message
+        .push_str("; to reset the others, name them in `partitions`");
+    error
+}

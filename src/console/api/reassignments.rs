@@ -1,0 +1,65 @@
+//! Lists running reassignments with their progress.
+
+use serde::Serialize;
+
+use crate::client::Cluster;
+use crate::client::reassignment_progress::compare;
+use crate::client::survey::Survey;
+use crate::console::{ApiError, Json, Need, Session};
+use crate::security::acl::{CLUSTER, Operation, ResourceType};
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Reassignments {
+    items: Vec<Reassignment>,
+}
+
+#[derive(Debug, Serialize)]
+struct Reassignment {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
+    adding: Vec<i32>,
+    removing: Vec<i32>,
+    copied_bytes: Option<u64>,
+    total_bytes: Option<u64>,
+}
+
+pub(super) async fn list(session: Session) -> Result<Json<Reassignments>, ApiError> {
+    session.require(Operation::Describe, ResourceType::Cluster, CLUSTER)?;
+    // The brokers' list needs the quorum, which would make the usual, empty page fail without one.
+    if session.state().image().reassignments().next().is_none() {
+        return Ok(Json(Reassignments::default()));
+    }
+    session
+        .kafka(Need::Describe, |cluster: &mut Cluster| {
+            running(cluster).map(Json)
+        })
+        .await
+}
+
+fn running(cluster: &mut Cluster) -> Result<Reassignments, ApiError> {
+    let running = cluster.home().reassignments()?;
+    let sizes = Survey::new(cluster)?.replica_sizes();
+    let has_responded = |node: &i32| sizes.contains_key(node);
+    let except = |all: &[i32], others: &[i32]| -> Vec<i32> {
+        all.iter()
+            .copied()
+            .filter(|it| !others.contains(it))
+            .collect()
+    };
+    let items = compare(&running, &sizes).into_iter().map(|it| {
+        let (adding, removing) = (except(&it.to, &it.from), except(&it.from, &it.to));
+        Reassignment {
+            copied_bytes: it.copied_bytes.filter(|_| adding.iter().all(has_responded)),
+            total_bytes: it.from.iter().any(has_responded).then_some(it.copy_bytes),
+            topic: it.topic,
+            partition: it.partition,
+            replicas: [it.to.as_slice(), &removing].concat(),
+            adding,
+            removing,
+        }
+    });
+    Ok(Reassignments {
+        items: items.collect(),
+    })
+}

@@ -1,0 +1,207 @@
+//! Reads a page of records.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use super::cursor::{self, TopicCursor};
+use super::paging::{LIMIT_DEFAULT, check_limit};
+use super::{check_partition, check_topic_name, find_topic};
+use crate::base::TimestampMs;
+use crate::client::Cluster;
+use crate::client::positions::When;
+use crate::client::scan::{Cursor, Field, Scan, Scanned, ScannedRecord};
+use crate::console::{ApiError, Json, Need, Path, Query, Session};
+use crate::security::acl::{Operation, ResourceType};
+
+const WAIT_MS_MAX: u64 = 5_000;
+const FILTER_BYTES_MAX: usize = 1_024;
+const ERRORS_MAX: usize = 100;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ReadQuery {
+    partition: Option<i32>,
+    from: Option<String>,
+    from_time_ms: Option<i64>,
+    cursor: Option<String>,
+    filter: String,
+    limit: Option<usize>,
+    wait_ms: u64,
+}
+
+enum Start {
+    Latest,
+    At(When),
+    After(TopicCursor),
+}
+
+impl ReadQuery {
+    fn start(&self) -> Result<Start, ApiError> {
+        match (self.from.as_deref(), self.from_time_ms, &self.cursor) {
+            (None | Some("latest"), None, None) => Ok(Start::Latest),
+            (Some("start"), None, None) => Ok(Start::At(When::Start)),
+            (Some("end"), None, None) => Ok(Start::At(When::End)),
+            (Some(offset), None, None) => match offset.parse::<i64>() {
+                Ok(offset @ 0..) => Ok(Start::At(When::Offset(offset))),
+                _ => Err(ApiError::bad_request(
+                    "give start, end, latest or an offset of 0 or more as `from`",
+                )),
+            },
+            (None, Some(time @ 0..), None) => Ok(Start::At(When::Time(TimestampMs(time)))),
+            (None, Some(_), None) => Err(ApiError::bad_request(
+                "give milliseconds since 1970 as `from_time_ms`",
+            )),
+            (None, None, Some(text)) => Ok(Start::After(TopicCursor::decode(text)?)),
+            _ => Err(ApiError::bad_request(
+                "give only one of `from`, `from_time_ms` and `cursor`",
+            )),
+        }
+    }
+
+    /// A cursor remembers it.
+    fn partition(&self, start: &Start) -> Result<Option<i32>, ApiError> {
+        match start {
+            Start::After(it) if self.partition.is_none() || self.partition == it.partition => {
+                Ok(it.partition)
+            }
+            Start::After(_) => Err(ApiError::bad_request(
+                "`cursor` belongs to other partitions; leave out `partition`, or start again without `cursor`",
+            )),
+            _ => Ok(self.partition),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Records {
+    records: Vec<Record>,
+    cursor: String,
+    scanned: u64,
+    at_end: bool,
+    limited: bool,
+    errors: Vec<PartitionError>,
+}
+
+#[derive(Debug, Serialize)]
+struct PartitionError {
+    partition: i32,
+    message: String,
+}
+
+#[derive(Debug, Serialize)]
+struct Record {
+    partition: i32,
+    offset: i64,
+    timestamp_ms: i64,
+    key: Option<Data>,
+    value: Option<Data>,
+    headers: Vec<Header>,
+    header_count: usize,
+}
+
+#[derive(Debug, Serialize)]
+struct Header {
+    key: String,
+    value: Option<Data>,
+}
+
+#[derive(Debug, Serialize)]
+struct Data {
+    base64: String,
+    size: usize,
+}
+
+impl From<Field> for Data {
+    fn from(field: Field) -> Self {
+        Self {
+            base64: STANDARD.encode(field.bytes),
+            size: field.size,
+        }
+    }
+}
+
+impl From<ScannedRecord> for Record {
+    fn from(record: ScannedRecord) -> Self {
+        let headers = record.headers.into_iter().map(|(key, value)| Header {
+            key,
+            value: value.map(Data::from),
+        });
+        Self {
+            partition: record.partition,
+            offset: record.offset,
+            timestamp_ms: record.timestamp_ms,
+            key: record.key.map(Data::from),
+            value: record.value.map(Data::from),
+            headers: headers.collect(),
+            header_count: record.header_count,
+        }
+    }
+}
+
+impl Records {
+    fn new(scanned: Scanned, cursor: &TopicCursor) -> Self {
+        let errors = scanned.errors.into_iter().take(ERRORS_MAX);
+        Self {
+            records: scanned.records.into_iter().map(Record::from).collect(),
+            cursor: cursor.encode(),
+            scanned: scanned.scanned,
+            at_end: scanned.at_end,
+            limited: scanned.is_limited,
+            errors: errors
+                .map(|(partition, message)| PartitionError { partition, message })
+                .collect(),
+        }
+    }
+}
+
+pub(super) async fn read(
+    session: Session,
+    Path(name): Path<String>,
+    Query(query): Query<ReadQuery>,
+) -> Result<Json<Records>, ApiError> {
+    let limit = check_limit(query.limit.unwrap_or(LIMIT_DEFAULT))?;
+    if query.wait_ms > WAIT_MS_MAX {
+        return Err(ApiError::bad_request(format!(
+            "give a `wait_ms` from 0 to {WAIT_MS_MAX}"
+        )));
+    }
+    if query.filter.len() > FILTER_BYTES_MAX {
+        return Err(ApiError::bad_request(format!(
+            "give a `filter` of at most {FILTER_BYTES_MAX} bytes"
+        )));
+    }
+    let start = query.start()?;
+    let partition = query.partition(&start)?;
+    check_topic_name(&name)?;
+    // A scan that finds nothing to fetch would not be refused.
+    session.require(Operation::Read, ResourceType::Topic, &name)?;
+    let read = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let mut topic = find_topic(cluster, &name)?;
+        if matches!(&start, Start::After(it) if it.topic != topic.id) {
+            return Err(cursor::expired(
+                "that cursor belongs to another topic, or to a deleted one of this name",
+            ));
+        }
+        if let Some(partition) = partition {
+            check_partition(&topic, partition)?;
+            topic.partitions.retain(|it| it.index == partition);
+        }
+        let scan = Scan::new(cluster, &topic, query.filter.as_bytes(), limit)?;
+        let wait = Duration::from_millis(query.wait_ms);
+        let (scanned, cursor) = match start {
+            Start::Latest => scan.latest()?,
+            Start::At(from) => scan.forward(Cursor::new(from, topic.partitions.len()), wait)?,
+            Start::After(it) => scan.forward(it.cursor, wait)?,
+        };
+        let cursor = TopicCursor {
+            topic: topic.id,
+            partition,
+            cursor,
+        };
+        Ok(Json(Records::new(scanned, &cursor)))
+    };
+    session.kafka(Need::Records, read).await
+}

@@ -1,0 +1,166 @@
+//! Creates, alters and deletes topics. The local node passes each change on to the controller.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CHANGE_TIMEOUT_MS, check_topic_name, find_topic, internal_topics};
+use crate::base::limits::STRING_BYTES_MAX;
+use crate::client::configs::ConfigChange;
+use crate::client::{Cluster, NewTopic};
+use crate::console::{ApiError, Json, Need, Path, Session};
+
+/// Several times the number of settings that a topic has.
+const CONFIGS_MAX: usize = 256;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Changed {
+    name: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Creation {
+    name: String,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    #[serde(default)]
+    configs: BTreeMap<String, String>,
+}
+
+pub(super) async fn create(
+    session: Session,
+    Json(body): Json<Creation>,
+) -> Result<Json<Changed>, ApiError> {
+    check_topic_name(&body.name)?;
+    internal_topics::refuse(&body.name, "create")?;
+    check_count("partitions", body.partitions)?;
+    check_count("replication_factor", body.replication_factor.map(i32::from))?;
+    check_configs(body.configs.iter().map(|(name, value)| (name, Some(value))))?;
+    let need = Need::Change(format!("create topic {}", body.name));
+    let create = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let configs: Vec<_> = body.configs.into_iter().collect();
+        let topic = NewTopic {
+            name: &body.name,
+            partitions: body.partitions.unwrap_or(-1),
+            replication_factor: body.replication_factor.unwrap_or(-1),
+            configs: &configs,
+        };
+        // So that `await_metadata` knows the current brokers.
+        cluster.live_brokers()?;
+        cluster.home().create_topic(&topic, CHANGE_TIMEOUT_MS)?;
+        cluster.await_metadata(&body.name, |partitions| partitions > 0);
+        Ok(Json(Changed { name: body.name }))
+    };
+    session.kafka(need, create).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Alteration {
+    partitions: Option<i32>,
+    #[serde(default)]
+    configs: BTreeMap<String, Option<String>>,
+}
+
+pub(super) async fn alter(
+    session: Session,
+    Path(name): Path<String>,
+    Json(body): Json<Alteration>,
+) -> Result<Json<Changed>, ApiError> {
+    check_topic_name(&name)?;
+    check_count("partitions", body.partitions)?;
+    check_configs(
+        body.configs
+            .iter()
+            .map(|(name, value)| (name, value.as_ref())),
+    )?;
+    if body.partitions.is_none() && body.configs.is_empty() {
+        return Err(ApiError::bad_request(
+            "nothing to change; give `partitions`, `configs` or both",
+        ));
+    }
+    let changes = body.configs.into_iter().map(|(name, value)| match value {
+        Some(value) => ConfigChange::Set(name, value),
+        None => ConfigChange::Unset(name),
+    });
+    let (changes, partitions): (Vec<_>, _) = (changes.collect(), body.partitions);
+    let need = Need::Change(format!("alter topic {name}"));
+    let alter = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let current = find_topic(cluster, &name)?.partitions.len();
+        let count = partitions.filter(|it| *it as usize != current);
+        apply(cluster, &name, count, &changes)?;
+        Ok(Json(Changed { name }))
+    };
+    session.kafka(need, alter).await
+}
+
+/// The settings change all or none, so only the new count needs validating in advance. It is applied last, since it
+/// cannot be undone.
+fn apply(
+    cluster: &mut Cluster,
+    name: &str,
+    count: Option<i32>,
+    changes: &[ConfigChange],
+) -> Result<(), ApiError> {
+    let home = cluster.home();
+    if let Some(count) = count {
+        internal_topics::refuse(name, "add partitions to")?;
+        home.grow_topic(name, count, CHANGE_TIMEOUT_MS, true)?;
+    }
+    if !changes.is_empty() {
+        home.alter_topic_configs(name, changes)?;
+    }
+    let Some(count) = count else {
+        return Ok(());
+    };
+    if let Err(error) = home.create_partitions(name, count, CHANGE_TIMEOUT_MS) {
+        let mut error = ApiError::from(error);
+        if !changes.is_empty() {
+            error.message.push_str("; its settings were changed");
+        }
+        return Err(error);
+    }
+    cluster.await_metadata(name, |partitions| partitions >= count as usize);
+    Ok(())
+}
+
+pub(super) async fn delete(
+    session: Session,
+    Path(name): Path<String>,
+) -> Result<Json<Changed>, ApiError> {
+    check_topic_name(&name)?;
+    internal_topics::refuse(&name, "delete")?;
+    let need = Need::Change(format!("delete topic {name}"));
+    let delete = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        find_topic(cluster, &name)?;
+        cluster.home().delete_topic(&name, CHANGE_TIMEOUT_MS)?;
+        cluster.await_metadata(&name, |partitions| partitions == 0);
+        Ok(Json(Changed { name }))
+    };
+    session.kafka(need, delete).await
+}
+
+fn check_count(field: &str, count: Option<i32>) -> Result<(), ApiError> {
+    match count {
+        Some(..1) => Err(ApiError::bad_request(format!(
+            "give 1 or more as `{field}`, or leave it out"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// A broker closes the connection on a request that exceeds the protocol's limits.
+fn check_configs<'a>(
+    mut configs: impl ExactSizeIterator<Item = (&'a String, Option<&'a String>)>,
+) -> Result<(), ApiError> {
+    let is_too_long = |text: &String| text.len() > STRING_BYTES_MAX;
+    if configs.len() > CONFIGS_MAX
+        || configs.any(|(name, value)| is_too_long(name) || value.is_some_and(is_too_long))
+    {
+        return Err(ApiError::bad_request(format!(
+            "give at most {CONFIGS_MAX} `configs`, with names and values of at most {STRING_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(())
+}

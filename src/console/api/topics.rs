@@ -1,0 +1,178 @@
+//! Lists and describes topics.
+
+use serde::{Deserialize, Serialize};
+
+use super::find_topic;
+use super::paging::{LIMIT_DEFAULT, LIMIT_MAX, Page, Window, matcher};
+use crate::client::configs::{ConfigSource, DescribedConfig, Resource};
+use crate::client::survey::{PerTopic, Survey};
+use crate::client::topic_description::{DescribedPartition, replication_factor, survey_partitions};
+use crate::client::{ClientError, Cluster, TopicInfo};
+use crate::console::{ApiError, Json, Need, Path, Query, Session};
+use crate::security::acl::{CLUSTER, Operation, ResourceType};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ListQuery {
+    search: String,
+    offset: usize,
+    limit: Option<usize>,
+    internal: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct TopicSummary {
+    name: String,
+    is_internal: bool,
+    partitions: usize,
+    replication_factor: usize,
+    under_replicated: usize,
+    offline: usize,
+    size_bytes: Option<u64>,
+}
+
+impl TopicSummary {
+    fn new(topic: &TopicInfo, sizes: &PerTopic<u64>) -> Self {
+        let partitions = || topic.partitions.iter();
+        let sizes = sizes.get(&topic.name);
+        Self {
+            name: topic.name.clone(),
+            is_internal: topic.is_internal,
+            partitions: topic.partitions.len(),
+            replication_factor: replication_factor(topic),
+            under_replicated: partitions()
+                .filter(|it| it.in_sync.len() < it.replicas.len())
+                .count(),
+            offline: partitions().filter(|it| it.leader.is_none()).count(),
+            size_bytes: sizes
+                .and_then(|sizes| sizes.values().map(|it| it.as_ref().ok().copied()).sum()),
+        }
+    }
+}
+
+pub(super) async fn list(
+    session: Session,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Page<TopicSummary>>, ApiError> {
+    let window = Window::new(query.offset, query.limit.unwrap_or(LIMIT_DEFAULT))?;
+    let has_sizes = may_see_sizes(&session);
+    let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let is_wanted = matcher(&query.search);
+        let mut topics = cluster.info()?.topics;
+        topics.retain(|it| (query.internal || !it.is_internal) && is_wanted(&it.name));
+        let Page { total, items } = window.cut(topics);
+        let sizes = match has_sizes {
+            true => Survey::new(cluster)?.sizes(&items),
+            false => PerTopic::new(),
+        };
+        let items = items
+            .iter()
+            .map(|it| TopicSummary::new(it, &sizes))
+            .collect();
+        Ok(Json(Page { total, items }))
+    };
+    session.kafka(Need::Describe, list).await
+}
+
+/// A refused request would be written to the audit log at each refresh of a page.
+fn may_see_sizes(session: &Session) -> bool {
+    session.may(Operation::Describe, ResourceType::Cluster, CLUSTER)
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct DescribeQuery {
+    offset: usize,
+    limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Topic {
+    name: String,
+    id: String,
+    is_internal: bool,
+    partitions: Page<Partition>,
+    configs: Option<Vec<Config>>,
+}
+
+#[derive(Debug, Serialize)]
+struct Partition {
+    partition: i32,
+    leader: Option<i32>,
+    replicas: Vec<i32>,
+    isr: Vec<i32>,
+    start_offset: Option<i64>,
+    end_offset: Option<i64>,
+    size_bytes: Option<u64>,
+}
+
+impl From<DescribedPartition> for Partition {
+    fn from(it: DescribedPartition) -> Self {
+        Self {
+            partition: it.partition,
+            leader: it.leader,
+            replicas: it.replicas,
+            isr: it.in_sync,
+            start_offset: it.start_offset,
+            end_offset: it.end_offset,
+            size_bytes: it.size_bytes,
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Config {
+    name: String,
+    value: Option<String>,
+    source: &'static str,
+}
+
+impl From<DescribedConfig> for Config {
+    fn from(it: DescribedConfig) -> Self {
+        let source = match it.source {
+            ConfigSource::Topic => "topic",
+            ConfigSource::Broker => "broker",
+            ConfigSource::ClusterDefault => "cluster",
+            ConfigSource::Static => "file",
+            ConfigSource::Default | ConfigSource::Unknown => "default",
+        };
+        Self {
+            name: it.name,
+            value: it.value,
+            source,
+        }
+    }
+}
+
+pub(super) async fn describe(
+    session: Session,
+    Path(name): Path<String>,
+    Query(query): Query<DescribeQuery>,
+) -> Result<Json<Topic>, ApiError> {
+    let window = Window::new(query.offset, query.limit.unwrap_or(LIMIT_MAX))?;
+    let has_sizes = may_see_sizes(&session);
+    let has_configs = session.may(Operation::DescribeConfigs, ResourceType::Topic, &name);
+    let describe = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let mut topic = find_topic(cluster, &name)?;
+        let configs = has_configs.then(|| configs(cluster, &name)).transpose()?;
+        let Page { total, items } = window.cut(topic.partitions);
+        topic.partitions = items;
+        let partitions = survey_partitions(&mut Survey::new(cluster)?, &topic, has_sizes);
+        let items = partitions.into_iter().map(Partition::from).collect();
+        Ok(Json(Topic {
+            name,
+            id: topic.id.to_string(),
+            is_internal: topic.is_internal,
+            partitions: Page { total, items },
+            configs,
+        }))
+    };
+    session.kafka(Need::Describe, describe).await
+}
+
+fn configs(cluster: &mut Cluster, topic: &str) -> Result<Vec<Config>, ClientError> {
+    let configs = cluster
+        .home()
+        .describe_configs(Resource::Topic(topic), None)?;
+    Ok(configs.into_iter().map(Config::from).collect())
+}

@@ -1,0 +1,183 @@
+//! Lists and aborts hanging transactions.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{check_partition, check_topic_name, find_topic, internal_topics};
+use crate::base::TimestampMs;
+use crate::client::hanging::{self, HangingTransaction};
+use crate::client::survey::Survey;
+use crate::client::transactions::OpenWriter;
+use crate::client::{ClientError, Cluster, TopicInfo};
+use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::security::acl::{Operation, ResourceType};
+
+/// Kafka's default for `transaction.max.timeout.ms`.
+const OLDER_THAN_MS_DEFAULT: u64 = 15 * 60 * 1_000;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HangingQuery {
+    older_than_ms: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct HangingList {
+    items: Vec<Hanging>,
+    errors: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Hanging {
+    topic: String,
+    partition: i32,
+    producer_id: i64,
+    producer_epoch: i16,
+    start_offset: i64,
+    last_timestamp_ms: i64,
+}
+
+impl From<HangingTransaction> for Hanging {
+    fn from(it: HangingTransaction) -> Self {
+        Self {
+            topic: it.topic,
+            partition: it.partition,
+            producer_id: it.producer_id,
+            producer_epoch: it.producer_epoch,
+            start_offset: it.start_offset,
+            last_timestamp_ms: it.last_written_ms,
+        }
+    }
+}
+
+pub(super) async fn list_hanging(
+    session: Session,
+    Query(query): Query<HangingQuery>,
+) -> Result<Json<HangingList>, ApiError> {
+    let age_ms = query.older_than_ms.unwrap_or(OLDER_THAN_MS_DEFAULT);
+    let before_ms = TimestampMs::now().0.saturating_sub_unsigned(age_ms);
+    let caller = session.clone();
+    let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let mut topics = cluster.info()?.topics;
+        topics.retain(|it| caller.may(Operation::Read, ResourceType::Topic, &it.name));
+        let (mut open, mut errors) = open_transactions(&mut Survey::new(cluster)?, &topics);
+        open.retain(|(_, writer)| writer.last_timestamp_ms <= before_ms);
+        let count = open.len();
+        let hanging = select(&caller, cluster, open).unwrap_or_else(|error| {
+            errors.push(format!(
+                "cannot tell which of the open transactions ({count}) hang: {}",
+                error.message
+            ));
+            Vec::new()
+        });
+        let items = hanging.into_iter().map(Hanging::from).collect();
+        Ok(Json(HangingList { items, errors }))
+    };
+    session.kafka(Need::Describe, list).await
+}
+
+/// Each with its topic; and a line for each reason why partitions are left out.
+fn open_transactions(
+    survey: &mut Survey<'_>,
+    topics: &[TopicInfo],
+) -> (Vec<(String, OpenWriter)>, Vec<String>) {
+    let mut open = Vec::new();
+    let mut gaps: BTreeMap<String, (String, usize)> = BTreeMap::new();
+    for (topic, partitions) in survey.open_writers(topics) {
+        for (partition, found) in partitions {
+            match found {
+                Ok(writers) => open.extend(writers.into_iter().map(|it| (topic.clone(), it))),
+                Err(gap) => {
+                    let first = || (format!("{topic}-{partition}"), 0);
+                    gaps.entry(gap.to_string()).or_insert_with(first).1 += 1;
+                }
+            }
+        }
+    }
+    let errors = gaps
+        .into_iter()
+        .map(|(reason, (example, count))| match count {
+            1 => format!("{example} was not checked: {reason}"),
+            _ => format!("{count} partitions were not checked, such as {example}: {reason}"),
+        });
+    (open, errors.collect())
+}
+
+/// A transaction hangs only if no coordinator knows it, so all of them must respond, and hide nothing.
+fn select(
+    session: &Session,
+    cluster: &mut Cluster,
+    open: Vec<(String, OpenWriter)>,
+) -> Result<Vec<HangingTransaction>, ApiError> {
+    if open.is_empty() {
+        return Ok(Vec::new());
+    }
+    if !session.may(Operation::Describe, ResourceType::TransactionalId, "*") {
+        return Err(ApiError::forbidden(
+            "this user needs Describe on all transactional ids, see `ringmain acl`",
+        ));
+    }
+    if internal_topics::lacks_transaction_coordinator(session) {
+        return Err(ApiError::unavailable(
+            "a transaction coordinator is offline; `ringmain cluster status` says why",
+        ));
+    }
+    Ok(hanging::select(cluster, open)?)
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AbortRequest {
+    topic: String,
+    partition: i32,
+    start_offset: i64,
+}
+
+pub(super) async fn abort(
+    session: Session,
+    Json(request): Json<AbortRequest>,
+) -> Result<Json<Value>, ApiError> {
+    let AbortRequest {
+        topic: name,
+        partition,
+        start_offset,
+    } = request;
+    check_topic_name(&name)?;
+    let place = format!("offset {start_offset} of {name}-{partition}");
+    let need = Need::Change(format!("abort the transaction at {place}"));
+    let caller = session.clone();
+    let abort = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let topic = find_topic(cluster, &name)?;
+        check_partition(&topic, partition)?;
+        if topic
+            .partitions
+            .iter()
+            .any(|it| it.index == partition && it.leader.is_none())
+        {
+            return Err(ClientError::NoLeader {
+                topic: name,
+                partition,
+            }
+            .into());
+        }
+        let writer =
+            hanging::writer_at(cluster, &topic, partition, start_offset)?.ok_or_else(|| {
+                ApiError::not_found(format!(
+                    "no open transaction begins at {place}; list the hanging ones again"
+                ))
+            })?;
+        if select(&caller, cluster, vec![(name, writer.clone())])?.is_empty() {
+            // Its producer could still commit it in its other partitions.
+            let message = format!(
+                "the transaction at {place} does not hang: its coordinator will end it; to end it now, run `ringmain txn abort TRANSACTIONAL_ID`"
+            );
+            return Err(ApiError::new(StatusCode::CONFLICT, "not_hanging", message));
+        }
+        cluster.abort_writer(&topic, &writer)?;
+        Ok(Json(json!({})))
+    };
+    session.kafka(need, abort).await
+}
