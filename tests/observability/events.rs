@@ -278,7 +278,7 @@ fn a_cluster_logs_each_change_once() {
     cluster.create("moved", &[2], &[]);
     cluster[1].stop();
     cluster.create("missed", &[2], &[]);
-    assert_eq!(cluster.reassign("moved", 0, Some(&[3])), 0);
+    assert_eq!(cluster[2].reassign("moved", 0, Some(&[3])), 0);
     cluster.wait_state("moved", 3, &[3]);
     cluster[1].start();
 
