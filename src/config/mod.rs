@@ -54,7 +54,6 @@ pub use error::{ConfigError, Located, Problem};
 pub use groups::GroupsConfig;
 pub use layers::{BrokerSettings, Entries, Source};
 pub use load::{Overrides, Warning};
-pub(crate) use observability::MetricsLimits;
 pub use pinned::PinnedPartition;
 pub use topic::{CleanupPolicy, CompressionType, TimestampType, TopicConfig, TopicDefaults};
 pub use transactions::TransactionsConfig;

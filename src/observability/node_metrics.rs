@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use super::snapshot::{DiskSpace, lock};
 use super::traffic::TrafficTotals;
-use crate::config::MetricsLimits;
+use crate::config::observability::MetricsLimits;
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeMetrics {
