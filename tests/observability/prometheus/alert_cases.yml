@@ -1,0 +1,96 @@
+# Cases for `promtool test rules`.
+rule_files:
+  - ../../../packaging/monitoring/alerts.yml
+evaluation_interval: 1m
+tests:
+  - name: a node that stays down alerts, and another program does not
+    interval: 1m
+    input_series:
+      - series: up{job="ringmain-prod", instance="a"}
+        values: 1 1 0 0 0
+      - series: up{job="other", instance="b"}
+        values: 0 0 0 0 0
+    alert_rule_test:
+      - alertname: RingmainNodeDown
+        eval_time: 2m
+      - alertname: RingmainNodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: ringmain-prod, instance: a }
+            exp_annotations:
+              summary: a cannot be scraped
+              description: Start the node, or check the route to its admin address.
+
+  - name: the controller is lost only if no node knows one
+    interval: 1m
+    input_series:
+      - series: ringmain_quorum_controller_id{job="ringmain", instance="a"}
+        values: -1+0x6
+      - series: ringmain_quorum_controller_id{job="ringmain", instance="b"}
+        values: 0 0 0 0 -1 -1 -1
+    alert_rule_test:
+      - alertname: RingmainNoController
+        eval_time: 3m
+      - alertname: RingmainNoController
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: ringmain }
+            exp_annotations:
+              summary: ringmain has no controller
+              description: No leader can be elected. Start or reconnect a majority of the voters.
+
+  - name: a disk below a tenth alerts
+    interval: 1m
+    input_series:
+      - series: ringmain_disk_free_bytes{job="ringmain", instance="a"}
+        values: 50 50 5+0x6
+      - series: ringmain_disk_size_bytes{job="ringmain", instance="a"}
+        values: 100+0x8
+    alert_rule_test:
+      - alertname: RingmainDiskNearlyFull
+        eval_time: 6m
+      - alertname: RingmainDiskNearlyFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, instance: a }
+            exp_annotations:
+              summary: The disk of a has 5% free
+              description: Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes.
+
+  - name: growing lag alerts, and high lag that stays or falls does not
+    interval: 1m
+    input_series:
+      - series: ringmain_group_lag_records{job="ringmain", instance="a", group="growing", topic="t"}
+        values: 0+1000x20
+      - series: ringmain_group_lag_records{job="ringmain", instance="a", group="steady", topic="t"}
+        values: 50000+0x20
+      - series: ringmain_group_lag_records{job="ringmain", instance="a", group="falling", topic="t"}
+        values: 50000-1000x20
+    alert_rule_test:
+      - alertname: RingmainLagGrowing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, group: growing, topic: t }
+            exp_annotations:
+              summary: Group growing falls behind in t
+              description: Check with `ringmain group describe` that its consumers run, and add some if they are busy.
+
+  - name: a core without idle time alerts
+    interval: 1m
+    input_series:
+      - series: ringmain_polling_seconds_total{job="ringmain", instance="a", shard="0", core="2"}
+        values: 0+1x20
+      - series: ringmain_parked_seconds_total{job="ringmain", instance="a", shard="0", core="2"}
+        values: 0+1x20
+      - series: ringmain_polling_seconds_total{job="ringmain", instance="a", shard="1", core="3"}
+        values: 0+30x20
+      - series: ringmain_parked_seconds_total{job="ringmain", instance="a", shard="1", core="3"}
+        values: 0+0x20
+    alert_rule_test:
+      - alertname: RingmainCoreSaturated
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, instance: a, shard: "0", core: "2" }
+            exp_annotations:
+              summary: Core 2 of a has almost no idle time
+              description: The console's Cores page shows its hottest partitions. Add partitions or cores, or batch more.
