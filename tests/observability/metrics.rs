@@ -5,7 +5,9 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use futures_lite::future::block_on;
-use kafka_protocol::messages::ElectLeadersRequest;
+use kafka_protocol::messages::{
+    ElectLeadersRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{BaseRecord, Producer};
@@ -247,7 +249,35 @@ fn refused_requests_are_counted_by_code_and_logged_within_a_limit() {
 }
 
 #[test]
-fn lag_has_escaped_labels_passes_promtool_and_goes_with_its_group() {
+fn a_failed_log_in_counts_although_it_reaches_no_handler() {
+    let (broker, http) = start(
+        r#"listeners = 'SASL_PLAINTEXT://127.0.0.1:0'
+        sasl.enabled.mechanisms = 'PLAIN'
+        listener.name.sasl_plaintext.plain.sasl.jaas.config = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="right";'"#,
+    );
+    let mut wire = broker.wire();
+    wire.call(
+        1,
+        &SaslHandshakeRequest::default().with_mechanism(calls::text("PLAIN")),
+    );
+    wire.call(
+        2,
+        &SaslAuthenticateRequest::default().with_auth_bytes("\0alice\0wrong".into()),
+    );
+    wait_value(
+        &http,
+        r#"response_errors_total{api="SaslAuthenticate",code="SASL_AUTHENTICATION_FAILED"}"#,
+        1.0,
+    );
+    wait_value(
+        &http,
+        r#"request_duration_seconds_count{api="SaslHandshake"}"#,
+        1.0,
+    );
+}
+
+/// Four groups, three of them with awkward ids, whose lag is 11.
+fn start_with_groups() -> (Broker, Http) {
     let (broker, http) = start("");
     calls::create_topic(&mut broker.wire(), "orders", 2);
     produce(&broker.bootstrap(), "orders", 0, 10, b"value");
@@ -258,6 +288,12 @@ fn lag_has_escaped_labels_passes_promtool_and_goes_with_its_group() {
     wait_equal("lag", vec![11.0; 4], || {
         Scrape::of(&http).starting("group_lag_records")
     });
+    (broker, http)
+}
+
+#[test]
+fn lag_has_escaped_labels_and_goes_with_its_group() {
+    let (broker, http) = start_with_groups();
     wait_value(
         &http,
         r#"group_lag_records{group="<b>\"a\\b\"\n</b>",topic="orders"}"#,
@@ -268,6 +304,22 @@ fn lag_has_escaped_labels_passes_promtool_and_goes_with_its_group() {
     let text = http.get("/metrics").text;
     assert!(text.lines().all(|line| line.len() < 500));
     assert!(!text.contains(['\x1b', '\r']));
+
+    let admin = clients::admin(&broker.bootstrap());
+    let deleted = block_on(admin.delete_groups(&["billing"], &AdminOptions::new()));
+    assert_eq!(deleted.unwrap(), [Ok("billing".to_owned())]);
+    wait_value(
+        &http,
+        r#"group_lag_records{group="billing",topic="orders"}"#,
+        None,
+    );
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn promtool_objects_only_to_deprecated_names() {
+    let (_broker, http) = start_with_groups();
+    let text = http.get("/metrics").text;
     let mut promtool = Command::new("promtool")
         .args(["check", "metrics"])
         .stdin(Stdio::piped())
@@ -291,15 +343,6 @@ fn lag_has_escaped_labels_passes_promtool_and_goes_with_its_group() {
             "{remark}"
         );
     }
-
-    let admin = clients::admin(&broker.bootstrap());
-    let deleted = block_on(admin.delete_groups(&["billing"], &AdminOptions::new()));
-    assert_eq!(deleted.unwrap(), [Ok("billing".to_owned())]);
-    wait_value(
-        &http,
-        r#"group_lag_records{group="billing",topic="orders"}"#,
-        None,
-    );
 }
 
 #[test]
