@@ -187,4 +187,6 @@ class Broker(Server):
             self.process.wait()
             tail = self.log.read_text(errors="replace").strip().splitlines()[-1:]
             raise Failed(f"the broker did not start: {' '.join(tail)}; see {self.log}")
-        self.address = dict(part.split("=", 1) for part in line.split()[2:])["kafka"]
+        fields = dict(part.split("=", 1) for part in line.split()[2:])
+        self.address = fields["kafka"]
+        self.admin = fields["admin"]
