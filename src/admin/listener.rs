@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request};
+use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::serve::{IncomingStream, Listener};
@@ -41,15 +42,25 @@ pub(crate) struct Peer {
     pub principal: Arc<str>,
     /// Whether a handler is running. The connection's silence is then the server's own.
     is_waiting: Arc<AtomicBool>,
+    connections: Arc<Semaphore>,
 }
 
 impl Peer {
-    fn new(address: SocketAddr, principal: &str) -> Self {
+    fn new(address: SocketAddr, principal: &str, connections: Arc<Semaphore>) -> Self {
         Self {
             address,
             principal: principal.into(),
             is_waiting: Arc::default(),
+            connections,
         }
+    }
+
+    /// For a handler that reads the request's body: silence meanwhile is the client's.
+    pub async fn receiving<T>(&self, body: impl Future<Output = T>) -> T {
+        self.is_waiting.store(false, Ordering::Relaxed);
+        let body = body.await;
+        self.is_waiting.store(true, Ordering::Relaxed);
+        body
     }
 }
 
@@ -60,8 +71,13 @@ pub(super) async fn keep_open(
     next: Next,
 ) -> Response {
     peer.is_waiting.store(true, Ordering::Relaxed);
-    let response = next.run(request).await;
+    let mut response = next.run(request).await;
     peer.is_waiting.store(false, Ordering::Relaxed);
+    if peer.connections.available_permits() == 0 {
+        // Otherwise busy clients would keep a probe in the backlog for ever.
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(header::CONNECTION, close);
+    }
     response
 }
 
@@ -107,7 +123,7 @@ impl Listener for HttpListener {
             };
             tokio::select! {
                 (Ok(permit), (socket, address)) = accepted => {
-                    let established = establish(socket, address, Arc::clone(&self.security));
+                    let established = establish(socket, address, Arc::clone(&self.security), Arc::clone(&self.permits));
                     let established = async move { Some((established.await?, permit)) };
                     match &self.thread {
                         Some(thread) => self.handshakes.spawn_on(established, thread.runtime()),
@@ -124,7 +140,11 @@ impl Listener for HttpListener {
     }
 
     fn local_addr(&self) -> io::Result<Peer> {
-        Ok(Peer::new(self.socket.local_addr()?, ANONYMOUS))
+        Ok(Peer::new(
+            self.socket.local_addr()?,
+            ANONYMOUS,
+            Arc::clone(&self.permits),
+        ))
     }
 }
 
@@ -132,10 +152,11 @@ async fn establish(
     socket: TcpStream,
     address: SocketAddr,
     listener: Arc<ListenerSecurity>,
+    connections: Arc<Semaphore>,
 ) -> Option<Established> {
     let accepted = duplex::accept(socket, address.ip().to_canonical(), &listener, VIA);
     let (stream, principal) = timeout(HANDSHAKE_TIME_MAX, accepted).await.ok()?.ok()?;
-    Some((stream, Peer::new(address, &principal)))
+    Some((stream, Peer::new(address, &principal, connections)))
 }
 
 pub(super) struct Connection {

@@ -355,9 +355,10 @@ impl Client {
         Ok(frame.into())
     }
 
-    /// Whether it is still open, and no response is due.
+    /// Whether it is still open, no response is due, and a request would not have to wait for a quota.
     pub(super) fn is_reusable(&self) -> bool {
-        self.in_flight == 0 && self.early.is_empty() && !self.stream.has_input()
+        let is_throttled = self.throttled_until.is_some_and(|it| it > Instant::now());
+        self.in_flight == 0 && self.early.is_empty() && !is_throttled && !self.stream.has_input()
     }
 
     fn broken(&self, source: io::Error) -> ClientError {

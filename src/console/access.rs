@@ -15,6 +15,9 @@ use crate::security::listener::ListenerSecurity;
 use crate::security::node::{ADMIN_LISTENER, NodeSecurity};
 use crate::security::sasl::Login;
 
+/// The page sends it with each request.
+const PAGE_HEADER: &str = "x-ringmain-page";
+
 const PROXY_HEADERS: [&str; 6] = [
     "forwarded",
     "x-forwarded-for",
@@ -71,6 +74,12 @@ impl FromRequestParts<Console> for Visitor {
     }
 }
 
+/// A browser that once answered the prompt of `/metrics` adds that password to the page's requests, also after a log-out.
+fn explicit_credentials(headers: &HeaderMap) -> Option<Credentials> {
+    Credentials::of_headers(headers)
+        .filter(|it| matches!(it, Credentials::Token { .. }) || !headers.contains_key(PAGE_HEADER))
+}
+
 fn is_local(address: IpAddr, headers: &HeaderMap) -> bool {
     address.is_loopback() && !PROXY_HEADERS.iter().any(|it| headers.contains_key(*it))
 }
@@ -109,7 +118,7 @@ impl Visitor {
     ) -> Result<Option<Arc<str>>, ApiError> {
         Ok(match &self.admission {
             Admission::Certified(principal) => Some(Arc::clone(principal)),
-            Admission::LogIn(listener) => match Credentials::of_headers(headers) {
+            Admission::LogIn(listener) => match explicit_credentials(headers) {
                 Some(credentials) => {
                     let login = self.log_in(console, listener, credentials).await?;
                     Some(login.principal.into())

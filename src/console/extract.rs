@@ -1,19 +1,15 @@
 //! axum's extractors, with rejections in the API's JSON.
 
-use std::time::Duration;
-
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
 
 use super::ApiError;
 use super::filter::BODY_BYTES_MAX;
-
-const BODY_TIME_MAX: Duration = Duration::from_secs(10);
+use crate::admin::Peer;
 
 /// A request's or a response's body.
 pub(crate) struct Json<T>(pub T);
@@ -26,14 +22,11 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
-        let read = timeout(BODY_TIME_MAX, axum::Json::from_request(request, state));
-        let Ok(parsed) = read.await else {
-            let message = format!("the request's body must arrive within {BODY_TIME_MAX:?}");
-            return Err(ApiError::new(
-                StatusCode::REQUEST_TIMEOUT,
-                "timeout",
-                message,
-            ));
+        let peer = request.extensions().get::<ConnectInfo<Peer>>().cloned();
+        let read = axum::Json::from_request(request, state);
+        let parsed = match peer {
+            Some(peer) => peer.receiving(read).await,
+            None => read.await,
         };
         match parsed {
             Ok(axum::Json(value)) => Ok(Self(value)),

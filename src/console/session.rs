@@ -21,10 +21,14 @@ use crate::security::{ANONYMOUS, audit};
 
 const VIA: &str = "console";
 const CALLS_MAX: usize = 16;
+const RECORD_CALLS_MAX: usize = 12;
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Each call takes a thread, and connections to the nodes.
 static CALLS: Semaphore = Semaphore::const_new(CALLS_MAX);
+
+/// Readers that follow a topic wait with their call, and must leave some for everything else.
+static RECORD_CALLS: Semaphore = Semaphore::const_new(RECORD_CALLS_MAX);
 
 /// What a call is for.
 pub(crate) enum Need {
@@ -84,8 +88,17 @@ impl Session {
             let message = "this node is starting or stopping; /readyz says what it waits for";
             return Err(ApiError::unavailable(message));
         }
-        let Ok(Ok(permit)) = timeout(QUEUE_TIME_MAX, CALLS.acquire()).await else {
-            let message = format!("the console is busy with {CALLS_MAX} requests; try again");
+        let permits = async {
+            let for_records = match need {
+                Need::Records => Some(RECORD_CALLS.acquire().await),
+                _ => None,
+            };
+            (for_records, CALLS.acquire().await)
+        };
+        let Ok(permits) = timeout(QUEUE_TIME_MAX, permits).await else {
+            let message = format!(
+                "the console runs at most {CALLS_MAX} requests at once, {RECORD_CALLS_MAX} of them for records; try again"
+            );
             return Err(ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "busy",
@@ -94,7 +107,7 @@ impl Session {
         };
         let this = self.clone();
         let called = spawn_blocking(move || {
-            let (_permit, nodes) = (permit, &this.console.nodes);
+            let (_permits, nodes) = (permits, &this.console.nodes);
             let Need::Change(what) = need else {
                 return nodes.read_as(&this.user, call);
             };

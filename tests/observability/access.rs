@@ -106,6 +106,55 @@ fn without_authentication_other_sites_get_nothing_and_other_hosts_no_records() {
     assert_eq!(broker.admin_get("/healthz").0, 200);
 }
 
+#[test]
+fn busy_connections_leave_room_for_probes() {
+    let broker = Settings::default().start();
+    // Repeated, since the idle ones are closed after a second.
+    wait_until("a response that ends its connection", || {
+        let mut sockets: Vec<_> = (0..128).map(|_| connect(&broker)).collect();
+        let last = sockets.last_mut().unwrap();
+        last.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            .unwrap();
+        let mut response = String::new();
+        last.read_to_string(&mut response).unwrap();
+        response.contains("connection: close")
+    });
+}
+
+#[test]
+fn a_throttled_or_waiting_reader_holds_up_nobody() {
+    let broker = Settings::default().start();
+    create_topic(&mut broker.wire(), "orders", 1);
+    let http = Http::of_broker(&broker);
+    std::thread::scope(|scope| {
+        let follow = || http.get(&format!("{RECORDS}?from=end&wait_ms=5000")).status;
+        let (ended, statuses) = std::sync::mpsc::channel();
+        for _ in 0..40 {
+            let ended = ended.clone();
+            scope.spawn(move || ended.send(follow()).unwrap());
+        }
+        // The first refusal shows that the readers have all that they can get. The record ends their wait.
+        assert_eq!(statuses.recv().unwrap(), 503);
+        http.post(RECORDS, json!({"key": null, "value": "x".repeat(900_000)}))
+            .ok();
+        assert!(statuses.iter().take(39).filter(|it| *it == 200).count() >= 12);
+    });
+
+    let set = "quota set --client-id ringmain-console --consumer-byte-rate 1024 --bootstrap";
+    let mut command = std::process::Command::new(crate::support::broker_binary());
+    let output = command
+        .args(set.split(' '))
+        .arg(&broker.ready().kafka)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    // The quota pauses each of these connections for a quarter of an hour.
+    for _ in 0..20 {
+        http.get(RECORDS).ok();
+    }
+    assert_eq!(topic_names(&http), ["orders"]);
+}
+
 fn the_page_is_served_with_its_policy(http: &Http) {
     for (path, media_type) in [
         ("/", "text/html"),
@@ -326,6 +375,9 @@ fn a_cookie_ends_with_the_logout_or_the_user(cluster: &Cluster, http: &Http) {
     let cookie = log_in(APP);
     let browser = http.with("cookie", &cookie);
     assert_eq!(topic_names(&browser), ["orders"]);
+    let page = |http: &Http| http.with("x-ringmain-page", "1").as_user(ADMIN);
+    assert_eq!(topic_names(&page(&browser)), ["orders"]);
+    page(http).get(RECORDS).error(401);
     through_proxy(&browser).get(RECORDS).error(403);
     http.with("cookie", &format!("{cookie}x"))
         .get(RECORDS)

@@ -30,11 +30,10 @@ pub(super) async fn list(session: Session) -> Result<Json<Reassignments>, ApiErr
     if session.state().image().reassignments().next().is_none() {
         return Ok(Json(Reassignments::default()));
     }
-    session
-        .kafka(Need::Describe, |cluster: &mut Cluster| {
-            running(cluster).map(Json)
-        })
-        .await
+    let mut all = session.kafka(Need::Describe, running).await?;
+    all.items
+        .retain(|it| session.may(Operation::Describe, ResourceType::Topic, &it.topic));
+    Ok(Json(all))
 }
 
 fn running(cluster: &mut Cluster) -> Result<Reassignments, ApiError> {
