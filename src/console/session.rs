@@ -16,7 +16,7 @@ use crate::admin::{AdminState, stats};
 use crate::base::NodeId;
 use crate::client::Cluster;
 use crate::net::console_link::User;
-use crate::security::acl::{AclSet, Caller, Operation, ResourceType};
+use crate::security::acl::{AclSet, Caller, Operation, PatternType, ResourceType};
 use crate::security::{ANONYMOUS, audit};
 
 const VIA: &str = "console";
@@ -137,6 +137,16 @@ impl Session {
     pub fn may(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         let authorizer = self.console.security.authorizer();
         authorizer.is_none_or(|it| it.allows(&self.acls, self.caller(), operation, resource, name))
+    }
+
+    /// Whether no resource of the type is denied. Only the names that ACLs mention can differ from the others.
+    pub fn may_all(&self, operation: Operation, resource: ResourceType) -> bool {
+        let mut acls = self.acls.iter().filter(|it| it.resource == resource);
+        self.may(operation, resource, "*")
+            && acls.all(|acl| match acl.pattern {
+                PatternType::Literal => self.may(operation, resource, &acl.name),
+                PatternType::Prefixed => self.may(operation, resource, &format!("{}\0", acl.name)),
+            })
     }
 
     /// A denial goes to the audit log.
