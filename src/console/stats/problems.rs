@@ -40,7 +40,7 @@ pub(super) struct Problem {
     node_id: Option<i32>,
 }
 
-/// The critical ones first. Topics and groups that fail `may_see` are not named.
+/// The critical ones first, then causes before effects. Topics and groups that fail `may_see` are not named.
 pub(super) fn find(
     image: &MetadataImage,
     cluster: &ClusterStatus,
@@ -60,18 +60,24 @@ pub(super) fn find(
         found: Vec::new(),
     };
     finder.check_quorum(cluster);
-    finder.check_partitions(image, cluster);
-    let mut growing = Vec::new();
     for broker in &cluster.brokers {
         finder.node_id = Some(broker.id);
-        match report(broker) {
-            Some(Ok(report)) => {
-                finder.check_storage(broker.id, report);
-                finder.check_service(broker.id, report);
-                growing.extend(&report.symptoms.growing_lag);
-            }
-            Some(Err(error)) => finder.add_absent(cluster, broker, error),
-            None => {}
+        // The node that serves the page responds even if it is fenced.
+        if broker.state == BrokerState::Fenced {
+            finder.add_down(cluster, broker);
+        } else if let Some(Err(error)) = report(broker) {
+            finder.add_unreachable(broker, error);
+        }
+    }
+    finder.node_id = None;
+    finder.check_partitions(image, cluster);
+    let mut growing = Vec::new();
+    for (id, report) in reports {
+        if let Ok(report) = report {
+            finder.node_id = Some(*id);
+            finder.check_storage(*id, report);
+            finder.check_service(*id, report);
+            growing.extend(&report.symptoms.growing_lag);
         }
     }
     finder.node_id = None;
@@ -120,6 +126,15 @@ impl Finder<'_> {
         (self.may_see)(ResourceType::Topic, topic).then_some(topic)
     }
 
+    /// Those that the caller may see, internal topics last.
+    fn examples<'n>(&self, partitions: &'n [String]) -> impl Iterator<Item = &'n String> {
+        let internal = partitions.iter().filter(|it| it.starts_with("__"));
+        let others = partitions.iter().filter(|it| !it.starts_with("__"));
+        others
+            .chain(internal)
+            .filter(|it| self.visible_topic(it).is_some())
+    }
+
     fn check_quorum(&mut self, cluster: &ClusterStatus) {
         if cluster.quorum.controller.is_some() {
             return;
@@ -138,15 +153,13 @@ impl Finder<'_> {
 
     fn check_partitions(&mut self, image: &MetadataImage, cluster: &ClusterStatus) {
         let status = self.command("cluster status");
-        let mut leaderless = cluster.leaderless_partitions.iter();
-        let example = leaderless
-            .find(|it| self.visible_topic(it).is_some())
-            .and_then(|it| {
-                Some(format!(
-                    "{it}: {}. ",
-                    leaderless_reason(image, cluster, it)?
-                ))
-            });
+        let example = self.examples(&cluster.leaderless_partitions).next();
+        let example = example.and_then(|it| {
+            Some(format!(
+                "{it}: {}. ",
+                leaderless_reason(image, cluster, it)?
+            ))
+        });
         self.add_partitions(
             (Critical, "leaderless_partitions"),
             &cluster.leaderless_partitions,
@@ -180,10 +193,7 @@ impl Finder<'_> {
         if partitions.is_empty() {
             return;
         }
-        let visible = partitions
-            .iter()
-            .filter(|it| self.visible_topic(it).is_some());
-        let named: Vec<&String> = visible.take(NAMED_MAX).collect();
+        let named: Vec<&String> = self.examples(partitions).take(NAMED_MAX).collect();
         let count = partitions.len();
         let mut summary = format!("{} {what}", counted(count as u64, "partition"));
         if !named.is_empty() {
@@ -193,14 +203,15 @@ impl Finder<'_> {
         self.add(severity, kind, summary, action).topic = topic.map(str::to_owned);
     }
 
-    fn add_absent(&mut self, cluster: &ClusterStatus, broker: &BrokerStatus, error: &str) {
+    fn add_unreachable(&mut self, broker: &BrokerStatus, error: &str) {
         let (id, address) = (broker.id, &broker.address);
-        if broker.state != BrokerState::Fenced {
-            let summary = format!("Node {id} at {address} does not respond: {}", short(error));
-            let action = "Check that it runs and that the other nodes can reach it. Its log is in `journalctl -u ringmain` on its host.";
-            self.add(Warning, "node_unreachable", summary, action.to_owned());
-            return;
-        }
+        let summary = format!("Node {id} at {address} does not respond: {}", short(error));
+        let action = "Check that it runs and that the other nodes can reach it. Its log is in `journalctl -u ringmain` on its host.";
+        self.add(Warning, "node_unreachable", summary, action.to_owned());
+    }
+
+    fn add_down(&mut self, cluster: &ClusterStatus, broker: &BrokerStatus) {
+        let (id, address) = (broker.id, &broker.address);
         let step = match cluster.cordoned_brokers.contains(&id) {
             true => "unregister",
             false => "decommission",
@@ -313,9 +324,8 @@ impl Finder<'_> {
                 lag.to,
                 lag.seconds / 60
             );
-            let cannot_be_pasted = name != lag.group
-                || name.starts_with('-')
-                || name.contains(|it| it == '`' || needs_escape(it));
+            let cannot_be_pasted =
+                name != lag.group || name.starts_with('-') || name.contains(needs_escape);
             let word = if cannot_be_pasted {
                 "GROUP".to_owned()
             } else {
@@ -353,8 +363,9 @@ fn listed(named: &[impl ToString], count: usize) -> String {
     }
 }
 
+/// Without backticks, so that foreign text cannot pass for a command of ours.
 fn short(text: &str) -> String {
-    shortened_to(text, TEXT_BYTES_MAX).into_owned()
+    shortened_to(text, TEXT_BYTES_MAX).replace('`', "'")
 }
 
 #[cfg(test)]

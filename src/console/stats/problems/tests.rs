@@ -38,7 +38,9 @@ fn all_problems() -> Vec<Problem> {
     cluster.quorum.controller = None;
     cluster.leaderless_partitions = vec!["secret-0".to_owned()];
     cluster.under_min_isr_partitions = vec!["secret-1".to_owned(), "a-b-0".to_owned()];
-    cluster.under_replicated_partitions = (0..9).map(|it| format!("t-{it}")).collect();
+    cluster.under_replicated_partitions = ["__consumer_offsets-0", "t-0", "t-1", "t-2"]
+        .map(str::to_owned)
+        .into();
     let growing = ["secret", "it's", "a`b", "--yes", &"é".repeat(9000)]
         .map(|group| json!({"group": group, "to": u64::MAX, "seconds": 300}));
     let report = json!({
@@ -61,9 +63,9 @@ fn all_problems() -> Vec<Problem> {
 fn each_symptom_gives_a_problem_and_the_critical_ones_come_first() {
     assert_eq!(
         kinds(&all_problems()),
-        "no_controller leaderless_partitions under_min_isr_partitions offline_partitions \
-         under_replicated_partitions damaged_replicas disk_nearly_full node_not_ready core_saturated \
-         core_stalled old_transaction node_down node_unreachable growing_lag growing_lag growing_lag growing_lag"
+        "no_controller leaderless_partitions under_min_isr_partitions offline_partitions node_down \
+         node_unreachable under_replicated_partitions damaged_replicas disk_nearly_full node_not_ready \
+         core_saturated core_stalled old_transaction growing_lag growing_lag growing_lag growing_lag"
     );
 }
 
@@ -74,6 +76,7 @@ fn hidden_topics_are_counted_and_not_named() {
     assert!(all[2].summary.starts_with("2 partitions below"));
     assert!(all[2].summary.ends_with(": a-b-0 and 1 more"));
     assert_eq!(all[2].topic.as_deref(), Some("a-b"));
+    assert!(all[6].summary.ends_with(": t-0, t-1, t-2 and 1 more"));
     assert!(all[3].action.starts_with("t-0: bad CRC. "));
 }
 
@@ -87,6 +90,7 @@ fn a_group_name_cannot_change_the_command_that_it_is_in() {
     let expected = [r"'it'\''s'", "GROUP", "GROUP", "GROUP"]
         .map(|word| format!("ringmain group describe {word} --bootstrap n1:9092"));
     assert_eq!(commands, expected);
+    assert!(all.iter().all(|it| !it.summary.contains('`')));
 }
 
 #[test]
@@ -107,4 +111,10 @@ fn disk_space_is_judged_by_its_share() {
             expected
         );
     }
+}
+
+#[test]
+fn a_fenced_node_is_reported_on_its_own_page_too() {
+    let found = problems(&cluster(&[BrokerState::Fenced]), json!({}));
+    assert_eq!(kinds(&found), "node_down");
 }
