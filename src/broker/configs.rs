@@ -487,7 +487,7 @@ pub fn list_config_resources(
     if wanted.contains(&TOPIC) {
         resources.extend(image.topics().map(|topic| resource(TOPIC, &topic.name)));
     }
-    for kind in [BROKER, BROKER_LOGGER] {
+    for kind in [BROKER_LOGGER, BROKER] {
         let brokers = image.brokers().filter(|_| wanted.contains(&kind));
         resources.extend(brokers.map(|node| resource(kind, &node.id.to_string())));
     }
