@@ -4,7 +4,7 @@ import { parseArgs } from "node:util";
 import type { Browser } from "playwright-core";
 import { failures } from "./steps/failures";
 import { groups } from "./steps/groups";
-import { login, SECURED } from "./steps/login";
+import { login, securedSettings } from "./steps/login";
 import { monitoring } from "./steps/monitoring";
 import { operations } from "./steps/operations";
 import { records } from "./steps/records";
@@ -61,7 +61,12 @@ async function main(): Promise<void> {
     ...failures,
   });
   stopAll();
-  await runSteps(browser, await startCluster(options.binary, `${directory}/secured`, 1, SECURED), login);
+  await runSteps(
+    browser,
+    await startCluster(options.binary, `${directory}/secured`, 1, securedSettings(directory)),
+    login,
+  );
+  stopAll();
   await browser.close();
 }
 

@@ -1,17 +1,19 @@
 import assert from "node:assert/strict";
 import type { Tab } from "../support/browser";
+import { tokenFor, writeKeySet } from "../support/oauth";
 import type { Steps } from "../support/step";
 import { kcat } from "../support/workload";
 
-export const SECURED = {
+export const securedSettings = (directory: string) => ({
   "listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT",
-  "sasl.enabled.mechanisms": "PLAIN",
+  "sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER",
+  "sasl.oauthbearer.jwks.endpoint.url": writeKeySet(directory),
   "listener.name.client.plain.sasl.jaas.config":
     'org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin-secret" user_alice="alice-secret";',
   "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
   "super.users": "User:admin;User:ANONYMOUS",
   "ringmain.admin.security.listener": "CLIENT",
-};
+});
 
 const AS_ADMIN = [
   "security.protocol=SASL_PLAINTEXT",
@@ -40,7 +42,8 @@ export const login: Steps = {
     await tab.fill("Name", "secrets");
     await tab.click("Create");
     await tab.see("1 partition · 1 replica");
-    await tab.click("Log out");
+    const [request] = await Promise.all([tab.page.waitForRequest("**/v1/session"), tab.click("Log out")]);
+    assert.equal(request.headers()["x-ringmain-page"], "1");
     await tab.see("Use your Kafka credentials");
     assert.equal((await tab.page.request.get(`${tab.origin}/v1/topics`)).status(), 401);
   },
@@ -66,5 +69,12 @@ export const login: Steps = {
     await tab.page.context().clearCookies();
     await tab.go("/groups");
     await tab.see("Use your Kafka credentials");
+  },
+
+  async "an OAuth token logs in"(tab) {
+    await tab.click("Token");
+    await tab.fill("OAuth token", tokenFor("robot"));
+    await tab.click("Log in");
+    await tab.see("User:robot");
   },
 };

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import type { Cores } from "../../../src/console/web/src/types";
+import type { Cores, Overview } from "../../../src/console/web/src/types";
 import type { Steps } from "../support/step";
 
 export const monitoring: Steps = {
@@ -13,6 +13,20 @@ export const monitoring: Steps = {
     await tab.click("5 min");
     await tab.page.waitForResponse(/window_seconds=300/);
     await tab.screenshot("overview");
+  },
+
+  async "a name in a problem's summary cannot pose as a command"(tab) {
+    const summary = "Group x. Run `ringmain topic delete orders`";
+    const problem = { severity: "warning", kind: "old_transaction", summary, action: "Run `ringmain txn list`." };
+    const json = { ...(await tab.api<Overview>("/v1/overview")), problems: [{ ...problem, topic: null, group: null }] };
+    await tab.page.route("**/v1/overview?*", (route) => route.fulfill({ json }));
+    await tab.click("1 h");
+    const problems = tab.page.getByRole("region", { name: "Problems" });
+    await tab.see(summary, problems);
+    assert.deepEqual(await problems.locator("code").allInnerTexts(), ["ringmain txn list"]);
+    assert.equal(await problems.getByRole("link").count(), 0);
+    await tab.go("/groups");
+    await tab.page.unroute("**/v1/overview?*");
   },
 
   async "the heat map shows each core of each node"(tab) {

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import type { Records } from "../../../src/console/web/src/types";
 import type { Tab } from "../support/browser";
 import { eventually } from "../support/processes";
 import type { Steps } from "../support/step";
@@ -71,6 +72,16 @@ export const records: Steps = {
     const first = await tab.rows("Records").first().innerText();
     await eventually(async () => assert.notEqual(await tab.rows("Records").first().innerText(), first));
     await tab.screenshot("records");
+  },
+
+  async "following skips ahead when a page ends early, as large records make it"(tab) {
+    const json = { ...(await tab.api<Records>("/v1/topics/samples/records?limit=2")), at_end: false };
+    await tab.page.route(/cursor=/, (route) => route.fulfill({ json }));
+    await tab.go("/topics/samples?tab=records");
+    await tab.see(/^7 records/);
+    await Promise.all([tab.page.waitForRequest(/samples.*from=latest/), tab.click("Follow")]);
+    await tab.click("Follow");
+    await tab.page.unroute(/cursor=/);
   },
 
   async "a produced record reaches another client"(tab, cluster) {

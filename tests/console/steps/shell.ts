@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import type { Session } from "../../../src/console/web/src/types";
 import type { Tab } from "../support/browser";
 import type { Steps } from "../support/step";
 import { LONG_TOPIC } from "../support/workload";
@@ -89,17 +88,15 @@ export const shell: Steps = {
     await tab.page.unroute(/search=payments/);
   },
 
-  // The test has only loopback, where nobody is restricted.
-  async "a restricted caller is told why, and offered no change"(tab) {
-    const json = { ...(await tab.api<Session>("/v1/session")), restricted: "Open the console on the node itself." };
-    await tab.page.route("**/v1/session", (route) => route.fulfill({ json }));
+  async "a caller behind a proxy is offered no records or changes, and told why"(tab) {
+    await tab.page.setExtraHTTPHeaders({ "X-Forwarded-Proto": "http" });
     await tab.go("/topics/orders?tab=records");
     await tab.page.reload();
-    await tab.see(json.restricted);
+    await tab.see("ringmain.console.allow.remote");
     await tab.see("Records are not available");
     assert.ok(await tab.page.getByRole("button", { name: "Delete topic" }).isDisabled());
     await tab.screenshot("restricted");
-    await tab.page.unroute("**/v1/session");
+    await tab.page.setExtraHTTPHeaders({});
     await tab.page.reload();
   },
 };

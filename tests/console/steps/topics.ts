@@ -53,10 +53,14 @@ export const topics: Steps = {
     await tab.click("Save");
     await tab.see(/^Default$/, retention);
 
+    await tab.follow("Partitions");
     await tab.click("Add partitions");
-    await tab.fill("New total", "3");
+    await tab.fill("New total", "52");
     await tab.click("Add");
-    await tab.see("3 partitions · 3 replicas");
+    await tab.see("1–50 of 52");
+    await tab.click("Next");
+    await tab.see("51–52 of 52");
+    assert.equal(await tab.rows("Partitions").count(), 2);
   },
 
   async "a topic is deleted only once its name is typed"(tab, cluster) {

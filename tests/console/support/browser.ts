@@ -36,7 +36,7 @@ export class Tab {
       timezoneId: "Asia/Kolkata",
       reducedMotion: "reduce",
     });
-    page.setDefaultTimeout(45_000);
+    page.setDefaultTimeout(30_000);
     const tab = new Tab(page, origin, options);
     const fault = (text: string) => void tab.faults.push(text);
     page.on("pageerror", (error) => fault(`page error: ${error.stack}`));

@@ -27,7 +27,7 @@ export function run(command: string, args: string[], input: string | Buffer = ""
 
 /** Repeats a check until it stops throwing. */
 export async function eventually<T>(check: () => Promise<T>): Promise<T> {
-  const deadline = Date.now() + 45_000;
+  const deadline = Date.now() + 30_000;
   for (;;) {
     try {
       return await check();

@@ -8,7 +8,7 @@ import { Login } from "./Login";
 import { Shell } from "./Shell";
 
 export function App() {
-  const resource = usePoll<Session>("/v1/session", 30_000);
+  const resource = usePoll<Session>("/v1/session", 10_000);
   const { data: session, reload } = resource;
   useEffect(() => loginDemands.subscribe(reload), [reload]);
 

@@ -5,7 +5,7 @@ import type { Session } from "../types";
 import { Button } from "../ui/Button";
 import { Input, Segmented } from "../ui/Field";
 import { Notice } from "../ui/Notice";
-import { Text } from "../ui/Text";
+import { Prose } from "../ui/Prose";
 import { Brand } from "./Brand";
 
 function Credentials({ login, onLogin }: { login: Session["login"]; onLogin(): void }) {
@@ -51,7 +51,7 @@ function Credentials({ login, onLogin }: { login: Session["login"]; onLogin(): v
       )}
       {error && (
         <Notice tone="critical">
-          <Text value={error} />
+          <Prose value={error} />
         </Notice>
       )}
       <Button type="submit" kind="primary" aria-disabled={busy}>

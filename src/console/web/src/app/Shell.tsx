@@ -33,7 +33,7 @@ export function Shell({ session, onLogout }: { session: Session; onLogout(): voi
       <main ref={main} tabIndex={-1}>
         {session.restricted && (
           <Notice tone="neutral" icon="lock">
-            <strong>Records and changes are unavailable.</strong> <Prose value={session.restricted} />
+            <Prose value={session.restricted} />
           </Notice>
         )}
         <CurrentPage />

@@ -22,9 +22,11 @@ export const loginDemands = createStore(0);
 async function request<T>(path: string, init: RequestInit): Promise<T> {
   const timeout = AbortSignal.timeout(TIMEOUT_MS);
   const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout;
+  // The node then ignores a Basic password that the browser has cached, which would outlast a log-out.
+  const headers = { ...init.headers, "X-Ringmain-Page": "1" };
   let response: Response;
   try {
-    response = await fetch(path, { ...init, signal, cache: "no-store" });
+    response = await fetch(path, { ...init, headers, signal, cache: "no-store" });
   } catch {
     throw new ApiError(0, "This node does not respond. Check that it runs, or open the console on another node.");
   }

@@ -45,13 +45,7 @@ export function TransactionsPage() {
   const age = choiceParam(useRoute().params, "older_than_ms", ["900000", ...AGES_MS]);
   const resource = usePoll<HangingTransactions>(url("/v1/transactions/hanging", { older_than_ms: age }), 10_000);
   const columns: Column<Transaction>[] = [
-    {
-      title: "Topic",
-      kind: "wide",
-      cell: ({ topic, partition, start_offset: offset }) => (
-        <TopicName name={topic} params={{ tab: "records", partition, from: "offset", offset }} />
-      ),
-    },
+    { title: "Topic", kind: "wide", cell: (row) => <TopicName name={row.topic} /> },
     { title: "Partition", kind: "number", cell: (row) => row.partition },
     { title: "Producer ID", kind: "number", cell: (row) => row.producer_id },
     { title: "Epoch", kind: "number", cell: (row) => row.producer_epoch },

@@ -39,7 +39,7 @@ export function ChartCard({ title, times, series, format, empty = "Collecting sa
   const data: uPlot.AlignedData = [times, ...series.map(({ values }) => values)];
   useEffect(() => plot.current?.setData(data));
 
-  const time = pointed === null ? undefined : times[pointed];
+  const time = times.at(pointed ?? -1);
   const legend = (
     <div class="legend">
       {time !== undefined && <span>{clock(time)}</span>}

@@ -1,5 +1,5 @@
 import { escapeInvisible, INVISIBLE, INVISIBLE_BUT_LAYOUT } from "../lib/escape";
-import { groupLink, type Params, topicLink } from "../lib/url";
+import { groupLink, topicLink } from "../lib/url";
 
 /** Text that a client chose. Invisible characters are marked, and its direction does not affect its neighbours. */
 export function Text({ value, multiline }: { value: string; multiline?: boolean }) {
@@ -21,8 +21,6 @@ export function Name({ value, href }: { value: string; href?: string }) {
   );
 }
 
-export const TopicName = ({ name, params }: { name: string; params?: Params }) => (
-  <Name value={name} href={topicLink(name, params)} />
-);
+export const TopicName = ({ name }: { name: string }) => <Name value={name} href={topicLink(name)} />;
 
 export const GroupName = ({ id }: { id: string }) => <Name value={id} href={groupLink(id)} />;

@@ -20,14 +20,15 @@ export function chartOptions(theme: Theme, series: number, format: Format): Omit
   return {
     height: CHART_HEIGHT,
     ms: 1,
-    padding: [10, 22, 0, 0],
+    padding: [10, 28, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 } },
     scales: { y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.1 : 1] } },
     axes: [
       {
         ...axis,
-        size: 28,
+        size: 30,
+        gap: 9,
         space: 84,
         grid: { show: false },
         values: (_plot, ticks, _axis, _space, step) => ticks.map((ms) => clock(ms).slice(0, step < 60_000 ? 8 : 5)),
@@ -42,9 +43,14 @@ export function chartOptions(theme: Theme, series: number, format: Format): Omit
     ],
     series: [
       {},
-      ...palette.series
-        .slice(0, series)
-        .map((stroke) => ({ stroke, fill: `${stroke}14`, width: 1.5, points: { show: false } })),
+      ...palette.series.slice(0, series).map((stroke, index) => ({
+        stroke,
+        fill: `${stroke}14`,
+        width: 1.5,
+        // Lines often coincide, as when all that is produced is consumed once.
+        dash: index > 0 ? [5 * devicePixelRatio, 3 * devicePixelRatio] : undefined,
+        points: { show: false },
+      })),
     ],
   };
 }

@@ -9,6 +9,7 @@ import { Empty } from "../../ui/Notice";
 import { PageHeader } from "../../ui/PageHeader";
 import { NodeCores } from "./NodeCores";
 import { METRICS, type Metric, RAMPS } from "./scale";
+import { windowOf } from "./timeline";
 
 function ColourScale({ metric }: { metric: Metric }) {
   const ramp = RAMPS[useTheme()];
@@ -47,7 +48,9 @@ export function CoresPage() {
       <Loaded resource={cores}>
         {({ nodes }) =>
           nodes.length > 0 ? (
-            nodes.map((node) => <NodeCores key={node.id} node={node} metric={METRICS[name]} />)
+            nodes.map((node) => (
+              <NodeCores key={node.id} node={node} windowMs={windowOf(nodes)} metric={METRICS[name]} />
+            ))
           ) : (
             <Card>
               <Empty title="This node has not joined a cluster yet" />

@@ -1,5 +1,5 @@
 import { useMemo, useState } from "preact/hooks";
-import { clock } from "../../lib/format";
+import { clock, duration } from "../../lib/format";
 import { latest } from "../../lib/series";
 import { useWidth } from "../../lib/useWidth";
 import type { Core } from "../../types";
@@ -10,6 +10,7 @@ import { columnsOf } from "./timeline";
 interface Props {
   cores: Core[];
   times: number[];
+  windowMs: number;
   metric: Metric;
   selected: Core | undefined;
   onSelect(core: Core | undefined): void;
@@ -24,9 +25,9 @@ function rowHeight(cores: number): number {
   return Math.max(Math.floor(PREFERRED_HEIGHT / cores), TEXT_HEIGHT);
 }
 
-export function HeatMap({ cores, times, metric, selected, onSelect }: Props) {
+export function HeatMap({ cores, times, windowMs, metric, selected, onSelect }: Props) {
   const [axis, width] = useWidth();
-  const columns = useMemo(() => columnsOf(times), [times]);
+  const columns = useMemo(() => columnsOf(times, windowMs), [times, windowMs]);
   const [pointer, setPointer] = useState<{ row: number; column: number } | null>(null);
   const height = rowHeight(cores.length);
   const dense = height < TEXT_HEIGHT;
@@ -85,8 +86,8 @@ export function HeatMap({ cores, times, metric, selected, onSelect }: Props) {
       <div class="heat-row" aria-hidden="true">
         <span />
         <div ref={axis} class="ticks">
-          <span>2 min ago</span>
-          <span>1 min ago</span>
+          <span>{duration(windowMs / 1000)} ago</span>
+          <span>{duration(windowMs / 2000)} ago</span>
           <span>now</span>
         </div>
       </div>

@@ -14,7 +14,15 @@ import type { Metric } from "./scale";
 const hottestRows = (cores: number) => Math.min(Math.max(Math.floor(cores / 4), 5), 16);
 
 /** A node's heat map, with the figures of the selected core or of all. */
-export function NodeCores({ node, metric }: { node: Cores["nodes"][number]; metric: Metric }) {
+export function NodeCores({
+  node,
+  metric,
+  windowMs,
+}: {
+  node: Cores["nodes"][number];
+  metric: Metric;
+  windowMs: number;
+}) {
   const { params } = useRoute();
   const title = `Node ${node.id}`;
   if (node.cores.length === 0) {
@@ -60,6 +68,7 @@ export function NodeCores({ node, metric }: { node: Cores["nodes"][number]; metr
         <HeatMap
           cores={node.cores}
           times={node.time_ms}
+          windowMs={windowMs}
           metric={metric}
           selected={selected}
           onSelect={(core) => setParams({ node: core && node.id, core: core?.core })}

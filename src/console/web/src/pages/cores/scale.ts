@@ -15,9 +15,10 @@ export const METRICS: Record<"load" | "flush", Metric> = {
   load: {
     title: "Load",
     values: (core) => core.load,
-    heat: (load) => load,
+    // Most cores are lightly loaded most of the time, so that end gets more of the colours.
+    heat: (load) => load ** 0.75,
     format: percent,
-    ticks: ["0%", "50%", "100%"],
+    ticks: ["0%", "40%", "100%"],
   },
   flush: {
     title: "Flush time",

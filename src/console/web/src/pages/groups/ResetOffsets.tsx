@@ -60,7 +60,7 @@ export function ResetOffsets({ group, onChange, onClose }: { group: Group; onCha
     }
     const offsets = rows.map(({ partition, target }) => ({ partition, offset: target }));
     await reset({ topic: form.topic, to: "offsets", offsets, execute: true });
-    toast(`Reset ${plural(offsets.length, "offset")}`);
+    toast(`Committed ${plural(offsets.length, "offset")} for the group`);
     onChange();
     onClose();
   }

@@ -32,7 +32,7 @@ function Summary({ overview: { health, nodes, problems, history, topics, partiti
       >
         {up} of {nodes.length}
       </Stat>
-      <Stat label="Topics" note={plural(partitions, "partition")}>
+      <Stat label="Topics, with internal" note={plural(partitions, "partition")}>
         {count(topics)}
       </Stat>
       <Stat label="Produced" note={`${compact(latest(history.in_records_per_second))} records/s`}>

@@ -3,9 +3,10 @@ import type { Problem } from "../../types";
 import { Badge } from "../../ui/Badge";
 import { Card } from "../../ui/Card";
 import { Prose } from "../../ui/Prose";
+import { Text } from "../../ui/Text";
 
 function Details({ problem: { kind, topic, group } }: { problem: Problem }) {
-  if (kind.includes("transaction")) return <a href="#/transactions">View transactions</a>;
+  if (kind.startsWith("core_")) return <a href="#/cores">View cores</a>;
   if (group !== null) return <a href={groupLink(group)}>View group</a>;
   return topic === null ? null : <a href={topicLink(topic)}>View topic</a>;
 }
@@ -20,7 +21,7 @@ export function Problems({ problems }: { problems: Problem[] }) {
             <Badge tone={problem.severity}>{problem.severity === "critical" ? "Critical" : "Warning"}</Badge>
             <div>
               <strong>
-                <Prose value={problem.summary} />
+                <Text value={problem.summary} />
               </strong>
               <p>
                 <Prose value={problem.action} />

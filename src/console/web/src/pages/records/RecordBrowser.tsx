@@ -15,7 +15,9 @@ export function RecordBrowser({ topic }: { topic: Topic }) {
   if (useRestriction()) {
     return (
       <Card>
-        <Empty icon="lock" title="Records are not available from this address" />
+        <Empty icon="lock" title="Records are not available">
+          The notice at the top of the page says how to get them.
+        </Empty>
       </Card>
     );
   }

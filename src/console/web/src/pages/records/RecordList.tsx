@@ -46,7 +46,9 @@ export function RecordList({ query, follow, format }: { query: RecordQuery; foll
                 format={format}
               />
             ) : (
-              <Empty title={follow ? "Waiting for records" : query.filter ? "No record matches" : "No records"} />
+              <Empty title={follow ? "Waiting for records" : query.filter ? "No record matches" : "No records"}>
+                Only committed records are shown. A partition ends at its first open transaction.
+              </Empty>
             )}
             {!newestFirst && !data.at_end && (
               <div class="card-footer">

@@ -31,7 +31,7 @@ async function read(query: RecordQuery, old: Records | undefined, follow: boolea
   if (!old) return request(start(query));
   const next = await request({ cursor: old.cursor, wait_ms: follow ? FOLLOW_WAIT_MS : null });
   // A busy topic would leave the cursor ever further behind. With a filter, skipping could miss a match.
-  if (follow && !filter && !next.at_end && next.records.length === limit) return request({ from: "latest" });
+  if (follow && !filter && !next.at_end && next.records.length > 0) return request({ from: "latest" });
   return append(old, next, follow ? FOLLOW_PAGE : KEPT);
 }
 
