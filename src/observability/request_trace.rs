@@ -189,6 +189,23 @@ impl RequestTrace {
     }
 }
 
+/// A request whose client has gone may be the slowest of all. Its stages are unknown.
+impl Drop for RequestTrace {
+    fn drop(&mut self) {
+        let client = self.connection.0.borrow();
+        let Some((api, client)) = self.api.get().zip(client.as_ref()) else {
+            return;
+        };
+        let total_ns = now_ns().saturating_sub(self.received_ns.get());
+        if let Some(metrics) = client.observer.metrics.apis.get_or_create(api) {
+            metrics.total.observe(total_ns);
+        }
+        if total_ns.saturating_sub(self.allowed_wait_ns.get()) >= client.observer.slow_ns {
+            request_log::slow(client, api, total_ns, Default::default());
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

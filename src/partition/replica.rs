@@ -4,6 +4,7 @@ pub(crate) mod commit;
 pub(crate) mod copying;
 mod cost;
 mod epoch_history;
+pub(crate) mod flush_times;
 pub(crate) mod follower;
 mod follower_reads;
 mod leader;
@@ -230,6 +231,13 @@ impl<D: Disk> Partition<D> {
 
     pub fn high_watermark(&self) -> Offset {
         self.state.borrow().high_watermark()
+    }
+
+    /// `None` unless this replica leads and its high watermark has caught up with the former leader's (KIP-207).
+    pub(crate) fn confirmed_high_watermark(&self) -> Option<Offset> {
+        let state = self.state.borrow();
+        let is_known = state.check_latest_known(Isolation::HighWatermark).is_ok();
+        (state.is_leader() && is_known).then(|| state.high_watermark())
     }
 
     /// Takes changed settings of the topic.
@@ -763,6 +771,7 @@ fn log_events(
     let (state, replication) = (Rc::clone(state), Rc::clone(replication));
     LogEvents {
         on_durable: Box::new(move |durable| {
+            replication.flush_times.flushed(durable);
             let moved = state.borrow_mut().flushed(durable);
             replication.committed(moved);
             if !state.borrow().is_leader() {

@@ -331,7 +331,9 @@ impl Shard {
             traffic.in_bytes += produced.bytes;
             traffic.in_records += produced.record_count;
         });
+        let is_replicating = produced.bytes > 0 && !partition.is_sole_replica();
         Ok(AppendedBatch {
+            flushed_ns: is_replicating.then(|| partition.time_flush(produced.last_offset.next())),
             leader_epoch: partition.leader_epoch(),
             partition,
             produced,

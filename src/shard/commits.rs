@@ -12,6 +12,7 @@ use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::coordinator::Text;
 use crate::observability::request_trace::{AppendTimes, now_ns};
 use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
+use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{Partition, PartitionError, Produced};
 
 /// A request waits for followers no longer, whatever its timeout: it holds memory and a permit meanwhile.
@@ -70,32 +71,27 @@ impl PartitionCall for Produce {
         Box::pin(async move {
             let batches = appending.appended().await.unwrap_or_default();
             let has_appended = batches.iter().any(Result::is_ok);
-            let mut flushed_ns = None;
-            if requires_all
-                && batches
-                    .iter()
-                    .flatten()
-                    .any(|it| !it.partition.is_sole_replica())
-            {
-                // Only to tell the flush from replication: the waits below report its failure.
-                for batch in batches.iter().flatten() {
-                    let _ = batch.wait_durable().await;
-                }
-                flushed_ns = Some(now_ns());
-            }
+            let mut flushed_ns: Option<u64> = None;
             let mut replies = Vec::with_capacity(count);
             for batch in batches {
                 let acknowledged = async {
                     let batch = batch?;
+                    let end = batch.produced.last_offset.next();
                     if requires_all {
                         let wait = CommitWait {
-                            target: CommitTarget::Records(batch.produced.last_offset.next()),
+                            target: CommitTarget::Records(end),
                             leader_epoch: batch.leader_epoch,
                             deadline: Some(self.deadline),
                         };
-                        shard.wait_for_commit(&batch.partition, wait).await?;
+                        let committed = shard.wait_for_commit(&batch.partition, wait).await;
+                        let flushed = batch.flushed_ns.map(|time| time.get());
+                        flushed_ns = flushed_ns.max(flushed.filter(|time| *time > 0));
+                        committed?;
                     } else {
-                        batch.wait_durable().await?;
+                        batch
+                            .partition
+                            .wait_durable(end, batch.leader_epoch)
+                            .await?;
                     }
                     Ok(batch.produced)
                 };
@@ -105,7 +101,7 @@ impl PartitionCall for Produce {
                 });
             }
             replies.resize_with(count, Self::stopping);
-            let replication_ns = flushed_ns.map(|flushed_ns| now_ns() - flushed_ns);
+            let replication_ns = flushed_ns.map(|flushed_ns| now_ns().saturating_sub(flushed_ns));
             // A producer that hears nothing sends no more than fits its share of the memory for requests.
             shard.partitions().wait_for_room().await;
             if let Some(last) = replies.last_mut().filter(|_| has_appended) {
@@ -132,13 +128,8 @@ pub(super) struct AppendedBatch {
     pub partition: Rc<Partition<ShardDisk>>,
     pub produced: Produced,
     pub leader_epoch: LeaderEpoch,
-}
-
-impl AppendedBatch {
-    fn wait_durable(&self) -> impl Future<Output = Result<(), PartitionError>> {
-        let end = self.produced.last_offset.next();
-        self.partition.wait_durable(end, self.leader_epoch)
-    }
+    /// Only where followers have to get it too.
+    pub flushed_ns: Option<FlushTime>,
 }
 
 /// Waits for the ISR on whichever core has the partition.

@@ -19,7 +19,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
     metrics.node().set_limits(limits);
     let mut traffic = Traffic::default();
     loop {
-        traffic += partitions.report_traffic(limits.topics);
+        traffic += partitions.report_traffic(limits.topics).await;
         let (requests, responses) = (shard.request_budget(), shard.unsent());
         let mut memory = vec![
             MemoryUse::new(

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Partitions in one request: few enough for the owner to read them without yielding.
 const PARTITIONS_PER_REQUEST: usize = ITEMS_PER_MESSAGE_MAX / 4;
 
-/// The reply is `None` unless this node leads the partition.
+/// The reply is `None` unless this node leads the partition and is sure of its high watermark.
 #[derive(Clone)]
 pub(super) struct ReadWatermarks;
 
@@ -34,9 +34,9 @@ impl PartitionCall for ReadWatermarks {
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
         let range = |key| {
             let partition = shard.partitions().get(key).ok()?;
-            partition.is_leader().then(|| ReadableRange {
+            Some(ReadableRange {
                 log_start: partition.log_start(),
-                high_watermark: partition.high_watermark(),
+                high_watermark: partition.confirmed_high_watermark()?,
             })
         };
         Box::pin(std::future::ready(keys.into_iter().map(range).collect()))

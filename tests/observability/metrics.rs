@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use futures_lite::future::block_on;
 use kafka_protocol::messages::{
-    ElectLeadersRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ElectLeadersRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
@@ -17,7 +17,7 @@ use crate::clients::{self, Deliveries};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
 use crate::http::Http;
 use crate::support::batch::Batch;
-use crate::support::calls::{self, FETCH_BY_NAME};
+use crate::support::calls::{self, FETCH_BY_NAME, PRODUCE_BY_NAME};
 use crate::support::{Broker, Settings, pair_of_cores};
 
 /// The samples by series, without the prefix `ringmain_`.
@@ -241,6 +241,10 @@ fn refused_requests_are_counted_by_code_and_logged_within_a_limit() {
         &broker,
         &["request_refused", "OFFSET_OUT_OF_RANGE", "small"],
     );
+    wire.send_bytes(&i32::MAX.to_be_bytes()).unwrap();
+    wait_equal("oversized requests", vec![1.0], || {
+        Scrape::of(&http).starting("request_errors_total")
+    });
     let lines = broker.stderr().matches("OFFSET_OUT_OF_RANGE").count() as f64;
     assert!(
         Some(lines - 2.0) <= Scrape::of(&http).get("uptime_seconds"),
@@ -419,12 +423,31 @@ fn only_the_coordinator_reports_lag_wherever_the_leaders_are() {
     );
     assert!(Scrape::of(&nodes[0]).stage_count("Produce", "replication") >= Some(1.0));
 
-    // A frozen follower makes a request slow, and the line says where the time went.
-    cluster[3].pause();
-    assert_eq!(
-        cluster[1].produce("safe", -1, 400, "late"),
-        calls::code::REQUEST_TIMED_OUT
+    // A frozen follower makes pipelined requests slow, and the disk is not blamed.
+    let seconds = |stage: &str| {
+        let series =
+            format!(r#"request_stage_duration_seconds_sum{{api="Produce",stage="{stage}"}}"#);
+        Scrape::of(&nodes[0]).get(&series).unwrap()
+    };
+    let produces = r#"request_duration_seconds_count{api="Produce"}"#;
+    let (flush_before, count_before) = (
+        seconds("flush"),
+        Scrape::of(&nodes[0]).get(produces).unwrap(),
     );
+    cluster[3].pause();
+    let late = calls::produce_request("safe", 0, -1, Batch::of(&["late"]).build());
+    let (mut wire, late) = (cluster[1].wire(), late.with_timeout_ms(1000));
+    for id in [(); 5].map(|()| wire.send(PRODUCE_BY_NAME, &late)) {
+        let response = wire.receive::<ProduceRequest>(PRODUCE_BY_NAME, id);
+        let code = response.responses[0].partition_responses[0].error_code;
+        assert_eq!(code, calls::code::REQUEST_TIMED_OUT);
+    }
+    wait_value(&nodes[0], produces, count_before + 5.0);
+    assert!(seconds("flush") - flush_before < seconds("replication"));
+    // A request counts even if its client leaves before the response.
+    wire.send(PRODUCE_BY_NAME, &late);
+    drop(wire);
+    wait_value(&nodes[0], produces, count_before + 6.0);
     cluster[1].wait_log(&["request_slow", "Produce", "replication_ms"]);
 
     let kept = Scrape::of(&nodes[1]).0.into_keys();
@@ -436,7 +459,7 @@ fn only_the_coordinator_reports_lag_wherever_the_leaders_are() {
         let stale = |node| Scrape::of(node).starting("group_lag_stale_partitions");
         nodes[..2].iter().flat_map(stale).collect()
     });
-    wait_value(&nodes[1], &kept[0], 8.0);
+    wait_value(&nodes[1], &kept[0], 13.0);
     wait_value(&nodes[1], &kept[1], 15.0);
 
     cluster[3].start();
@@ -444,6 +467,6 @@ fn only_the_coordinator_reports_lag_wherever_the_leaders_are() {
     let election = ElectLeadersRequest::default().with_topic_partitions(None);
     cluster[1].wire().call(2, &election.with_timeout_ms(10_000));
     for node in &nodes {
-        wait_equal("the lag of one group", vec![8.0, 15.0], || lag(node));
+        wait_equal("the lag of one group", vec![13.0, 15.0], || lag(node));
     }
 }

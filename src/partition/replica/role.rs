@@ -5,6 +5,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use super::Partition;
+use super::flush_times::FlushTimes;
 use super::follower::Following;
 use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use crate::cluster::MetadataImage;
@@ -32,6 +33,7 @@ pub(super) struct Replication {
     pub edit_lock: Semaphore,
     pub has_moved: Cell<bool>,
     pub announces_commits: Cell<bool>,
+    pub flush_times: FlushTimes,
     pub on_commit: Box<dyn Fn()>,
 }
 
@@ -70,6 +72,7 @@ impl Replication {
             edit_lock: Semaphore::new(1),
             has_moved: Cell::new(false),
             announces_commits: Cell::new(false),
+            flush_times: FlushTimes::default(),
             on_commit,
         }
     }

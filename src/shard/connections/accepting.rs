@@ -19,6 +19,7 @@ use crate::net::frame_reader::FrameReader;
 use crate::net::{
     ConnectionContext, ConnectionUnsent, FrameError, RequestBudget, Service, console_link, peer,
 };
+use crate::observability::request_log;
 use crate::security::listener::ListenerSecurity;
 use crate::security::quota::buckets::CONNECTION_DELAY_MAX;
 use crate::shard::replication::accept_peer;
@@ -219,6 +220,12 @@ impl<S: Service<File>> Acceptor<S> {
             FrameError::Io(error) if error.kind() == io::ErrorKind::ConnectionReset => {
                 debug!(%peer, "connection reset");
             }
+            end @ (FrameError::Length { .. } | FrameError::NoMemory { .. }) => {
+                // Its header was never read, so its API is unknown.
+                connections.shard.metrics().count_error(-1);
+                request_log::invalid(peer, &end.to_string());
+            }
+            end @ FrameError::ClosedInFrame => request_log::invalid(peer, &end.to_string()),
             end => info!(%peer, reason = %end, "closed a connection"),
         }
     }

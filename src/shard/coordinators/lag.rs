@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::Hosted;
 use super::groups::{GroupCoordinators, Groups};
 use crate::base::{NodeId, Offset, PartitionIndex, TopicId};
+use crate::cluster::image::NO_LEADER;
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::coordinator::Text;
 use crate::coordinator::machine::GroupProgress;
@@ -24,10 +25,15 @@ use crate::shard::watermarks::ask_leaders;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// A range that no leader has confirmed for this long is forgotten. With the next round, that makes at most 15 s.
+const RANGE_AGE_MAX: Duration = Duration::from_secs(8);
+
 /// The last known ranges of a topic's partitions.
 #[derive(Default)]
 struct TopicRanges {
     partitions: Vec<Option<ReadableRange>>,
+    /// When each range was last known to be true.
+    confirmed_at: Vec<Instant>,
     /// Partitions whose leaders have answered in this round.
     answered: usize,
     /// The lag of a group that has committed nothing.
@@ -41,6 +47,21 @@ fn unread(range: ReadableRange, committed: Option<Offset>) -> u64 {
 }
 
 impl TopicRanges {
+    /// A partition without a leader takes no records, so its range stays true.
+    fn begin_round(&mut self, has_leader: impl ExactSizeIterator<Item = bool>, now: Instant) {
+        self.partitions.resize(has_leader.len(), None);
+        self.confirmed_at.resize(has_leader.len(), now);
+        self.answered = 0;
+        let known = self.partitions.iter_mut().zip(&mut self.confirmed_at);
+        for ((range, confirmed_at), has_leader) in known.zip(has_leader) {
+            if !has_leader {
+                *confirmed_at = now;
+            } else if now.saturating_duration_since(*confirmed_at) > RANGE_AGE_MAX {
+                *range = None;
+            }
+        }
+    }
+
     fn sum_up(&mut self) {
         let known = self.partitions.iter().flatten();
         self.records = known
@@ -127,12 +148,15 @@ async fn refresh(
     read: &HashMap<TopicId, &TopicImage>,
     topics: &mut HashMap<TopicId, TopicRanges>,
 ) {
+    let now = Instant::now();
     topics.retain(|id, _| read.contains_key(id));
     let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
     for topic in read.values() {
         let ranges = topics.entry(topic.id).or_default();
-        ranges.partitions.resize(topic.partitions.len(), None);
-        ranges.answered = 0;
+        ranges.begin_round(
+            topic.partitions.iter().map(|it| it.leader != NO_LEADER),
+            now,
+        );
         for (key, partition) in topic.keys().zip(&topic.partitions) {
             by_leader.entry(partition.leader).or_default().push(key);
         }
@@ -143,6 +167,7 @@ async fn refresh(
             && let Some(known) = ranges.partitions.get_mut(key.partition as usize)
         {
             *known = Some(range);
+            ranges.confirmed_at[key.partition as usize] = now;
             ranges.answered += 1;
         }
         executor::yield_if_needed().await;
@@ -187,7 +212,9 @@ mod tests {
                 high_watermark: Offset(end),
             })
         };
+        let now = Instant::now();
         let mut ranges = TopicRanges {
+            confirmed_at: vec![now; 4],
             partitions: vec![range(0, 100), range(5, 8), range(0, 10), None],
             answered: 2,
             records: 0,
@@ -200,8 +227,14 @@ mod tests {
             (43, 2, true)
         );
 
-        ranges.partitions.fill(None);
-        ranges.answered = 0;
+        // Without an answer, only the range of a leaderless partition is kept.
+        ranges.begin_round(
+            [false, true, true, true].into_iter(),
+            now + 2 * RANGE_AGE_MAX,
+        );
+        ranges.sum_up();
+        assert_eq!(ranges.lag("t".into(), &offsets).records, 40);
+        ranges.begin_round([true; 4].into_iter(), now + 4 * RANGE_AGE_MAX);
         assert!(!ranges.lag("t".into(), &offsets).is_known);
     }
 }

@@ -1,12 +1,14 @@
 //! What the metrics read of a shard's partitions and storage.
 
+use std::sync::MutexGuard;
+
 use super::Partitions;
 use crate::io::executor;
 use crate::observability::snapshot::{DiskWrites, MemoryUse, PartitionSnapshot};
-use crate::observability::traffic::Traffic;
+use crate::observability::traffic::{Traffic, TrafficTotals};
 use crate::shard::messages::PartitionKey;
 
-/// Partitions that are read under one lock, and between two chances to yield.
+/// Partitions that are handled under one lock, and between two chances to yield.
 const PARTITIONS_PER_STEP: usize = 256;
 
 impl Partitions {
@@ -16,18 +18,34 @@ impl Partitions {
     }
 
     /// Adds this core's counts to the node's totals, and returns their sum.
-    pub(in crate::shard) fn report_traffic(&self, topics_max: usize) -> Traffic {
-        let (image, mut totals) = (self.0.image.borrow(), self.0.metrics.node().traffic());
+    pub(in crate::shard) async fn report_traffic(&self, topics_max: usize) -> Traffic {
+        // Deleted topics go even if there is no traffic.
+        drop(self.current_totals());
         let mut sum = Traffic::default();
-        if totals.follow_image(image.version(), |id| image.topic_by_id(id).is_some()) {
-            for (key, traffic) in self.0.traffic.take() {
+        for step in self.0.traffic.take().chunks(PARTITIONS_PER_STEP) {
+            executor::yield_if_needed().await;
+            let (image, mut totals) = (self.0.image.borrow(), self.current_totals());
+            for &((topic_id, partition), traffic) in step {
+                let Some(totals) = &mut totals else {
+                    self.0
+                        .traffic
+                        .count(topic_id, partition, |kept| *kept += traffic);
+                    continue;
+                };
                 sum += traffic;
-                if let Some(topic) = image.topic_by_id(key.0) {
-                    totals.add(key, &topic.name, traffic, topics_max);
+                if let Some(topic) = image.topic_by_id(topic_id) {
+                    totals.add((topic_id, partition), &topic.name, traffic, topics_max);
                 }
             }
         }
         sum
+    }
+
+    /// `None` while another core has a newer image.
+    fn current_totals(&self) -> Option<MutexGuard<'_, TrafficTotals>> {
+        let (image, mut totals) = (self.0.image.borrow(), self.0.metrics.node().traffic());
+        let is_current = totals.follow_image(image.version(), |id| image.topic_by_id(id).is_some());
+        is_current.then_some(totals)
     }
 
     pub(in crate::shard) async fn snapshots(&self) -> Vec<PartitionSnapshot> {
@@ -35,7 +53,7 @@ impl Partitions {
         let mut snapshots = Vec::with_capacity(online.len());
         for step in online.chunks(PARTITIONS_PER_STEP) {
             executor::yield_if_needed().await;
-            let (image, totals) = (self.0.image.borrow(), self.0.metrics.node().traffic());
+            let (image, filled) = (self.0.image.borrow(), snapshots.len());
             snapshots.extend(step.iter().filter_map(|(key, _)| {
                 // It may have migrated while this task yielded.
                 let partition = self.get(*key).ok()?;
@@ -44,13 +62,17 @@ impl Partitions {
                     topic_id: key.topic_id,
                     partition: key.partition,
                     is_leader: partition.is_leader(),
-                    traffic: totals.of_partition(key.topic_id, key.partition),
+                    traffic: Traffic::default(),
                     size_bytes: partition.size_bytes(),
                     start_offset: partition.log_start().0,
                     end_offset: partition.log_end().0,
                     high_watermark: partition.high_watermark().0,
                 })
             }));
+            let totals = self.0.metrics.node().traffic();
+            for snapshot in &mut snapshots[filled..] {
+                snapshot.traffic = totals.of_partition(snapshot.topic_id, snapshot.partition);
+            }
         }
         snapshots
     }
