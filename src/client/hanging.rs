@@ -37,12 +37,11 @@ pub(crate) fn find(
 /// Those of the open transactions, each with its topic, that hang. Fails unless every broker responds.
 pub(crate) fn select(
     cluster: &mut Cluster,
-    open: Vec<(String, OpenWriter)>,
+    mut open: Vec<(String, OpenWriter)>,
 ) -> Result<Vec<HangingTransaction>, ClientError> {
     let known = known_places(cluster, &open)?;
-    let hanging = open.into_iter().filter(|(topic, writer)| {
-        !known.contains(&(writer.producer_id, topic.clone(), writer.partition))
-    });
+    open.retain(|(topic, it)| !known.contains(&(it.producer_id, topic.clone(), it.partition)));
+    let hanging = still_open(cluster, open)?.into_iter();
     let hanging = hanging.map(|(topic, writer)| HangingTransaction {
         topic,
         partition: writer.partition,
@@ -52,6 +51,33 @@ pub(crate) fn select(
         last_written_ms: writer.last_timestamp_ms,
     });
     Ok(hanging.collect())
+}
+
+/// A transaction that ended while the coordinators were asked is unknown to them as well.
+fn still_open(
+    cluster: &mut Cluster,
+    open: Vec<(String, OpenWriter)>,
+) -> Result<Vec<(String, OpenWriter)>, ClientError> {
+    let identity = |it: &OpenWriter| (it.partition, it.producer_id, it.first_offset);
+    let mut remaining = Vec::new();
+    for of_topic in open.chunk_by(|a, b| a.0 == b.0) {
+        let Some(topic) = cluster.find_topic(&of_topic[0].0)? else {
+            continue;
+        };
+        let partitions: Vec<i32> = of_topic.iter().map(|(_, it)| it.partition).collect();
+        let now: BTreeSet<_> = cluster
+            .open_writers(&topic, &partitions)?
+            .iter()
+            .map(identity)
+            .collect();
+        remaining.extend(
+            of_topic
+                .iter()
+                .filter(|(_, it)| now.contains(&identity(it)))
+                .cloned(),
+        );
+    }
+    Ok(remaining)
 }
 
 /// The open transaction that begins at an offset, for [`Cluster::abort_writer`].

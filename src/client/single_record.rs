@@ -1,22 +1,20 @@
 //! Writes one record and waits for all in-sync replicas, without a producer id or a thread.
 
-use std::time::Instant;
-
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ApiKey, ProduceRequest};
 
-use super::cluster::{LOOK_AGAIN, PROPAGATION_WAIT_MAX, is_leader_change};
+use super::error::is_retriable;
 use super::partitioner::partition_of_key;
 use super::produced::read_produce_answer;
 use super::producer::OutgoingRecord;
-use super::topics::topic_name;
+use super::topics::{EARLIEST, topic_name};
 use super::{ClientError, Cluster, TopicInfo};
 use crate::protocol::batch::Compression;
 use crate::protocol::builder::BatchBuilder;
 
 impl Cluster {
-    /// Returns the record's partition and offset. Only a change of leader is retried: after another failure, the
-    /// record may have been stored.
+    /// Returns the record's partition and offset. It is sent once: a leader that reports a failure, even the loss of
+    /// its leadership, may have stored it.
     pub(crate) fn produce_one(
         &mut self,
         topic: &TopicInfo,
@@ -37,19 +35,10 @@ impl Cluster {
             .with_acks(-1)
             .with_timeout_ms(timeout_ms)
             .with_topic_data(vec![data]);
-        let end = Instant::now() + PROPAGATION_WAIT_MAX;
-        let mut topic = topic.clone();
-        loop {
-            match self.send_to_leader(&topic, partition, &request) {
-                Err(ClientError::Refused { code, .. })
-                    if is_leader_change(code) && Instant::now() < end =>
-                {
-                    std::thread::sleep(LOOK_AGAIN);
-                    topic = self.topic(&topic.name)?;
-                }
-                result => return result.map(|offset| (partition, offset)),
-            }
-        }
+        // This request can be repeated until a new leader is ready.
+        self.offsets(topic, &[partition], EARLIEST, false)?;
+        let topic = self.topic(&topic.name)?;
+        Ok((partition, self.send_to_leader(&topic, partition, &request)?))
     }
 
     fn send_to_leader(
@@ -77,7 +66,11 @@ impl Cluster {
             return Ok(result.base_offset);
         }
         let message = result.wrong_record.and_then(|it| it.1).or(result.message);
-        let what = format!("cannot write to partition {partition} of `{}`", topic.name);
+        let place = format!("partition {partition} of `{}`", topic.name);
+        let what = match is_retriable(result.error_code) {
+            true => format!("the record may or may not be in {place}"),
+            false => format!("cannot write to {place}"),
+        };
         Err(ClientError::refused(
             what,
             result.error_code,

@@ -5,6 +5,7 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use super::{PARTITIONS_PER_ROUND_MAX, SCAN_TIME_MAX, Scan, Scanned, Span, Visitor};
+use crate::base::TimestampMs;
 use crate::client::ClientError;
 use crate::client::positions::When;
 use crate::protocol::contents::RecordContents;
@@ -24,6 +25,13 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
+    /// Makes the end mean the present one, also for a partition whose leader responds only later.
+    pub(super) fn pin_end(&mut self) {
+        if self.from == When::End {
+            self.from = When::Time(TimestampMs::now());
+        }
+    }
+
     pub fn new(from: When, partitions: usize) -> Self {
         Self {
             from,
@@ -83,6 +91,7 @@ impl Scan<'_> {
     /// Returns whether it got there, and whether a limit prevented that.
     fn read_to_end(&mut self, cursor: &mut Cursor) -> Result<(bool, bool), ClientError> {
         let mut queue = self.resolve(cursor);
+        cursor.pin_end();
         let first = queue.partition_point(|it| it.span.place < cursor.first);
         queue.rotate_left(first);
         let mut finished = Vec::new();

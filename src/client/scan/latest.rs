@@ -95,6 +95,7 @@ impl Scan<'_> {
     pub fn latest(mut self) -> Result<(Scanned, Cursor), ClientError> {
         let ranges = self.ranges();
         let mut cursor = Cursor::new(When::End, 0);
+        cursor.pin_end();
         cursor.offsets = ranges.iter().map(|it| it.map(|(_, end)| end)).collect();
         let mut pending = self.last_windows(&ranges);
         while !pending.is_empty() && !self.must_stop() {

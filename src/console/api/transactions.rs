@@ -115,7 +115,7 @@ fn select(
     if open.is_empty() {
         return Ok(Vec::new());
     }
-    if !session.may(Operation::Describe, ResourceType::TransactionalId, "*") {
+    if !session.may_all(Operation::Describe, ResourceType::TransactionalId) {
         return Err(ApiError::forbidden(
             "this user needs Describe on all transactional ids, see `ringmain acl`",
         ));

@@ -1,11 +1,16 @@
 //! Responses with parts missing: for a dead node, and for a user with few rights.
 
+use kafka_protocol::messages::CreateAclsRequest;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::{Value, json};
 
 use super::{assert_says, column, create, values};
-use crate::harness::security::{ADMIN, APP, Operation, Peers, Resource};
-use crate::harness::{Cluster, wait_equal, wait_for};
+use crate::clients;
+use crate::harness::security::{ADMIN, APP, Operation, Peers, Resource, log_in};
+use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for};
 use crate::http::Http;
+use crate::support::calls::text;
 
 /// Creates the group if there is none.
 fn rewind(http: &Http, group: &str, topic: &str) {
@@ -88,6 +93,31 @@ pub fn with_a_dead_node(cluster: &mut Cluster, http: &Http) {
     .error(503);
     http.post("/v1/topics/single/records", json!({"value": "v"}))
         .ok();
+    a_follower_misses_nothing_of_a_returning_partition(cluster, http, lost);
+}
+
+fn a_follower_misses_nothing_of_a_returning_partition(
+    cluster: &mut Cluster,
+    http: &Http,
+    lost: usize,
+) {
+    let read = |query: &str| http.get(&format!("/v1/topics/single/records?{query}")).ok();
+    let cursors = ["from=latest", "from=end"].map(|it| read(it)["cursor"].take());
+    cluster.revive();
+    wait_equal("the errors", json!([]), || {
+        read("from=end")["errors"].take()
+    });
+    http.post(
+        "/v1/topics/single/records",
+        json!({"partition": lost, "value": "back"}),
+    )
+    .ok();
+    for cursor in cursors {
+        assert_eq!(
+            values(&read(&format!("cursor={}", cursor.as_str().unwrap()))),
+            ["back"]
+        );
+    }
 }
 
 #[test]
@@ -169,4 +199,51 @@ fn a_user_sees_what_the_acls_allow() {
             .error(403);
     }
     rewind(&app, "ours", "mine");
+    a_hidden_transaction_does_not_hang(&cluster, &app);
+}
+
+fn a_hidden_transaction_does_not_hang(cluster: &Cluster, app: &Http) {
+    let mut config = clients::config(&cluster.bootstrap());
+    log_in(&mut config).set("transactional.id", "payments-1");
+    cluster[1].allow(APP, Operation::Write, Resource::TransactionalId, "*");
+    cluster[1].allow(APP, Operation::Write, Resource::Topic, "mine");
+    cluster[1].allow(
+        APP,
+        Operation::ClusterAction,
+        Resource::Cluster,
+        "kafka-cluster",
+    );
+    let producer: BaseProducer = config.create().unwrap();
+    producer.init_transactions(PATIENCE).unwrap();
+    producer.begin_transaction().unwrap();
+    producer
+        .send(BaseRecord::<(), _>::to("mine").payload("open"))
+        .unwrap();
+    producer.flush(PATIENCE).unwrap();
+    let hanging = || app.get("/v1/transactions/hanging?older_than_ms=0").ok();
+    wait_equal("the list", json!({"items": [], "errors": []}), hanging);
+
+    const PREFIXED: i8 = 4;
+    const DESCRIBE: i8 = 8;
+    const DENY: i8 = 2;
+    let acl = AclCreation::default()
+        .with_resource_type(Resource::TransactionalId as i8)
+        .with_resource_name(text("payments-"))
+        .with_resource_pattern_type(PREFIXED)
+        .with_principal(text("User:*"))
+        .with_host(text("*"))
+        .with_operation(DESCRIBE)
+        .with_permission_type(DENY);
+    let request = CreateAclsRequest::default().with_creations(vec![acl]);
+    assert_eq!(cluster[1].wire().call(3, &request).results[0].error_code, 0);
+    let list = hanging();
+    assert_eq!(list["items"], json!([]));
+    assert!(
+        list["errors"][0]
+            .to_string()
+            .contains("all transactional ids"),
+        "{list}"
+    );
+    let abort = json!({"topic": "mine", "partition": 0, "start_offset": 1});
+    app.post("/v1/transactions/abort", abort).error(403);
 }

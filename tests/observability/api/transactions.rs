@@ -1,5 +1,7 @@
 //! Hanging transactions.
 
+use std::thread;
+
 use rdkafka::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::json;
@@ -58,5 +60,24 @@ pub fn only_hanging_ones_are_aborted(cluster: &Cluster, http: &Http) {
     let consumer = clients::consumer(&cluster.bootstrap(), "stuck", 1);
     clients::consume(&consumer, 1, PATIENCE, |it| {
         assert_eq!(it.payload(), Some(&b"kept"[..]))
+    });
+    those_that_end_during_the_search_do_not_hang(&producer, http);
+}
+
+fn those_that_end_during_the_search_do_not_hang(producer: &BaseProducer, http: &Http) {
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for _ in 0..10 {
+                producer.begin_transaction().unwrap();
+                producer
+                    .send(BaseRecord::<(), _>::to("stuck").payload("brief"))
+                    .unwrap();
+                producer.commit_transaction(PATIENCE).unwrap();
+            }
+        });
+        while !writer.is_finished() {
+            let list = http.get("/v1/transactions/hanging?older_than_ms=0").ok();
+            assert_eq!(list["items"], json!([]));
+        }
     });
 }
