@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 use clap::Args;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -17,6 +19,9 @@ use crate::io::open_files::OpenFiles;
 use crate::io::{blocks, memlock, probe};
 use crate::node::{Node, NodeError};
 use crate::observability::logging;
+
+/// Enough to flush the log and to resolve a backtrace.
+const PANIC_REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Run the broker.
 ///
@@ -164,6 +169,11 @@ fn stop_with_parent(parent: i32) -> Result<(), Failure> {
 fn end_with_first_panic() {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        // The writes below never return if nobody reads stderr.
+        let _ = thread::Builder::new().spawn(|| {
+            thread::sleep(PANIC_REPORT_WAIT_MAX);
+            std::process::abort();
+        });
         logging::flush();
         tell(panic);
         eprintln!(
