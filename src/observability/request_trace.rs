@@ -43,7 +43,11 @@ pub(super) struct Client {
 
 /// A connection's client, noted at its first request and at its log-in so that no other request copies a name.
 #[derive(Debug, Default)]
-pub(crate) struct ConnectionTrace(RefCell<Option<Client>>);
+pub(crate) struct ConnectionTrace {
+    client: RefCell<Option<Client>>,
+    /// When the last wait that the client asked for ended.
+    waited_until_ns: Cell<u64>,
+}
 
 /// What the partitions' core measured of a Produce request.
 #[derive(Debug, Clone, Copy)]
@@ -95,7 +99,7 @@ impl RequestTrace {
         principal: &Rc<str>,
         client_id: Option<&str>,
     ) {
-        let mut client = self.connection.0.borrow_mut();
+        let mut client = self.connection.client.borrow_mut();
         let is_known = |client: &Client| Rc::ptr_eq(&client.principal, principal);
         if !client.as_ref().is_some_and(is_known) {
             *client = Some(Client {
@@ -136,7 +140,7 @@ impl RequestTrace {
         if code == 0 {
             return;
         }
-        let client = self.connection.0.borrow();
+        let client = self.connection.client.borrow();
         let Some((api, client)) = self.api.get().zip(client.as_ref()) else {
             return;
         };
@@ -150,7 +154,7 @@ impl RequestTrace {
 
     /// Ends the trace. `sent_ns` is `None` for a request without a response.
     pub fn finish(&self, sent_ns: Option<u64>) {
-        let client = self.connection.0.borrow();
+        let client = self.connection.client.borrow();
         let Some((api, client)) = self.api.take().zip(client.as_ref()) else {
             return;
         };
@@ -167,9 +171,20 @@ impl RequestTrace {
         }
         metrics.total.observe(total_ns);
         let handle_ns = stages[Stage::Handle as usize].unwrap_or(0);
-        if total_ns - handle_ns.min(self.allowed_wait_ns.get()) >= client.observer.slow_ns {
+        if total_ns.saturating_sub(self.excused_ns(handle_ns)) >= client.observer.slow_ns {
             request_log::slow(client, api, total_ns, stages);
         }
+    }
+
+    /// The request's own allowed wait, and its time behind that of an earlier one: responses leave in order.
+    fn excused_ns(&self, handle_ns: u64) -> u64 {
+        let waited_until = &self.connection.waited_until_ns;
+        let behind_ns = waited_until.get().saturating_sub(self.received_ns.get());
+        let own_ns = handle_ns.min(self.allowed_wait_ns.get());
+        if let Some(started_ns) = self.started_ns.get().filter(|_| own_ns > 0) {
+            waited_until.set(waited_until.get().max(started_ns + own_ns));
+        }
+        behind_ns + own_ns
     }
 
     /// In the order of [`Stage::ALL`].
@@ -192,7 +207,7 @@ impl RequestTrace {
 /// A request whose client has gone may be the slowest of all. Its stages are unknown.
 impl Drop for RequestTrace {
     fn drop(&mut self) {
-        let client = self.connection.0.borrow();
+        let client = self.connection.client.borrow();
         let Some((api, client)) = self.api.get().zip(client.as_ref()) else {
             return;
         };
@@ -209,6 +224,22 @@ impl Drop for RequestTrace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_behind_a_waiting_fetch_does_not_make_a_request_slow() {
+        let connection = Rc::new(ConnectionTrace::default());
+        let received = |at_ns| {
+            let trace = RequestTrace::new(Rc::clone(&connection));
+            trace.received(at_ns);
+            trace.started_ns.set(Some(at_ns));
+            trace
+        };
+        let fetch = received(1_000);
+        fetch.allow_wait(Duration::from_nanos(5_000));
+        assert_eq!(fetch.excused_ns(7_000), 5_000);
+        assert_eq!(received(2_000).excused_ns(100), 4_000);
+        assert_eq!(received(6_000).excused_ns(100), 0);
+    }
 
     #[test]
     fn the_stages_of_a_produce_request_add_up_to_its_total() {
