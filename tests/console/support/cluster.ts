@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { createWriteStream } from "node:fs";
+import { createWriteStream, readFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { eventually, run, start } from "./processes";
 
@@ -24,6 +24,12 @@ async function freePorts(count: number): Promise<number[]> {
   const ports = servers.map((server) => (server.address() as AddressInfo).port);
   await Promise.all(servers.map((server) => once(server.close(), "close")));
   return ports;
+}
+
+/** Each core takes a commit log on disk, so a large machine must not give all of its own. */
+function twoCores(): string {
+  const [, first, range] = /^Cpus_allowed_list:\s*(\d+)(-?)/m.exec(readFileSync("/proc/self/status", "utf8")) ?? [];
+  return range ? `${first},${Number(first) + 1}` : `${first}`;
 }
 
 /** The nodes' data is in `prefix-ID`, and their logs in `prefix-ID.log`. */
@@ -58,7 +64,7 @@ export async function startCluster(
       ...settings,
     };
     const overrides = Object.entries(config).flatMap(([name, value]) => ["--override", `${name}=${value}`]);
-    const child = start(binary, ["serve", "--cores", "all", ...overrides]);
+    const child = start(binary, ["serve", "--cores", twoCores(), ...overrides]);
     child.stdout.resume();
     child.stderr.pipe(createWriteStream(`${dataDir}.log`));
     return { id, port: port(id, 0), admin: `http://${address(id, 3)}`, dataDir, kill: () => child.kill("SIGKILL") };
