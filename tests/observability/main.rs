@@ -1,12 +1,10 @@
 //! Metrics, the event log, the `/v1` API and the rules of access to it, on real `ringmain serve` processes.
 
-#[allow(dead_code, reason = "shared with other test binaries")]
 #[path = "../support/clients.rs"]
 mod clients;
 #[allow(dead_code, reason = "shared with the cluster tests")]
 #[path = "../cluster/harness/mod.rs"]
 mod harness;
-#[allow(dead_code, reason = "the cluster harness needs it")]
 #[path = "../support/power/mod.rs"]
 mod power;
 #[path = "../support/mod.rs"]

@@ -72,7 +72,7 @@ pub fn with_a_dead_node(cluster: &mut Cluster, http: &Http) {
     );
     let group = wait_for("a coordinator", || match http.get("/v1/group?id=reader") {
         response if response.status == 200 => Ok(response.json()),
-        response => Err(response),
+        response => Err(response.text),
     });
     assert_eq!(column(&group["offsets"], "lag"), ones);
     assert_ne!(group["errors"], json!([]));
