@@ -70,7 +70,7 @@ CLIENTS = [
     ),
 ]
 
-# The gate leaves out most variants of a library, and rskafka, which takes minutes to build.
+# --quick leaves out most variants of a library, and rskafka, which takes minutes to build.
 QUICK = {
     "confluent-kafka", "confluent-kafka-migrating", "java-cooperative", "java-848", "kcat", "kafka-python",
     "aiokafka", "franz-go", "sarama", "kafka-go", "kafkajs", "platformatic",
