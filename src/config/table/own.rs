@@ -4,7 +4,7 @@ use super::{Setting, settings};
 
 pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.admin.listener", String, "127.0.0.1:9644", NonEmpty, High, ReadOnly, Effective,
-      "The address of the admin HTTP server (`/metrics`, `/healthz`, `/readyz`), as host:port; \
+      "The address of the admin HTTP server (the console, `/v1`, `/metrics`, probes), as host:port; \
        port 0 picks a free one."],
     ["ringmain.admin.security.listener", String, null, Any, High, ReadOnly, Effective,
       "The client listener whose TLS settings and users the admin HTTP server uses. If not set, that \

@@ -1,4 +1,4 @@
-//! Creates, alters and deletes topics. The local node passes each change on to the controller.
+//! Creates, alters and deletes topics.
 
 use std::collections::BTreeMap;
 
