@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem, SharedFile, Watcher};
+use super::scatter::retry_after_moves;
 use crate::io::executor;
 use crate::partition::PartitionError;
 
@@ -99,20 +100,9 @@ impl Shard {
         call: Read,
         items: impl Fn() -> Vec<ReadItem>,
     ) -> Vec<Result<CountedRead, PartitionError>> {
-        let routes = self.router().routes();
-        let mut holds = routes.holds();
-        let mut replies = self.fan_out(call, items()).await.await;
-        while routes.holds() != holds && replies.iter().any(Result::is_err) {
-            holds = routes.holds();
-            let asked = items().into_iter().zip(&replies);
-            let failed = asked.filter(|(_, reply)| reply.is_err());
-            let failed = failed.map(|(item, _)| item).collect();
-            let again = self.fan_out(call, failed).await.await;
-            let places = replies.iter_mut().filter(|reply| reply.is_err());
-            for (place, reply) in places.zip(again) {
-                *place = reply;
-            }
-        }
-        replies
+        retry_after_moves(self, items, async |items| {
+            self.fan_out(call, items).await.await
+        })
+        .await
     }
 }

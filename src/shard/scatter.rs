@@ -86,18 +86,31 @@ pub async fn ask_all<Item, Answer>(
     close: impl Fn(Vec<Item>) -> Call,
     open: Open<Answer>,
 ) -> Vec<Result<Answer, PartitionError>> {
+    let ask = async |items| {
+        scatter(shard, items, &key_of, &close, open)
+            .await
+            .gather()
+            .await
+    };
+    retry_after_moves(shard, items, ask).await
+}
+
+/// Asks for all items, and again for those that have failed while a partition migrated.
+pub(super) async fn retry_after_moves<Item, Answer>(
+    shard: &Shard,
+    items: impl Fn() -> Vec<Item>,
+    ask: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, PartitionError>>,
+) -> Vec<Result<Answer, PartitionError>> {
     let routes = shard.router().routes();
     let mut holds = routes.holds();
-    let scattered = scatter(shard, items(), &key_of, &close, open).await;
-    let mut answers = scattered.gather().await;
+    let mut answers = ask(items()).await;
     while routes.holds() != holds && answers.iter().any(Result::is_err) {
         holds = routes.holds();
         let asked = items().into_iter().zip(&answers);
         let failed = asked.filter(|(_, answer)| answer.is_err());
-        let failed = failed.map(|(item, _)| item).collect();
-        let again = scatter(shard, failed, &key_of, &close, open).await;
+        let again = ask(failed.map(|(item, _)| item).collect()).await;
         let places = answers.iter_mut().filter(|answer| answer.is_err());
-        for (place, answer) in places.zip(again.gather().await) {
+        for (place, answer) in places.zip(again) {
             *place = answer;
         }
     }
