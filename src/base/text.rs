@@ -1,4 +1,4 @@
-//! Escaping of untrusted text, such as client ids, for terminals and logs.
+//! Text for terminals, logs and labels, above all the escaping of untrusted text such as client ids.
 
 use std::borrow::Cow;
 
@@ -39,6 +39,18 @@ pub(crate) fn shortened_to(text: &str, bytes_max: usize) -> Cow<'_, str> {
         true => text.into(),
         false => format!("{kept}... ({} bytes)", text.len()).into(),
     }
+}
+
+/// `MessageTooLarge` as `MESSAGE_TOO_LARGE`, which is how Kafka names its errors.
+pub(crate) fn upper_snake_case(camel_case: &str) -> String {
+    let mut name = String::new();
+    for letter in camel_case.chars() {
+        if letter.is_ascii_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(letter.to_ascii_uppercase());
+    }
+    name
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
+use crate::base::text::upper_snake_case;
 use crate::protocol::wire::WireError;
 
 #[derive(Debug, thiserror::Error)]
@@ -220,16 +221,7 @@ pub fn is_retriable(code: i16) -> bool {
 pub fn error_name(code: i16) -> String {
     match ResponseError::try_from_code(code) {
         Some(ResponseError::Unknown(code)) => format!("error {code}"),
-        Some(error) => {
-            let mut name = String::new();
-            for letter in format!("{error:?}").chars() {
-                if letter.is_ascii_uppercase() && !name.is_empty() {
-                    name.push('_');
-                }
-                name.push(letter.to_ascii_uppercase());
-            }
-            name
-        }
+        Some(error) => upper_snake_case(&format!("{error:?}")),
         None => "NONE".to_owned(),
     }
 }

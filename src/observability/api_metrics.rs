@@ -7,6 +7,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
 use super::histogram::{self, Histogram};
+use crate::base::text::upper_snake_case;
 
 /// Kafka 4.1's highest key is 92.
 pub(super) const API_KEYS: usize = 128;
@@ -97,18 +98,10 @@ impl ByApi {
 
 /// Kafka's name of an error code, such as `MESSAGE_TOO_LARGE`.
 pub(super) fn error_name(code: i16) -> String {
-    let error = match ResponseError::try_from_code(code) {
-        None | Some(ResponseError::Unknown(_)) => return code.to_string(),
-        Some(error) => format!("{error:?}"),
-    };
-    let mut name = String::new();
-    for letter in error.chars() {
-        if letter.is_ascii_uppercase() && !name.is_empty() {
-            name.push('_');
-        }
-        name.push(letter.to_ascii_uppercase());
+    match ResponseError::try_from_code(code) {
+        None | Some(ResponseError::Unknown(_)) => code.to_string(),
+        Some(error) => upper_snake_case(&format!("{error:?}")),
     }
-    name
 }
 
 #[cfg(test)]
