@@ -9,7 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// Of both controller connections and inter-broker connections. Version 2 adds the request for high watermarks.
-pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 2 };
+pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
 pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 1 };
 /// The level of metadata that names none.
 pub(crate) const FIRST_METADATA_LEVEL: u16 = 1;

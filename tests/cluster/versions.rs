@@ -35,7 +35,7 @@ fn peers_need_a_common_version() {
         let mut stream = TcpStream::connect(cluster[2].address(port)).unwrap();
         offer(&mut stream, magic, 7, 9).unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap(), 0);
-        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 1 to 2"]);
+        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 1 to 3"]);
     }
 
     let listener = TcpListener::bind(&advertised).unwrap();
@@ -59,10 +59,10 @@ fn act_as_later_releases(cluster: &Cluster, listener: &TcpListener, magic: &[u8]
         Ok(stream.read(&mut [0])? > 0)
     };
     wait_for("a complaint", || {
-        assert!(!matches!(gets_a_frame(3), Ok(true)));
+        assert!(!matches!(gets_a_frame(4), Ok(true)));
         let logs: String = cluster.up().map(|node| node.log()).collect();
         logs.lines()
-            .any(|it| it.contains(complaint) && it.contains("version 3 to 5"))
+            .any(|it| it.contains(complaint) && it.contains("version 4 to 5"))
             .then_some(())
             .ok_or(complaint)
     });
