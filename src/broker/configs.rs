@@ -6,8 +6,6 @@ mod listeners;
 mod loggers;
 mod security;
 
-use std::sync::Arc;
-
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -24,7 +22,9 @@ use super::{Broker, repeated};
 use crate::cluster::controller::group_configs::{GroupEdits, GroupRefusals};
 use crate::cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
 use crate::cluster::image::ELECTION_SETTINGS;
-use crate::cluster::{Command, ConfigResource, ControllerError, ControllerErrorKind, Reply};
+use crate::cluster::{
+    Command, ConfigResource, ControllerError, ControllerErrorKind, MetadataImage, Reply,
+};
 use crate::config::alter::{self, Altered, BrokerScope, Change};
 use crate::config::describe::{
     DescribedSetting, describe_broker, describe_cluster_default, describe_topic,
@@ -213,7 +213,7 @@ impl Alteration {
             }
             _ => resource_of(broker, kind, name).map(|resource| {
                 Edit::TopicOrBroker(ConfigChange {
-                    edit: edit(broker.config(), &resource, wish),
+                    edit: edit(broker, &resource, wish),
                     resource,
                 })
             }),
@@ -243,7 +243,8 @@ fn resource_of(broker: &Broker, kind: i8, name: &str) -> Result<ConfigResource, 
 }
 
 /// The edit that the quorum thread makes, from what the settings are by then.
-fn edit(config: Arc<BrokerConfig>, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
+fn edit(broker: &Broker, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
+    let config = broker.config();
     let scope = match resource {
         ConfigResource::Topic(_) => {
             return ConfigEdit::from_fn(move |present| {
@@ -259,8 +260,22 @@ fn edit(config: Arc<BrokerConfig>, resource: &ConfigResource, wish: Wish) -> Con
         ConfigResource::Broker(_) => BrokerScope::ThisBroker,
         ConfigResource::BrokerDefault => BrokerScope::ClusterDefault,
     };
+    let image = broker.image();
     ConfigEdit::from_fn(move |present| {
         let altered = alter_broker(&config, scope, present, &wish).map_err(refused)?;
+        match scope {
+            BrokerScope::ClusterDefault => check_other_brokers(&config, &image, &altered.entries)?,
+            // Two changes that pass their trials may fail together.
+            BrokerScope::ThisBroker
+                if !security::are_same(present, image.broker_overrides(config.node_id))
+                    && !security::are_same(present, &altered.entries) =>
+            {
+                return Err(ControllerErrorKind::InvalidRequest.with(
+                    "Another request changed this broker's TLS or SASL settings meanwhile; try again.".to_owned(),
+                ));
+            }
+            BrokerScope::ThisBroker => {}
+        }
         if scope == BrokerScope::ThisBroker
             && config.cluster().is_clustered()
             && let Some(name) = ELECTION_SETTINGS.into_iter().find(|name| {
@@ -278,6 +293,30 @@ fn edit(config: Arc<BrokerConfig>, resource: &ConfigResource, wish: Wish) -> Con
         }
         Ok(altered.entries)
     })
+}
+
+/// Refuses defaults that conflict with another broker's own dynamic settings. That broker would not start again.
+fn check_other_brokers(
+    config: &BrokerConfig,
+    image: &MetadataImage,
+    defaults: &Entries,
+) -> Result<(), ControllerError> {
+    for other in image.brokers().filter(|it| it.id != config.node_id) {
+        let own = image.broker_overrides(other.id);
+        let with = |defaults: &Entries| config.with_dynamic(defaults.clone(), own.clone());
+        if !own.is_empty()
+            && let Err(problems) = with(defaults)
+            && with(image.broker_default_overrides()).is_ok()
+        {
+            let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
+            return Err(ControllerErrorKind::InvalidRequest.with(format!(
+                "This conflicts with the dynamic settings of broker {}: {}. Alter those first.",
+                other.id,
+                problems.join("; ")
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn alter_broker(

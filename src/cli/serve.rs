@@ -113,6 +113,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
     memlock::plan(fitted.shards.len());
     probe::probe_io_uring().map_err(Failure::run)?;
     let ended = Node::open(fitted.config.clone(), fitted.shards.clone()).and_then(|node| {
+        let Some(node) = node else { return Ok(()) };
         log_sizing(&host, &fitted);
         node.run(open_files)
     });

@@ -53,9 +53,11 @@ pub(super) struct Lifecycle {
 }
 
 impl Lifecycle {
-    pub async fn run(mut self, open_files: OpenFiles) -> Result<(), NodeError> {
-        let mut signals = Signals::new()
-            .map_err(|error| NodeError::run(format!("cannot handle signals: {error}")))?;
+    pub async fn run(
+        mut self,
+        open_files: OpenFiles,
+        mut signals: Signals,
+    ) -> Result<(), NodeError> {
         if self.security.has_secured_listener() {
             tokio::spawn(security::keep_reloading(
                 Arc::clone(&self.security),
@@ -291,20 +293,20 @@ impl Bridge {
     }
 }
 
-struct Signals {
+pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
-    fn new() -> io::Result<Self> {
+    pub fn new() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
         })
     }
 
-    async fn next(&mut self) {
+    pub async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}

@@ -7,7 +7,6 @@ use std::time::Duration;
 use tracing::info;
 
 use super::NodeError;
-use crate::config::listeners::ClientListener;
 use crate::config::network::NetworkLimits;
 use crate::config::{BrokerConfig, Endpoint};
 use crate::io::socket::{BoundListener, probe_address};
@@ -22,25 +21,16 @@ pub(super) struct Listeners {
     pub advertised: Vec<Endpoint>,
 }
 
-/// The listeners with the addresses to bind. Blocks to resolve host names.
-pub(super) fn resolve_all(
-    config: &BrokerConfig,
-) -> Result<Vec<(SocketAddr, ClientListener)>, NodeError> {
-    let listeners = config.client_listeners().into_iter();
-    listeners
-        .map(|listener| Ok((resolve(&listener.bind, "listeners")?, listener)))
-        .collect()
-}
-
 impl Listeners {
+    /// `addresses` are in the order of `listeners`.
     pub fn bind(
         config: &BrokerConfig,
-        resolved: Vec<(SocketAddr, ClientListener)>,
+        addresses: Vec<SocketAddr>,
         shard_count: usize,
     ) -> Result<Self, NodeError> {
         let limits = NetworkLimits::from_settings(&config.settings);
         let mut all = Self::default();
-        for (address, listener) in resolved {
+        for (address, listener) in addresses.into_iter().zip(config.client_listeners()) {
             let option = if all.bound.is_empty() {
                 "--listen"
             } else {
@@ -82,13 +72,4 @@ pub(super) fn cannot_listen(address: SocketAddr, option: &str, error: std::io::E
     NodeError::run(format!(
         "cannot listen on {address}: {error}; stop what uses it, or choose another with {option}"
     ))
-}
-
-/// The address to bind. `key` is the setting that the endpoint came from.
-pub(super) fn resolve(endpoint: &Endpoint, key: &str) -> Result<SocketAddr, NodeError> {
-    endpoint.resolve().map_err(|error| {
-        NodeError::Config(format!(
-            "`{key}` must be HOST:PORT of this machine, not `{endpoint}` ({error})"
-        ))
-    })
 }

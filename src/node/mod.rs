@@ -7,7 +7,7 @@
 //!                                                        (signals, admin HTTP, balancer)
 //! ```
 //!
-//! Reading order: this file, [`lifecycle`], [`quorum_thread`], [`transport`].
+//! Reading order: this file, [`waiting`], [`lifecycle`], [`quorum_thread`], [`transport`].
 //!
 //! Deliberately absent: decisions about the cluster. They are in `cluster`, where the simulation reaches them.
 
@@ -18,6 +18,7 @@ mod quorum_thread;
 mod security;
 mod settings;
 mod transport;
+mod waiting;
 
 use std::io;
 use std::net::TcpListener;
@@ -38,10 +39,11 @@ use crate::io::open_files::OpenFiles;
 use crate::observability::MetricsRegistry;
 use crate::security::node::NodeSecurity;
 use crate::shard::broker_config;
-use lifecycle::Lifecycle;
-use listeners::{Listeners, cannot_listen, resolve};
+use lifecycle::{Lifecycle, Signals};
+use listeners::{Listeners, cannot_listen};
 use quorum_thread::QuorumThread;
 use settings::{InForce, controller_context};
+use waiting::{BindAddresses, BindNames, wait_for_services};
 
 /// Why a node does not start or has ended, in one line.
 #[derive(Debug)]
@@ -67,38 +69,57 @@ pub(crate) struct Node {
     admin: TcpListener,
     security: Arc<NodeSecurity>,
     directory_lock: std::fs::File,
+    runtime: tokio::runtime::Runtime,
+    signals: Signals,
 }
 
 impl Node {
-    pub fn open(config: BrokerConfig, cores: Vec<usize>) -> Result<Self, NodeError> {
-        let addresses = listeners::resolve_all(&config)?;
-        let admin = resolve(&config.admin, "ringmain.admin.listener")?;
-        let controller = config.cluster().controller_listener;
-        let controller = controller
-            .map(|it| resolve(&it.bind, "listeners"))
-            .transpose()?;
+    /// Blocks while a name does not resolve or an OAuth issuer is down. `None` if a signal ends that wait.
+    pub fn open(config: BrokerConfig, cores: Vec<usize>) -> Result<Option<Self>, NodeError> {
+        let names = BindNames::new(&config)?;
+        let runtime = runtime().map_err(NodeError::run)?;
+        let mut signals = runtime
+            .block_on(async { Signals::new() })
+            .map_err(|error| NodeError::run(format!("cannot handle signals: {error}")))?;
         let directory_lock =
             lock_for_node(&config.data_dir, config.node_id).map_err(NodeError::run)?;
         // Before the quorum is opened, so that a refused start migrates nothing.
         let security = NodeSecurity::load(&stored_config(&config)?)
+            .map(Arc::new)
             .map_err(|error| NodeError::Config(error.0))?;
+        let state = AdminState::new(Arc::new(MetricsRegistry::new(&cores)), &config, "");
+        state.set_security(Arc::clone(&security));
+        let waited = runtime.block_on(wait_for_services(names, &security, state, &mut signals));
+        let Ok(Some(addresses)) = waited else {
+            // Does not wait for a lookup or an issuer.
+            runtime.shutdown_background();
+            return waited.map(|_| None);
+        };
+        let BindAddresses {
+            clients,
+            controller,
+            admin,
+            admin_socket,
+        } = addresses;
         security.warn_of_open_listeners(&config, admin.ip().is_loopback());
         let bind = |address, option| {
             TcpListener::bind(address).map_err(|error| cannot_listen(address, option, error))
         };
-        Ok(Self {
-            listeners: Listeners::bind(&config, addresses, cores.len())?,
+        Ok(Some(Self {
+            listeners: Listeners::bind(&config, clients, cores.len())?,
             controller: controller
                 .map(|address| bind(address, "`listeners`"))
                 .transpose()?,
-            admin: bind(admin, "--admin")?,
+            admin: admin_socket.map_or_else(|| bind(admin, "--admin"), Ok)?,
             // Last, because it may migrate the directory, which cannot be undone.
             quorum: open_quorum(&config)?,
             config: Arc::new(config),
             cores,
-            security: Arc::new(security),
+            security,
             directory_lock,
-        })
+            runtime,
+            signals,
+        }))
     }
 
     /// Blocks until a signal has stopped the node.
@@ -138,7 +159,7 @@ impl Node {
             is_clustered: cluster.is_clustered(),
             security: Arc::clone(&self.security),
         };
-        let runtime = runtime().map_err(NodeError::run)?;
+        let runtime = self.runtime;
         let (quorum, quorum_thread) = quorum_thread
             .spawn(self.controller)
             .map_err(NodeError::run)?;
@@ -166,7 +187,7 @@ impl Node {
             security: self.security,
             console: console_link,
         };
-        let result = runtime.block_on(lifecycle.run(open_files));
+        let result = runtime.block_on(lifecycle.run(open_files, self.signals));
         // Drops the tasks, and with them the last links to the quorum thread.
         runtime.shutdown_background();
         let _ = quorum_thread.join();

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use super::sasl::{CredentialLookup, Mechanism, SaslClient, SaslServer};
 use super::tls::{self, ClientTls, ServerTls};
-use super::{ANONYMOUS, SecurityError};
+use super::{ANONYMOUS, FetchFailure, SecurityError};
 use crate::config::BrokerSettings;
 use crate::config::listeners::security_protocol;
 use crate::config::security::{SecurityProtocol, SecuritySettings};
@@ -44,7 +44,7 @@ pub(crate) struct Loaded {
 }
 
 impl ListenerSecurity {
-    /// Blocks to read files and to fetch OAuth keys.
+    /// Blocks to read files. [`Self::reach_issuer`] must follow.
     pub fn load(
         settings: &BrokerSettings,
         name: &str,
@@ -62,8 +62,17 @@ impl ListenerSecurity {
             this.replace(this.with_settings(settings));
         }
         this.update_tls()?;
-        this.update_sasl()?;
+        if let Some(loaded) = this.with_new_sasl(&this.current())? {
+            this.replace(loaded);
+        }
         Ok(this)
+    }
+
+    /// Makes one attempt to get the OAuth keys, and this node's own token, that are still missing. Blocks.
+    pub(super) fn reach_issuer(&self) -> Result<(), FetchFailure> {
+        let loaded = self.current();
+        loaded.sasl.iter().try_for_each(|it| it.fetch_keys(false))?;
+        loaded.peer_sasl.iter().try_for_each(|it| it.reach_issuer())
     }
 
     pub fn plaintext() -> Self {
@@ -118,14 +127,16 @@ impl ListenerSecurity {
         }
     }
 
-    /// Whether the listener could change to these settings. Blocks.
-    pub(super) fn check(&self, settings: &BrokerSettings) -> Result<(), SecurityError> {
+    /// What the listener would use with these settings. Blocks.
+    pub(super) fn preview(&self, settings: &BrokerSettings) -> Result<Loaded, SecurityError> {
         let altered = self.with_settings(settings);
-        self.with_new_tls(&altered)?;
-        if !altered.settings.has_same("sasl.", &self.current().settings) {
-            self.with_new_sasl(&altered)?;
+        let altered = self.with_new_tls(&altered)?.unwrap_or(altered);
+        if altered.settings.has_same("sasl.", &self.current().settings) {
+            return Ok(altered);
         }
-        Ok(())
+        let loaded = self.with_new_sasl(&altered)?.unwrap_or(altered);
+        loaded.fetch_keys()?;
+        Ok(loaded)
     }
 
     /// Takes over changed files, and the settings if they have `changed`. TLS and SASL each stay as they were if they
@@ -171,6 +182,7 @@ impl ListenerSecurity {
     /// Returns whether anything has changed.
     fn update_sasl(&self) -> Result<bool, SecurityError> {
         let loaded = self.with_new_sasl(&self.current())?;
+        loaded.iter().try_for_each(Loaded::fetch_keys)?;
         Ok(loaded.map(|it| self.replace(it)).is_some())
     }
 
@@ -245,6 +257,18 @@ impl ListenerSecurity {
 }
 
 impl Loaded {
+    pub(super) fn has_same_tls(&self, other: &Self) -> bool {
+        self.tls_fingerprint == other.tls_fingerprint
+    }
+
+    pub(super) fn has_same_sasl(&self, other: &Self) -> bool {
+        self.settings.has_same("sasl.", &other.settings)
+    }
+
+    fn fetch_keys(&self) -> Result<(), FetchFailure> {
+        self.sasl.iter().try_for_each(|it| it.fetch_keys(true))
+    }
+
     /// `connections.max.reauth.ms`
     pub fn session_lifetime_max(&self, mechanism: Mechanism) -> Option<Duration> {
         let settings = self.settings.for_mechanism(mechanism.name());
@@ -287,7 +311,7 @@ mod tests {
 
         // PLAIN has no users.
         let broken = with_new_certificate("PLAIN");
-        assert!(listener.check(&broken).is_err());
+        assert!(listener.preview(&broken).is_err());
         listener.reload(Some(&broken));
         let second = listener.current();
         assert_ne!(second.tls_fingerprint, first.tls_fingerprint);
@@ -295,7 +319,7 @@ mod tests {
             second.sasl.as_ref().unwrap(),
             first.sasl.as_ref().unwrap()
         ));
-        assert_eq!(listener.check(&with_new_certificate("PLAIN")), Ok(()));
+        assert!(listener.preview(&with_new_certificate("PLAIN")).is_ok());
 
         listener.reload(None);
         assert!(Arc::ptr_eq(&listener.current(), &second));

@@ -15,7 +15,8 @@ use super::sasl::CredentialLookup;
 use super::sasl::credential::{
     ScramCredential, ScramMechanism, UserCredential, parse_initial_users,
 };
-use super::{SecurityError, audit};
+use super::trial::{ListenerAddresses, Trial};
+use super::{FetchFailure, SecurityError, audit};
 use crate::config::listeners::security_protocol;
 use crate::config::security::{SecurityProtocol, SecuritySettings};
 use crate::config::{BrokerConfig, BrokerSettings};
@@ -62,7 +63,7 @@ impl std::fmt::Debug for NodeSecurity {
 }
 
 impl NodeSecurity {
-    /// Blocks to read files and to fetch OAuth keys.
+    /// Blocks to read files. [`Self::reach_issuers`] must succeed before a client is served.
     pub fn load(config: &BrokerConfig) -> Result<Self, SecurityError> {
         let (settings, cluster) = (&config.settings, config.cluster());
         let unprefixed = SecuritySettings::of_client(settings.static_entries.clone());
@@ -111,6 +112,11 @@ impl NodeSecurity {
             this.admin = Some(Arc::clone(found.ok_or_else(unknown)?));
         }
         Ok(this)
+    }
+
+    /// Makes one attempt to get the OAuth keys and tokens that are still missing. Blocks.
+    pub fn reach_issuers(&self) -> Result<(), FetchFailure> {
+        self.all_listeners().try_for_each(|it| it.reach_issuer())
     }
 
     /// Plaintext, with an authorizer.
@@ -312,9 +318,34 @@ impl NodeSecurity {
         }
     }
 
-    /// Whether the listeners could change to these settings. Blocks.
-    pub fn check(&self, settings: &BrokerSettings) -> Result<(), SecurityError> {
-        self.all_listeners().try_for_each(|it| it.check(settings))
+    /// Whether the listeners could change from the `present` settings to the `proposed` ones. In a cluster, `peers` has
+    /// the addresses of the controller listener and of the inter-broker listener. Blocks.
+    pub fn check(
+        &self,
+        present: &BrokerSettings,
+        proposed: &BrokerSettings,
+        peers: Option<&[ListenerAddresses; 2]>,
+    ) -> Result<(), SecurityError> {
+        for listener in self.all_listeners() {
+            let proposed = listener.preview(proposed)?;
+            let mut dialed = [&self.controller, &self.inter_broker]
+                .into_iter()
+                .zip(peers.into_iter().flatten());
+            let Some((_, addresses)) = dialed.find(|(it, _)| Arc::ptr_eq(it, listener)) else {
+                continue;
+            };
+            // The listener may not have taken over the last change yet.
+            let present = listener.preview(present);
+            let trial = Trial {
+                node: self,
+                listener,
+                addresses,
+                present: &present.map_or_else(|_| listener.current(), Arc::new),
+                proposed: &proposed,
+            };
+            trial.run()?;
+        }
+        Ok(())
     }
 
     /// Takes over changed files, and the settings if they have `changed`. Blocks.

@@ -19,6 +19,8 @@ mod controller;
 mod elections;
 mod faults;
 mod harness;
+mod lockouts;
+mod outages;
 mod racks;
 mod reassignments;
 mod repair;

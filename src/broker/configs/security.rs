@@ -1,13 +1,15 @@
-//! Tries a change of certificates or users before it is stored, because a node cannot start with one that fails.
+//! Tries a change of certificates or users before it is stored, because a node cannot start or join with one that fails.
 
 use std::sync::Arc;
 
 use super::{BROKER, Refusal, Wish, alter_broker};
 use crate::broker::Broker;
 use crate::broker::errors::ResponseError;
-use crate::config::BrokerSettings;
+use crate::cluster::image::Registration;
 use crate::config::alter::BrokerScope;
+use crate::config::{BrokerSettings, Endpoint, Entries};
 use crate::io::workers::{self, Lane};
+use crate::security::trial::ListenerAddresses;
 
 /// This broker's settings after the change, if that concerns TLS or SASL and is otherwise valid.
 pub(super) fn proposed_settings(
@@ -20,7 +22,6 @@ pub(super) fn proposed_settings(
         return None;
     }
     let scope = BrokerScope::of_resource(name, broker.node_id().0).ok()?;
-    let is_security_key = |key: &str| key.contains("ssl.") || key.contains("sasl.");
     let is_concerned = match wish {
         Wish::Replace(_) => true,
         Wish::Change(changes) => changes.iter().any(|it| is_security_key(&it.name)),
@@ -44,6 +45,41 @@ pub(super) fn proposed_settings(
 
 pub(super) async fn check(broker: &Broker, settings: BrokerSettings) -> Result<(), Refusal> {
     let security = Arc::clone(broker.shard().security());
-    let checked = workers::run(Lane::Long, move || security.check(&settings)).await;
+    let (present, peers) = (broker.config(), peer_addresses(broker));
+    let check = move || security.check(&present.settings, &settings, peers.as_ref());
+    let checked = workers::run(Lane::Long, check).await;
     checked.map_err(|error| (ResponseError::InvalidRequest, error.0))
+}
+
+/// Of the controller listener and of the inter-broker listener; `None` on a single node.
+fn peer_addresses(broker: &Broker) -> Option<[ListenerAddresses; 2]> {
+    let (image, own) = (broker.image(), broker.node_id());
+    let addresses = |select: fn(&Registration) -> Option<Endpoint>| {
+        let address_of = |node| select(image.registration(node)?);
+        let others = image.brokers().map(|it| it.id);
+        let others = others.filter(|it| *it != own && image.is_active(*it));
+        Some(ListenerAddresses {
+            own: address_of(own)?,
+            others: others
+                .filter_map(|it| Some((it, address_of(it)?)))
+                .collect(),
+        })
+    };
+    Some([
+        addresses(|it| it.controller.clone())?,
+        addresses(|it| Some(it.inter_broker.clone()))?,
+    ])
+}
+
+/// Whether both have the same TLS and SASL settings.
+pub(super) fn are_same(first: &Entries, second: &Entries) -> bool {
+    let is_wanted = |(key, _): &(&String, &String)| is_security_key(key);
+    first
+        .iter()
+        .filter(is_wanted)
+        .eq(second.iter().filter(is_wanted))
+}
+
+fn is_security_key(key: &str) -> bool {
+    key.contains("ssl.") || key.contains("sasl.")
 }

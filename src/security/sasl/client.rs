@@ -9,7 +9,7 @@ use super::credential::ScramMechanism;
 use super::oauth::{self, TokenSource};
 use super::{MAX_NAME_BYTES, Mechanism, jaas, scram};
 use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::security::{FetchFailure, SecurityError};
 
 /// The credentials with which a client or a node logs in. Is `Send` and `Sync`.
 pub(crate) struct SaslClient(Credentials);
@@ -42,6 +42,14 @@ impl SaslClient {
             Credentials::Plain(_) => Mechanism::Plain,
             Credentials::Scram(hash, ..) => Mechanism::Scram(hash),
             Credentials::OAuth(_) => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// Fails while the endpoint that gives OAuth tokens is down. Blocks.
+    pub fn reach_issuer(&self) -> Result<(), FetchFailure> {
+        match &self.0 {
+            Credentials::OAuth(source) => source.reach_issuer(),
+            Credentials::Plain(_) | Credentials::Scram(..) => Ok(()),
         }
     }
 

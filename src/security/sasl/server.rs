@@ -8,7 +8,7 @@ use super::plain::{self, Users};
 use super::scram::{self, Credentials};
 use super::{CredentialLookup, Login, LoginError, MAX_TOKEN_BYTES, Mechanism, ServerStep};
 use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::security::{FetchFailure, SecurityError};
 
 const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
 
@@ -21,7 +21,7 @@ pub(crate) struct SaslServer {
 }
 
 impl SaslServer {
-    /// Blocks to read or fetch the keys of OAUTHBEARER, which a thread keeps current until this is dropped.
+    /// Blocks to read files. [`Self::fetch_keys`] must follow.
     pub fn load(
         settings: &SecuritySettings,
         credentials: CredentialLookup,
@@ -41,6 +41,11 @@ impl SaslServer {
             scram: Credentials::new(credentials),
             oauth,
         })
+    }
+
+    /// Blocks to fetch the first keys of OAUTHBEARER, which a thread then keeps current until this is dropped.
+    pub fn fetch_keys(&self, retries: bool) -> Result<(), FetchFailure> {
+        self.oauth.iter().try_for_each(|it| it.fetch_keys(retries))
     }
 
     pub fn mechanisms(&self) -> Vec<Mechanism> {

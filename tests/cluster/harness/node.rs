@@ -24,6 +24,8 @@ pub struct Node {
     pub id: i32,
     pub host: String,
     pub data_dir: PathBuf,
+    /// What the next start runs.
+    pub binary: String,
     /// The path of its configuration and log, without an extension.
     stem: PathBuf,
     pub(super) disk: Option<Mounted>,
@@ -40,6 +42,7 @@ impl Node {
             id,
             host: format!("{subnet}.{id}"),
             data_dir: home.join(format!("node-{id}")),
+            binary: broker_binary(),
             stem: home.join(format!("node-{id}")),
             disk: None,
             namespace: None,
@@ -88,10 +91,10 @@ impl Node {
             .iter()
             .map(|(key, value)| format!("{key:?} = {value:?}\n"));
         fs::write(self.file("toml"), lines.collect::<String>()).unwrap();
-        let mut command = Command::new(broker_binary());
+        let mut command = Command::new(&self.binary);
         if let Some(path) = &self.namespace {
             command = Command::new("nsenter");
-            command.arg(format!("--net={path}")).arg(broker_binary());
+            command.arg(format!("--net={path}")).arg(&self.binary);
         }
         let both = two_cores();
         let cores = match self.id {

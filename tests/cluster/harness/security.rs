@@ -54,7 +54,7 @@ pub enum Operation {
 }
 
 pub struct Security {
-    authority: Authority,
+    pub authority: Authority,
     peers: Peers,
     pub admin_config: PathBuf,
 }

@@ -32,7 +32,7 @@ pub(super) struct HttpEndpoint {
 
 pub(super) struct FetchError {
     pub problem: String,
-    is_transient: bool,
+    pub is_transient: bool,
 }
 
 impl FetchError {
@@ -43,11 +43,31 @@ impl FetchError {
         }
     }
 
-    fn transient(error: impl std::fmt::Display) -> Self {
+    fn of_request(error: ureq::Error) -> Self {
         Self {
             problem: printable(&format!("the request failed: {error}")),
-            is_transient: true,
+            is_transient: is_transient(&error),
         }
+    }
+}
+
+/// False where the URL names the wrong kind of server, or one that is not trusted.
+fn is_transient(error: &ureq::Error) -> bool {
+    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    let tls = match error {
+        ureq::Error::Io(error) if error.kind() == io::ErrorKind::FileTooLarge => return false,
+        ureq::Error::Io(error) => error.get_ref().and_then(|it| it.downcast_ref()),
+        ureq::Error::Rustls(error) => Some(error),
+        ureq::Error::Timeout(_) | ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => None,
+        _ => return false,
+    };
+    match tls {
+        // The issuer renews its certificate, or this machine's clock is set.
+        Some(rustls::Error::InvalidCertificate(error)) => {
+            matches!(error, ExpiredContext { .. } | NotValidYetContext { .. })
+        }
+        Some(rustls::Error::InvalidMessage(_) | rustls::Error::PeerIncompatible(_)) => false,
+        _ => true,
     }
 }
 
@@ -151,19 +171,20 @@ fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
         .take(MAX_DOCUMENT_BYTES + 1)
         .read_to_end(&mut content)?;
     if content.len() as u64 > MAX_DOCUMENT_BYTES {
-        return Err(io::Error::other(format!(
-            "the content exceeds {MAX_DOCUMENT_BYTES} bytes"
-        )));
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("the content exceeds {MAX_DOCUMENT_BYTES} bytes"),
+        ));
     }
     Ok(content)
 }
 
 fn read_response(response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, FetchError> {
-    let response = response.map_err(FetchError::transient)?;
+    let response = response.map_err(FetchError::of_request)?;
     let status = response.status();
     let body = read_bounded(response.into_body().into_reader());
     if status.is_success() {
-        return body.map_err(FetchError::transient);
+        return body.map_err(|it| FetchError::of_request(it.into()));
     }
     let code = body.ok().and_then(|it| oauth_error_code(&it));
     let code = code.map(|it| format!(" ({it})")).unwrap_or_default();
@@ -206,6 +227,11 @@ impl Retries {
             total: read("backoff.max.ms")?,
         })
     }
+
+    pub const NONE: Self = Self {
+        first_wait: Duration::ZERO,
+        total: Duration::ZERO,
+    };
 
     pub fn run<T>(&self, attempt: impl Fn() -> Result<T, FetchError>) -> Result<T, FetchError> {
         let start = Instant::now();

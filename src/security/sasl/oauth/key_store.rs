@@ -1,6 +1,6 @@
 //! The issuer's current keys, and the thread that refreshes them.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::endpoint::{Endpoint, Retries};
 use super::jwks::{self, Key};
 use super::millis;
 use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
 use crate::security::sasl::{Mechanism, jaas};
+use crate::security::{FetchFailure, SecurityError};
 
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
@@ -27,9 +27,13 @@ pub(super) struct KeyStore {
     keys: SharedKeys,
     /// Dropping it ends the thread.
     refresh_requests: Sender<()>,
+    /// Until the first keys have been fetched.
+    unstarted: Mutex<Option<Refresher>>,
+    retries: Retries,
 }
 
 impl KeyStore {
+    /// Does not use the network: keys from an HTTP URL are there after [`Self::fetch_first`].
     pub fn load(settings: &SecuritySettings) -> Result<Self, SecurityError> {
         let setting = settings.name_of(URL);
         let entry = jaas::Entry::load_for(settings, Mechanism::OAuthBearer)?;
@@ -42,39 +46,47 @@ impl KeyStore {
             Endpoint::File(_) => None,
             Endpoint::Http(_) => millis(settings, "sasl.oauthbearer.jwks.endpoint.refresh.ms")?,
         };
-        let refuse = |problem: &str| {
-            SecurityError(format!(
-                "{setting}: {problem}; check that it names the issuer's key set (JWKS)"
-            ))
-        };
-        let document =
-            Retries::load(settings, "sasl.oauthbearer.jwks.endpoint")?.run(|| endpoint.read());
-        let document = document.map_err(|it| refuse(&it.problem))?;
-        let keys = jwks::parse(&document).map_err(|it| refuse(&it))?;
-        if keys.is_empty() {
-            return Err(refuse(jwks::NO_USABLE_KEY));
-        }
-        let keys = Arc::new(RwLock::new(keys.into()));
+        let is_file = matches!(endpoint, Endpoint::File(_));
+        let keys = SharedKeys::default();
+        let (refresh_requests, requests) = flume::bounded(1);
         let refresher = Refresher {
-            setting: setting.clone(),
+            setting,
             endpoint,
             interval: interval.unwrap_or_default(),
             keys: Arc::clone(&keys),
-            document,
+            document: Vec::new(),
+            requests,
         };
-        let (refresh_requests, requests) = flume::bounded(1);
-        thread::Builder::new()
-            .name("jwks-refresh".into())
-            .spawn(move || refresher.run(&requests))
-            .map_err(|error| {
-                SecurityError(format!(
-                    "{setting}: cannot start the thread that refreshes keys: {error}"
-                ))
-            })?;
-        Ok(Self {
+        let this = Self {
             keys,
             refresh_requests,
-        })
+            unstarted: Mutex::new(Some(refresher)),
+            retries: Retries::load(settings, "sasl.oauthbearer.jwks.endpoint")?,
+        };
+        if is_file {
+            this.fetch_first(false)?;
+        }
+        Ok(this)
+    }
+
+    /// Blocks to fetch the keys, unless that has succeeded before. With `retries`, for as long as the settings allow.
+    pub fn fetch_first(&self, retries: bool) -> Result<(), FetchFailure> {
+        let mut unstarted = self
+            .unstarted
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(refresher) = unstarted.as_mut() else {
+            return Ok(());
+        };
+        refresher.fetch_first(if retries {
+            &self.retries
+        } else {
+            &Retries::NONE
+        })?;
+        if let Some(refresher) = unstarted.take() {
+            refresher.spawn()?;
+        }
+        Ok(())
     }
 
     pub fn keys(&self) -> Arc<[Key]> {
@@ -97,10 +109,44 @@ struct Refresher {
     keys: SharedKeys,
     /// What the keys were parsed from.
     document: Vec<u8>,
+    requests: Receiver<()>,
 }
 
 impl Refresher {
-    fn run(mut self, requests: &Receiver<()>) {
+    fn fetch_first(&mut self, retries: &Retries) -> Result<(), FetchFailure> {
+        let setting = &self.setting;
+        let refuse = |problem: &str| {
+            FetchFailure::Misconfigured(SecurityError(format!(
+                "{setting}: {problem}; check that it names the issuer's key set (JWKS)"
+            )))
+        };
+        let document =
+            retries
+                .run(|| self.endpoint.read())
+                .map_err(|it| match it.is_transient {
+                    true => FetchFailure::Outage(format!("{setting}: {}", it.problem)),
+                    false => refuse(&it.problem),
+                })?;
+        let keys = jwks::parse(&document).map_err(|it| refuse(&it))?;
+        if keys.is_empty() {
+            return Err(refuse(jwks::NO_USABLE_KEY));
+        }
+        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys.into();
+        self.document = document;
+        Ok(())
+    }
+
+    fn spawn(self) -> Result<(), SecurityError> {
+        let setting = self.setting.clone();
+        let thread = thread::Builder::new().name("jwks-refresh".into());
+        thread.spawn(move || self.run()).map(drop).map_err(|error| {
+            SecurityError(format!(
+                "{setting}: cannot start the thread that refreshes keys: {error}"
+            ))
+        })
+    }
+
+    fn run(mut self) {
         let mut last_problem = None;
         loop {
             let interval = match last_problem {
@@ -108,8 +154,10 @@ impl Refresher {
                 None => self.interval,
             };
             thread::sleep(MIN_INTERVAL);
-            let woken = requests.recv_timeout(interval.saturating_sub(MIN_INTERVAL));
-            if woken == Err(RecvTimeoutError::Disconnected) || requests.is_disconnected() {
+            let woken = self
+                .requests
+                .recv_timeout(interval.saturating_sub(MIN_INTERVAL));
+            if woken == Err(RecvTimeoutError::Disconnected) || self.requests.is_disconnected() {
                 return;
             }
             let problem = self.refresh().err();

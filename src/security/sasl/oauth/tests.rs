@@ -22,9 +22,11 @@ fn settings(entries: &[(&str, &str)]) -> SecuritySettings {
 }
 
 fn load(issuer: &MockHttp, more: &[(&str, &str)]) -> Result<Validator, SecurityError> {
-    Validator::load(&settings(
+    let validator = Validator::load(&settings(
         &[&[("jwks.endpoint.url", &*issuer.url())], more].concat(),
-    ))
+    ))?;
+    validator.fetch_keys(true)?;
+    Ok(validator)
 }
 
 fn serve_keys(keys: &[&Value]) -> MockHttp {

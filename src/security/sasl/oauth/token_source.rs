@@ -13,8 +13,8 @@ use serde_json::Value;
 use super::endpoint::{Endpoint, FetchError, HttpEndpoint, Retries, read_file};
 use super::message::{SEPARATOR, split_field};
 use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
 use crate::security::sasl::{MAX_TOKEN_BYTES, Mechanism, jaas};
+use crate::security::{FetchFailure, SecurityError};
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
@@ -88,7 +88,7 @@ impl TokenSource {
             Origin::File(path) => {
                 read_file(path).and_then(|it| bearer_token(str::from_utf8(&it).ok()))
             }
-            Origin::Grant(grant) => grant.token(),
+            Origin::Grant(grant) => grant.token(&grant.retries),
         };
         token.map_err(|error| {
             SecurityError(format!(
@@ -96,6 +96,20 @@ impl TokenSource {
                 self.setting, error.problem
             ))
         })
+    }
+
+    /// Blocks to get a token, unless there is one. Only an outage is an error: a log-in reports all else.
+    pub fn reach_issuer(&self) -> Result<(), FetchFailure> {
+        let Origin::Grant(grant) = &self.origin else {
+            return Ok(());
+        };
+        match grant.token(&Retries::NONE) {
+            Err(error) if error.is_transient => Err(FetchFailure::Outage(format!(
+                "{}: {}",
+                self.setting, error.problem
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Makes a later log-in fetch a new token: the issuer may have withdrawn this one's key. Never blocks.
@@ -166,15 +180,12 @@ impl Grant {
         })
     }
 
-    fn token(&self) -> Result<String, FetchError> {
+    fn token(&self, retries: &Retries) -> Result<String, FetchError> {
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         let was_refused = self.was_refused.swap(false, Ordering::Relaxed);
         let now = Instant::now();
         let Some(token) = cached.as_mut().filter(|it| now < it.expires_at) else {
-            return Ok(cached
-                .insert(self.retries.run(|| self.request())?)
-                .text
-                .clone());
+            return Ok(cached.insert(retries.run(|| self.request())?).text.clone());
         };
         if was_refused {
             token.refresh_at = token.refresh_at.min(token.requested_at + RETRY_INTERVAL);

@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::key_store::KeyStore;
 use super::{crypto, number};
 use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
 use crate::security::sasl::{Login, MAX_NAME_BYTES, MAX_TOKEN_BYTES};
+use crate::security::{FetchFailure, SecurityError};
 
 /// Bounds the work for a token that names no key.
 const MAX_KEYS_TRIED: usize = 4;
@@ -46,6 +46,11 @@ impl Validator {
             rules,
             subject_claim: subject_claim.unwrap_or("sub").to_owned(),
         })
+    }
+
+    /// See [`KeyStore::fetch_first`].
+    pub fn fetch_keys(&self, retries: bool) -> Result<(), FetchFailure> {
+        self.keys.fetch_first(retries)
     }
 
     /// Never blocks. The error is for the log, and quotes nothing of the token.
