@@ -34,5 +34,7 @@ mod node;
 
 pub mod cli;
 
+mod compat;
+
 #[cfg(fuzzing)]
 pub use node::fuzzing as node_fuzzing;
