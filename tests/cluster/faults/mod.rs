@@ -10,6 +10,7 @@ mod history;
 mod injection;
 mod readers;
 mod scaling;
+mod upgrade;
 mod workload;
 mod writers;
 
