@@ -23,6 +23,7 @@ mod can_stop;
 mod cores;
 mod dev;
 mod reassignments;
+mod recover;
 mod replication;
 mod scaling;
 mod voters;
@@ -62,6 +63,7 @@ enum ClusterCommand {
     AddVoter(voters::VoterArgs),
     /// Remove a voter from the metadata quorum. It keeps running as a broker.
     RemoveVoter(voters::VoterArgs),
+    Recover(recover::RecoverArgs),
 }
 
 /// Show brokers, the quorum, unavailable partitions with the cause, and load per core.
@@ -107,6 +109,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
         ClusterCommand::Dev(args) => dev::run(&args),
         ClusterCommand::AddVoter(args) => voters::set_voter(&args, true),
         ClusterCommand::RemoveVoter(args) => voters::set_voter(&args, false),
+        ClusterCommand::Recover(args) => recover::run(&args),
     }
 }
 

@@ -25,6 +25,7 @@ mod racks;
 mod reassignments;
 mod repair;
 mod replication;
+mod restores;
 mod scaling;
 mod security;
 mod startup;

@@ -3,7 +3,7 @@
 //! One exists for each term in which this node leads the quorum. Its inputs only change what it has heard.
 //! [`Controller::decide`] compares that with the image, so a decision that was not applied is simply made again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tracing::error;
@@ -51,6 +51,8 @@ pub(crate) struct Controller {
     pending: Vec<PendingRegistration>,
     isr_changes: BTreeMap<PartitionKey, IsrChange>,
     deadlines: Deadlines,
+    /// The nodes that have registered in this term with what may be a restored copy of their directory.
+    restored: BTreeSet<NodeId>,
     /// The image in which no partition needed a failover, and until when that holds without news.
     settled: Option<(MetadataImage, Duration)>,
     next_scan_at: Duration,
@@ -82,6 +84,7 @@ impl Controller {
             pending: Vec::new(),
             isr_changes: BTreeMap::new(),
             deadlines: Deadlines::new(),
+            restored: BTreeSet::new(),
             settled: None,
             next_scan_at: Duration::ZERO,
             #[cfg(test)]
@@ -285,6 +288,7 @@ impl Controller {
             settled: settled.map(|(image, _)| image),
             sessions: &self.sessions,
             restarts,
+            restored: &self.restored,
             deadlines: &mut self.deadlines,
             now: self.clock,
         }
@@ -351,6 +355,10 @@ impl Controller {
         for (node, request) in accepted {
             let (registered, restart) = request.accept(image, self.is_single_node());
             entries.extend(registered);
+            match request.has_older_copy() {
+                true => self.restored.insert(node),
+                false => self.restored.remove(&node),
+            };
             let change = match restart {
                 Restart {
                     has_new_directory: true,

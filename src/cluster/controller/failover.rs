@@ -3,7 +3,7 @@
 //! It looks at the state and not at events, so a new controller or a changed config needs no code of its own.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::draft::{Drafts, PartitionDraft, partitions_of};
@@ -27,6 +27,8 @@ pub(super) struct Failover<'a> {
     pub sessions: &'a Sessions,
     /// The nodes that register in this decision.
     pub restarts: &'a BTreeMap<NodeId, Restart>,
+    /// Their logs may be older than the metadata says.
+    pub restored: &'a BTreeSet<NodeId>,
     pub deadlines: &'a mut Deadlines,
     pub now: Duration,
 }
@@ -249,16 +251,23 @@ impl Failover<'_> {
             clean
         } else if !eligible.is_empty() {
             let may_time_out = allows_unclean || !self.image.has_relaxed_flushing(topic);
-            self.longest_logs(
-                election,
-                eligible,
-                state
-                    .eligible
-                    .iter()
-                    .filter(|node| !state.offline.contains(node))
-                    .count(),
-                may_time_out,
-            )
+            // After a restore, a replica outside the ELR may be the newer copy. If its log ends later than an eligible
+            // one, it has all committed records of that one.
+            let is_restored = eligible.iter().any(|node| self.restored.contains(node));
+            let is_expected = |node: &&NodeId| {
+                !state.offline.contains(node)
+                    && (state.eligible.contains(node) || (is_restored && self.is_running(**node)))
+            };
+            let expected = partition.replicas.iter().filter(is_expected).count();
+            let has_reported = |node: &NodeId| {
+                let session = self.sessions.get(node);
+                session.is_some_and(|it| it.log_end(key, partition.leader_epoch).is_some())
+            };
+            let nodes = match is_restored && eligible.iter().any(has_reported) {
+                true => available,
+                false => eligible,
+            };
+            self.longest_logs(election, nodes, expected, may_time_out)
         } else if allows_unclean {
             let expected = partition
                 .replicas

@@ -32,6 +32,7 @@ mod failover;
 mod internal_topics;
 mod isr;
 pub(crate) mod reassign;
+pub(crate) mod recovery;
 pub(crate) mod registration;
 pub(crate) mod security;
 pub(crate) mod sessions;

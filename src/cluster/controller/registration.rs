@@ -67,6 +67,12 @@ impl RegistrationRequest {
             .is_some_and(|it| it.directory_id != self.identity.directory_id)
     }
 
+    /// Whether another process has registered since this directory's clean stop, so that it may be a restored copy.
+    pub(super) fn has_older_copy(&self) -> bool {
+        let stopped = self.identity.previous_epoch;
+        stopped.is_some() && stopped < self.replaces
+    }
+
     /// A single node is unfenced at once, and its metadata lies in the directory that it describes.
     pub(super) fn accept(
         &self,

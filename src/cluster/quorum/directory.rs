@@ -167,7 +167,7 @@ pub(in crate::cluster) fn read_image(
     Ok(MetadataImage::clone(&state.image))
 }
 
-fn decode(path: &Path, bytes: &[u8], cluster_id: &str) -> Result<Contents, StoreError> {
+pub(super) fn decode(path: &Path, bytes: &[u8], cluster_id: &str) -> Result<Contents, StoreError> {
     let contents = Contents::decode(path, bytes)?;
     let found = contents.log.state.image.cluster_id();
     if **found != *cluster_id {

@@ -76,7 +76,11 @@ pub(crate) fn raft_messages(image: MetadataImage) -> [Message; 2] {
             cluster_id: Some(state.image.cluster_id().to_string()),
         };
         let body = Body::Raft(Box::new(raft));
-        Message { from, body }
+        Message {
+            from,
+            body,
+            position: None,
+        }
     })
 }
 

@@ -61,6 +61,9 @@ impl<F: MetadataFiles> Quorum<F> {
                 .is_some_and(|id| id != self.id())
                 .then(|| "catching up to become a voter".to_owned());
         }
+        if let Some(problem) = self.divergence_problem() {
+            return Some(problem);
+        }
         if let Some(own) = &self.settings.cluster.controller_listener
             && !self.joining.hears_itself
             && self.joining.replies.is_empty()

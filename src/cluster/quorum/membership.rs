@@ -1,5 +1,6 @@
 //! The leader's changes of the membership. Every node joins as a learner. The first voters are promoted when they have
-//! caught up. Later, a learner is promoted by itself only to replace the voter that it was before its disk was wiped.
+//! caught up. Later, a learner is promoted by itself only to replace the voter that it was before its disk was wiped,
+//! or before the quorum was recovered.
 
 use tracing::{info, warn};
 
@@ -122,7 +123,8 @@ impl<F: MetadataFiles> Quorum<F> {
         let is_due = |(id, node): &(RaftId, NodeId)| {
             let is_wanted = match membership.voter_of(*node) {
                 Some(former) => self.is_silent(former),
-                None => !self.is_formed() && self.listed_address(*node).is_some(),
+                None if self.is_formed() => self.state().recovery.former_voters.contains(node),
+                None => self.listed_address(*node).is_some(),
             };
             is_wanted
                 && self.matched(*id) > self.state().index.saturating_sub(PROMOTION_LAG_MAX)

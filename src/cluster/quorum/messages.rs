@@ -5,9 +5,10 @@ use bytes::Bytes;
 use raft::prelude::{Entry, EntryType, MessageType};
 use serde::{Deserialize, Serialize};
 
+use super::divergence::Position;
 use super::log::snapshot_of;
 use super::requests::{Call, QuorumResponse};
-use super::state::{COUNTER_MAX, Proposal, RaftId, State};
+use super::state::{COUNTER_MAX, Proposal, RaftId, State, trailing};
 use crate::base::NodeId;
 use crate::base::versions::VersionRange;
 use crate::config::Endpoint;
@@ -16,6 +17,9 @@ use crate::config::Endpoint;
 pub(crate) struct Message {
     pub(super) from: Sender,
     pub(super) body: Body,
+    /// `None` from a node of peer protocol version 1 or 2. Nothing may follow it in a frame.
+    #[serde(deserialize_with = "trailing")]
+    pub(super) position: Option<Position>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -68,6 +72,10 @@ pub(super) enum Body {
         to: RaftId,
         address: Endpoint,
         is_formed: bool,
+    },
+    /// The response to a message whose position conflicts with the sender's history.
+    Diverged {
+        to: RaftId,
     },
 }
 

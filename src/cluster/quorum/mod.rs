@@ -2,17 +2,20 @@
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
 //! (first start and migration), this file, [`peers`], [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
-//! [`discovery`] (bootstrap servers), [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`].
+//! [`discovery`] (bootstrap servers), [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`],
+//! [`history`] and [`divergence`] (after a restore), [`recovery`] (after the loss of a majority).
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
 mod damage;
 pub(super) mod directory;
 mod discovery;
+mod divergence;
 mod early_election;
 pub(super) mod file;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod history;
 mod joining;
 mod levels;
 mod log;
@@ -21,6 +24,7 @@ mod messages;
 mod peers;
 mod proposals;
 mod ready;
+mod recovery;
 mod requests;
 mod state;
 #[cfg(test)]
@@ -51,6 +55,7 @@ use state::{RaftId, State};
 pub(crate) use directory::is_single_node;
 pub(crate) use messages::Message;
 pub(crate) use proposals::Outcome;
+pub(crate) use recovery::Survivor;
 pub(crate) use requests::{MemberDescription, QuorumDescription, QuorumRequest, QuorumResponse};
 pub(crate) use voters::VOTER_CHECK_TIMEOUTS;
 
@@ -92,6 +97,14 @@ pub(crate) enum QuorumError {
     )]
     LostEntries,
     #[error(
+        "this node's metadata history differs from the quorum's, as after restoring copies of different ages. Move its data directory away and start it empty, and it copies everything from the others; to keep this copy instead, stop the others and run `ringmain cluster recover` here"
+    )]
+    Diverged,
+    #[error(
+        "node {0} belongs to a quorum that `ringmain cluster recover` has started without this node's latest metadata. Move this node's data directory away and start it empty, and it copies everything from the others"
+    )]
+    LeftOutOfRecovery(NodeId),
+    #[error(
         "a committed metadata entry cannot be applied ({0:?}); run the release of the other nodes, or a later one"
     )]
     Unreadable(String),
@@ -123,6 +136,7 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     /// The leader and term that were logged last, and when.
     announced: (RaftId, u64, Duration),
     peers: BTreeMap<RaftId, peers::Peer>,
+    reports: divergence::Reports,
     snapshots_sent: BTreeMap<RaftId, Duration>,
     joining: joining::Joining,
     discovery: discovery::Discovery,
@@ -169,6 +183,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             is_disk_full: false,
             announced: (0, 0, now),
             peers: BTreeMap::new(),
+            reports: Default::default(),
             snapshots_sent: BTreeMap::new(),
             joining: Default::default(),
             discovery: Default::default(),
@@ -245,7 +260,11 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Follow it with [`Quorum::poll`].
-    pub fn handle_message(&mut self, Message { from, body }: Message) -> Result<(), QuorumError> {
+    pub fn handle_message(&mut self, message: Message) -> Result<(), QuorumError> {
+        if !self.check_history(&message)? {
+            return Ok(());
+        }
+        let Message { from, body, .. } = message;
         match body {
             Body::Join { voters, to, levels } => self.handle_join(&from, &voters, to, levels)?,
             Body::JoinReply {
@@ -261,7 +280,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 address,
                 is_formed,
             } if to == self.id() => self.handle_discover_reply(from, address, is_formed),
-            Body::DiscoverReply { .. } => {}
+            Body::DiscoverReply { .. } | Body::Diverged { .. } => {}
             Body::Echo => self.joining.hears_itself |= from.id == self.id(),
             _ if self.objection_to(&from).is_some() => {}
             Body::Raft(message) => self.step(&from, *message)?,
@@ -287,6 +306,14 @@ impl<F: MetadataFiles> Quorum<F> {
             return Ok(());
         };
         self.heard(from);
+        let candidates_last_index = match message.msg_type {
+            MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => Some(message.index),
+            MessageType::MsgRequestPreVoteResponse if !message.reject => Some(last_index),
+            _ => None,
+        };
+        if candidates_last_index.is_some_and(|it| self.lacks_committed_entries(it)) {
+            return Ok(());
+        }
         match (message.msg_type, &mut self.stored) {
             (MessageType::MsgHeartbeat, _)
                 if message.commit > last_index && message.term >= self.raft.raft.term =>

@@ -94,6 +94,14 @@ impl<F: MetadataFiles> Quorum<F> {
             metadata_level: self.image().metadata_level(),
             cluster_id: self.known_identity().map(|it| it.cluster_id.clone()),
         };
-        self.outbox.push((address, Message { from, body }));
+        let position = Some(self.position());
+        self.outbox.push((
+            address,
+            Message {
+                from,
+                body,
+                position,
+            },
+        ));
     }
 }

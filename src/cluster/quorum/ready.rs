@@ -3,13 +3,14 @@
 //! **Invariant:** the commit index is flushed before an entry is applied. Startup puts folders aside that its image does
 //! not know, so that image must be at least as new as any that the shards have seen.
 
+use raft::RawNode;
 use raft::prelude::{Entry, EntryType, MessageType};
 use tracing::{info, warn};
 
 use super::file::{QuorumFile, path_in};
 use super::log::RaftLog;
 use super::messages::{Body, RaftMessage};
-use super::state::{MembershipChange, State};
+use super::state::{MembershipChange, State, proposal_id};
 use super::{Outcome, Quorum, QuorumError, damage, directory};
 use crate::cluster::identity::Identity;
 use crate::cluster::store::MetadataFiles;
@@ -132,29 +133,19 @@ impl<F: MetadataFiles> Quorum<F> {
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), QuorumError> {
         for entry in entries {
-            if entry.entry_type != EntryType::EntryNormal {
-                let change: MembershipChange = postcard::from_bytes(&entry.context)
-                    .map_err(|error| QuorumError::Unreadable(error.to_string()))?;
-                // A change that Raft refuses is refused on all nodes.
-                if let Ok(conf) = self.raft.apply_conf_change(&change.to_raft()) {
-                    self.raft.mut_store().state.membership.follow(&change, conf);
+            match apply_entry(&mut self.raft, &entry)? {
+                Effect::None => {}
+                Effect::MembershipChanged => {
                     self.membership_index = entry.index;
                     let members = &self.raft.store().state.membership.nodes;
                     self.contacts.retain(|id, _| members.contains_key(id));
                 }
-            } else if let Some(proposal) = self
-                .raft
-                .mut_store()
-                .state
-                .apply(&entry.data)
-                .map_err(QuorumError::Unreadable)?
-            {
-                self.proposals.settle(proposal, Outcome::Applied);
-                self.proposals
-                    .overtaken(self.image().version(), Outcome::Conflict);
+                Effect::ProposalApplied(proposal) => {
+                    self.proposals.settle(proposal, Outcome::Applied);
+                    self.proposals
+                        .overtaken(self.image().version(), Outcome::Conflict);
+                }
             }
-            let state = &mut self.raft.mut_store().state;
-            (state.index, state.term) = (entry.index, entry.term);
         }
         Ok(())
     }
@@ -177,4 +168,35 @@ impl<F: MetadataFiles> Quorum<F> {
             );
         }
     }
+}
+
+pub(super) enum Effect {
+    None,
+    MembershipChanged,
+    ProposalApplied(u64),
+}
+
+pub(super) fn apply_entry(
+    raft: &mut RawNode<RaftLog>,
+    entry: &Entry,
+) -> Result<Effect, QuorumError> {
+    let effect = if entry.entry_type == EntryType::EntryNormal {
+        let applied = raft.mut_store().state.apply(&entry.data);
+        let proposal = applied.map_err(QuorumError::Unreadable)?;
+        proposal.map_or(Effect::None, Effect::ProposalApplied)
+    } else {
+        let change: MembershipChange = postcard::from_bytes(&entry.context)
+            .map_err(|error| QuorumError::Unreadable(error.to_string()))?;
+        match raft.apply_conf_change(&change.to_raft()) {
+            Ok(conf) => {
+                raft.mut_store().state.membership.follow(&change, conf);
+                Effect::MembershipChanged
+            }
+            // A change that Raft refuses is refused on all nodes.
+            Err(_) => Effect::None,
+        }
+    };
+    let state = &mut raft.mut_store().state;
+    state.advance(entry.index, entry.term, proposal_id(entry));
+    Ok(effect)
 }

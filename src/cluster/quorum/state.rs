@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raft::prelude::{
-    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
+    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry,
+    EntryType,
 };
 use serde::{Deserialize, Serialize};
 
+use super::history::History;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::entries::{MetadataEntry, decode_entries, encode_entries};
 use crate::cluster::image::MetadataImage;
@@ -25,6 +27,16 @@ pub(super) struct State {
     pub term: u64,
     pub membership: Membership,
     pub image: Arc<MetadataImage>,
+    pub history: History,
+    pub recovery: Recovery,
+}
+
+/// What [recoveries](super::recovery) have left.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recovery {
+    pub count: u32,
+    /// They become voters again when they have joined.
+    pub former_voters: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +51,7 @@ pub(super) struct Membership {
 /// Entries that were decided on one version of the image. On any other they do nothing.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proposal {
+    /// Random. It comes first, for [`proposal_id`].
     pub id: u64,
     pub base_version: i64,
     /// JSON, as in [`crate::cluster::entries`].
@@ -75,6 +88,23 @@ struct StoredState {
     cluster_id: String,
     version: i64,
     entries: String,
+    #[serde(deserialize_with = "trailing")]
+    origin: Option<(History, Recovery)>,
+}
+
+/// For a last field that earlier releases neither write nor read: postcard ignores bytes after a value.
+pub(super) fn trailing<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    Ok(Option::deserialize(deserializer).unwrap_or(None))
+}
+
+/// Whether or not the proposal takes effect.
+pub(super) fn proposal_id(entry: &Entry) -> Option<u64> {
+    let id = postcard::from_bytes(&entry.data).ok();
+    id.filter(|_| entry.entry_type == EntryType::EntryNormal)
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -109,22 +139,30 @@ impl State {
             term: 0,
             membership: Membership::default(),
             image: Arc::new(MetadataImage::empty("")),
+            history: History::default(),
+            recovery: Recovery::default(),
         }
     }
 
     /// A quorum of one.
     pub fn founded(id: RaftId, node: NodeId, image: MetadataImage) -> Self {
-        let membership = Membership {
-            nodes: [(id, node)].into(),
-            voters: [id].into(),
-            outgoing: BTreeSet::new(),
-        };
         Self {
             index: 1,
             term: 1,
-            membership,
+            membership: Membership::of_one(id, node),
             image: Arc::new(image),
+            history: History::starting_at(1, 1),
+            recovery: Recovery::default(),
         }
+    }
+
+    /// Follows the application of an entry.
+    pub fn advance(&mut self, index: u64, term: u64, proposal: Option<u64>) {
+        (self.index, self.term) = (index, term);
+        self.history.record(index, term, proposal);
+        self.recovery.former_voters.retain(|node| {
+            self.membership.voter_of(*node).is_none() && self.image.registration(*node).is_some()
+        });
     }
 
     /// Applies a normal entry. Returns the id of its proposal if that took effect.
@@ -152,6 +190,7 @@ impl State {
             cluster_id: self.image.cluster_id().to_string(),
             version: self.image.version(),
             entries: entries_json(&self.image.to_entries()),
+            origin: Some((self.history.clone(), self.recovery.clone())),
         })
     }
 
@@ -163,11 +202,18 @@ impl State {
             cluster_id,
             version,
             entries,
+            origin,
         } = postcard::from_bytes(bytes).map_err(|error| error.to_string())?;
+        let (history, recovery) =
+            origin.unwrap_or_else(|| (History::starting_at(index, term), Recovery::default()));
         let has_valid_counters = [index, term, (version as u64).saturating_add(1)]
             .iter()
             .all(|it| (1..COUNTER_MAX).contains(it));
-        if !has_valid_counters || !membership.is_valid() || cluster_id.parse::<TopicId>().is_err() {
+        if !has_valid_counters
+            || history.end() != Some((index, term))
+            || !membership.is_valid()
+            || cluster_id.parse::<TopicId>().is_err()
+        {
             return Err("the snapshot contradicts itself".to_owned());
         }
         let image = with_entries(&MetadataImage::empty(&cluster_id), &entries)?.at_version(version);
@@ -176,11 +222,21 @@ impl State {
             term,
             membership,
             image: Arc::new(image),
+            history,
+            recovery,
         })
     }
 }
 
 impl Membership {
+    pub fn of_one(id: RaftId, node: NodeId) -> Self {
+        Self {
+            nodes: [(id, node)].into(),
+            voters: [id].into(),
+            outgoing: BTreeSet::new(),
+        }
+    }
+
     fn is_valid(&self) -> bool {
         !self.voters.is_empty()
             && !self.nodes.contains_key(&0)

@@ -1,4 +1,5 @@
 mod discovery;
+mod restores;
 mod security;
 
 use std::path::Path;

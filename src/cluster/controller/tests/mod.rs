@@ -12,6 +12,7 @@ mod features;
 mod partitions;
 mod placement;
 mod reassignments;
+mod restores;
 mod topics;
 
 fn context() -> ControllerContext {

@@ -1,0 +1,85 @@
+//! What the loss of nodes means for the partitions when the quorum is recovered from one survivor.
+
+use std::collections::BTreeSet;
+
+use super::draft::{Drafts, PartitionDraft, all_partitions};
+use crate::base::{LeaderEpoch, NodeId, ProducerId};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::{BrokerImage, MetadataImage};
+use crate::cluster::records::MetadataRecord;
+use crate::storage::log_manager::PartitionKey;
+
+/// The lost voters may have gone on without the survivor. Leader epochs and terms skip so many, because clients and
+/// nodes that saw the later ones would ignore lower ones, and logs may hold them.
+pub(crate) const EPOCH_GAP: u16 = 10_000;
+/// Likewise, running producers may have ids that the survivor does not know to be in use.
+const PRODUCER_ID_GAP: i64 = 1_000_000_000;
+
+#[derive(Debug)]
+pub(crate) struct RecoveryPlan {
+    pub entries: Vec<MetadataEntry>,
+    /// The partitions that have no complete replica on a surviving node, in the order of their topics' names.
+    pub at_risk: Vec<(PartitionKey, Risk)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Risk {
+    /// The surviving replicas were out of sync. The one with the longest log is elected.
+    OutOfSync,
+    /// It stays offline, in case one of its nodes returns.
+    NoReplica,
+}
+
+pub(crate) fn plan(image: &MetadataImage, lost: &BTreeSet<NodeId>) -> RecoveryPlan {
+    let (mut drafts, mut at_risk) = (Drafts::default(), Vec::new());
+    for (key, topic, partition) in all_partitions(image) {
+        let mut draft = PartitionDraft::new(image, key, topic, partition);
+        at_risk.extend(remove_lost(&mut draft, lost).map(|risk| (key, risk)));
+        let epoch = partition.leader_epoch.0.saturating_add(EPOCH_GAP.into());
+        draft.partition.leader_epoch = LeaderEpoch(epoch);
+        drafts.insert(key, draft);
+    }
+    let fenced = image
+        .brokers()
+        .filter(|it| lost.contains(&it.id))
+        .map(|it| {
+            MetadataRecord::BrokerRegistered(BrokerImage {
+                fenced: true,
+                ..it.clone()
+            })
+        });
+    let producer_ids = MetadataRecord::ProducerIdsAllocated {
+        next_producer_id: ProducerId(image.next_producer_id().0.saturating_add(PRODUCER_ID_GAP)),
+    };
+    let records = fenced.chain([producer_ids]).map(MetadataEntry::Record);
+    RecoveryPlan {
+        entries: records.chain(drafts.entries()).collect(),
+        at_risk,
+    }
+}
+
+/// Leaves the election to the controller.
+fn remove_lost(draft: &mut PartitionDraft, lost: &BTreeSet<NodeId>) -> Option<Risk> {
+    let isr = draft.partition.isr.clone();
+    draft.set_isr(|node| isr.contains(&node) && !lost.contains(&node));
+    let replicas = draft.partition.replicas.iter().copied();
+    let mut surviving: Vec<NodeId> = replicas
+        .filter(|node| !lost.contains(node) && !draft.replica_states.is_new(*node))
+        .collect();
+    if surviving.is_empty() {
+        return Some(Risk::NoReplica);
+    }
+    for node in lost {
+        draft.disqualify(*node);
+    }
+    if surviving.iter().any(|node| draft.is_complete(*node)) {
+        return None;
+    }
+    let states = &mut draft.replica_states;
+    if !surviving.iter().all(|it| states.emptied.contains(it)) {
+        surviving.retain(|it| !states.emptied.contains(it));
+    }
+    (states.eligible, states.crashed) = (surviving.clone(), surviving);
+    states.had_unclean_election = true;
+    Some(Risk::OutOfSync)
+}

@@ -1,0 +1,206 @@
+//! Keeps nodes apart whose [histories](super::history) differ, and ends those that the quorum has left behind.
+//!
+//! Every message carries its sender's [`Position`]. A node that finds a conflict drops the message and tells the
+//! sender, so the two neither vote for nor follow each other. The node ends once a majority of its voters work in a
+//! quorum without it, or as soon as it reaches a node that was [recovered](super::recovery) without its entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tracing::error;
+
+use super::history::History;
+use super::messages::{Body, Message, Refusal, Sender};
+use super::state::{RaftId, proposal_id};
+use super::{MEMBERS_MAX, Quorum, QuorumError};
+use crate::base::NodeId;
+use crate::cluster::store::MetadataFiles;
+
+/// A conflict further back is found by the node that is ahead, which has its whole history to compare with.
+const TERMS_PER_MESSAGE: usize = 3;
+/// What a peer has reported counts for so many election timeouts.
+const REPORT_TIMEOUTS: u32 = 4;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// How often the sender's quorum was recovered.
+    recoveries: u32,
+    /// Whether the sender has a leader, and has applied an entry of its term.
+    has_quorum: bool,
+    /// Empty if the sender has no metadata.
+    history: History,
+}
+
+/// The last report of each peer.
+#[derive(Default)]
+pub(super) struct Reports(BTreeMap<RaftId, Report>);
+
+struct Report {
+    node: NodeId,
+    at: Duration,
+    applied: u64,
+    has_quorum: bool,
+    has_diverged: bool,
+}
+
+impl<F: MetadataFiles> Quorum<F> {
+    pub(super) fn position(&self) -> Position {
+        Position {
+            recoveries: self.state().recovery.count,
+            has_quorum: self.has_quorum(),
+            history: self.state().history.last_terms(TERMS_PER_MESSAGE),
+        }
+    }
+
+    /// Whether the message may be handled. An error if this node has to end.
+    pub(super) fn check_history(&mut self, message: &Message) -> Result<bool, QuorumError> {
+        let Message { from, body, .. } = message;
+        let Some(identity) = self.identity() else {
+            return Ok(true);
+        };
+        if (from.cluster_id.as_ref()).is_some_and(|it| *it != identity.cluster_id) {
+            return Ok(true);
+        }
+        let Some(position) = &message.position else {
+            return Ok(self.admits_earlier_release(from, body));
+        };
+        let Some((applied, _)) = position.history.end() else {
+            return Ok(true);
+        };
+        let has_diverged = match body {
+            Body::Diverged { to } => *to == self.id(),
+            _ if self.conflicts_with(position) => {
+                self.send_to(from.address.clone(), Body::Diverged { to: from.id });
+                true
+            }
+            _ => false,
+        };
+        let earlier = self.reports.0.get(&from.id);
+        let was_known = earlier.is_some_and(|it| it.has_diverged && self.is_recent_report(it));
+        // A sender that is far ahead shows no conflict by itself.
+        if was_known && !has_diverged {
+            return Ok(false);
+        }
+        let report = Report {
+            node: from.node,
+            at: self.now,
+            applied,
+            has_quorum: position.has_quorum,
+            has_diverged,
+        };
+        self.record_report(from.id, report);
+        if !has_diverged {
+            return Ok(true);
+        }
+        if self.raft.raft.leader_id == from.id {
+            self.raft.raft.leader_id = raft::INVALID_ID;
+        }
+        // A recovered copy that merely calls here, as from a trial of a backup, must not end this cluster.
+        let is_unasked = matches!(body, Body::Join { .. } | Body::Discover { .. });
+        if position.recoveries > self.state().recovery.count && !is_unasked {
+            return Err(QuorumError::LeftOutOfRecovery(from.node));
+        }
+        if self.is_outvoted() {
+            return Err(QuorumError::Diverged);
+        }
+        if !was_known {
+            error!(node = %from.node, "another node has a different metadata history and is ignored; see its log");
+        }
+        Ok(false)
+    }
+
+    /// Whether a running voter has committed more than a log of this length holds. Only after a restore could such a log
+    /// win an election, and it would discard the newest copy.
+    pub(super) fn lacks_committed_entries(&self, last_index: u64) -> bool {
+        let membership = &self.state().membership;
+        self.recent_reports().any(|it| {
+            !it.has_diverged && it.applied > last_index && membership.voter_of(it.node).is_some()
+        })
+    }
+
+    /// For a node without a leader.
+    pub(super) fn divergence_problem(&self) -> Option<String> {
+        let diverged = self.recent_reports().filter(|it| it.has_diverged);
+        let nodes: BTreeSet<String> = diverged.map(|it| format!("node {}", it.node)).collect();
+        (!nodes.is_empty()).then(|| {
+            format!(
+                "waiting for a quorum: this node's metadata history differs from that of {}, as after restoring copies of \
+                 different ages; start the other voters, or run `ringmain cluster recover` on the copy to keep",
+                Vec::from_iter(nodes).join(" and ")
+            )
+        })
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.leader().is_some() && self.state().term == self.raft.raft.term
+    }
+
+    fn conflicts_with(&self, theirs: &Position) -> bool {
+        let (state, log) = (self.state(), self.raft.store());
+        let mut with_unapplied = state.history.last_terms(1);
+        for entry in log.unapplied() {
+            with_unapplied.record(entry.index, entry.term, proposal_id(entry));
+        }
+        // A leader has all entries of its own term.
+        let exceeds_own_term = theirs.history.end().is_some_and(|(index, term)| {
+            self.is_leader() && term == self.raft.raft.term && index > log.last()
+        });
+        state.history.conflicts_with(&theirs.history)
+            || with_unapplied.has_other_leader_than(&theirs.history)
+            || exceeds_own_term
+            || (theirs.has_quorum && theirs.recoveries < state.recovery.count)
+    }
+
+    fn is_outvoted(&self) -> bool {
+        let membership = &self.state().membership;
+        let opponents: BTreeSet<NodeId> = self
+            .recent_reports()
+            .filter(|it| it.has_diverged && it.has_quorum)
+            .map(|it| it.node)
+            .filter(|node| membership.voter_of(*node).is_some())
+            .collect();
+        !self.has_quorum() && 2 * opponents.len() > membership.voters.len()
+    }
+
+    /// A node that reports no history could be a former voter, and its snapshots would drop the record of the recovery.
+    fn admits_earlier_release(&mut self, from: &Sender, body: &Body) -> bool {
+        if self.state().recovery.count == 0 {
+            return true;
+        }
+        if let Body::Join { to: asked, .. } = *body {
+            let reason = format!(
+                "the quorum was recovered with a later release than node {} runs; upgrade that node",
+                from.node
+            );
+            let reply = Body::JoinReply {
+                to: from.id,
+                asked,
+                refusal: Some(Refusal {
+                    reason,
+                    is_final: true,
+                }),
+                leader: None,
+            };
+            self.send_to(from.address.clone(), reply);
+        }
+        false
+    }
+
+    fn is_recent_report(&self, report: &Report) -> bool {
+        self.now <= report.at + REPORT_TIMEOUTS * self.settings.cluster.election_timeout
+    }
+
+    fn recent_reports(&self) -> impl Iterator<Item = &Report> {
+        let reports = self.reports.0.values();
+        reports.filter(|it| self.is_recent_report(it))
+    }
+
+    fn record_report(&mut self, id: RaftId, report: Report) {
+        if self.reports.0.len() >= 2 * MEMBERS_MAX {
+            let members = &self.raft.store().state.membership.nodes;
+            self.reports.0.retain(|id, _| members.contains_key(id));
+        }
+        self.reports.0.insert(id, report);
+    }
+}
