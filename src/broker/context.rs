@@ -147,13 +147,6 @@ impl RequestContext {
         }
     }
 
-    /// Counts created or deleted partitions against `controller_mutation_rate`.
-    pub fn count_partition_changes(&self, partitions: usize) {
-        if let Some(meter) = &self.meter {
-            meter.record_volume(partitions as f64);
-        }
-    }
-
     /// Notes a successful administrative change in the audit log.
     pub fn audit_change(&self, what: std::fmt::Arguments<'_>) {
         audit::changed(self.caller(), &format!("{:?}", self.api), what);

@@ -180,10 +180,8 @@ async fn describe_wanted(
     if !create {
         return failed(ResponseError::UnknownTopicOrPartition, Some(name));
     }
-    let created = broker.auto_create(&name).await;
+    let created = super::mutation_quota::auto_create(broker, context, &name).await;
     if created == Ok(true) {
-        let image = broker.image();
-        context.count_partition_changes(image.topic(&name).map_or(0, |it| it.partitions.len()));
         context.audit_change(format_args!(
             "created topic {} automatically",
             name.as_str()

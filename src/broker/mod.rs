@@ -25,6 +25,7 @@ pub mod log_dirs;
 pub mod markers;
 pub mod members;
 pub mod metadata;
+mod mutation_quota;
 pub mod offsets;
 pub mod produce;
 pub mod producer_ids;

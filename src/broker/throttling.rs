@@ -141,7 +141,41 @@ impl Meter {
         is_admitted
     }
 
-    pub fn record_volume(&self, amount: f64) {
+    pub fn has_volume_quota(&self) -> bool {
+        self.volume.is_some()
+    }
+
+    /// Charges partitions that are about to be created or deleted. False if the client is over its quota already: they
+    /// must then be refused. Requests older than THROTTLING_QUOTA_EXCEEDED succeed, and are throttled afterwards.
+    pub fn admit_mutations(&self, partitions: i64) -> bool {
+        let can_refuse = match self.api {
+            ApiKey::CreateTopics => self.version >= 6,
+            ApiKey::CreatePartitions => self.version >= 3,
+            ApiKey::DeleteTopics => self.version >= 5,
+            _ => true,
+        };
+        let Some(account) = self.volume.filter(|_| can_refuse) else {
+            self.record_volume(partitions as f64);
+            return true;
+        };
+        let buckets = self.shard.security().quota_buckets();
+        let is_admitted = buckets.record_if_within(&account, partitions as f64, Instant::now());
+        // Muting a Metadata request's connection would also stop its produces and fetches.
+        if !is_admitted && self.api != ApiKey::Metadata {
+            self.record_volume(0.0);
+        }
+        is_admitted
+    }
+
+    /// Adds to what was admitted, or takes from it, without a throttle.
+    pub fn correct_mutations(&self, partitions: i64) {
+        if let Some(account) = &self.volume {
+            let buckets = self.shard.security().quota_buckets();
+            buckets.record(account, partitions as f64, Instant::now());
+        }
+    }
+
+    fn record_volume(&self, amount: f64) {
         self.record(self.volume, amount);
     }
 

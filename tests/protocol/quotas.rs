@@ -3,11 +3,16 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use kafka_protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest, MetadataRequest};
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteTopicsRequest, MetadataRequest,
+};
 
 use crate::support::batch::Batch;
 use crate::support::calls::{
-    create_topic, create_topics, fetch, fetch_request, produce_ok, produce_request, text,
+    create_topic, create_topics, describe_topic, fetch, fetch_request, metadata_request, name,
+    produce_ok, produce_request, text,
 };
 use crate::support::wire::{Outcome, Wire, encode_request};
 use crate::support::{Broker, Settings, eventually};
@@ -110,15 +115,95 @@ fn a_consumer_over_its_quota_gets_no_records_on_a_new_connection() {
     assert_eq!((first / 100_000, second), (1, 0));
 }
 
-#[test]
-fn request_time_and_partition_changes_are_throttled() {
+const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
+
+/// A broker whose clients may change one partition in 100 s.
+fn with_mutation_quota() -> Broker {
     let broker = start();
-    set(&broker, "user", "controller_mutation_rate", 1.0);
-    let response = broker.wire().call(7, &create_topics("eleven", 11, &[]));
+    set(&broker, "user", "controller_mutation_rate", 0.01);
+    broker
+}
+
+fn create(broker: &Broker, version: i16, topics: &[(&str, i32)]) -> (Vec<i16>, i32) {
+    let topics = topics
+        .iter()
+        .flat_map(|(name, count)| create_topics(name, *count, &[]).topics);
+    let request = CreateTopicsRequest::default().with_topics(topics.collect());
+    let response = broker.wire().call(version, &request);
+    let codes = response.topics.iter().map(|it| it.error_code);
+    (codes.collect(), response.throttle_time_ms)
+}
+
+fn grow(broker: &Broker, version: i16, count: i32) -> i16 {
+    let topic = CreatePartitionsTopic::default()
+        .with_name(name("t"))
+        .with_count(count)
+        .with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
+    broker.wire().call(version, &request).results[0].error_code
+}
+
+fn delete(broker: &Broker, version: i16, topic: &str) -> i16 {
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![name(topic)]);
+    broker.wire().call(version, &request).responses[0].error_code
+}
+
+#[test]
+fn partition_changes_over_the_quota_are_refused_on_new_connections_too() {
+    let broker = with_mutation_quota();
+    let (codes, throttle_ms) = create(&broker, 6, &[("t", 1), ("a", 3), ("b", 1), ("c", 0)]);
+    assert_eq!(codes, [36, 0, THROTTLING_QUOTA_EXCEEDED, 37]);
+    assert!((200_000..300_000).contains(&throttle_ms), "{throttle_ms}");
     assert_eq!(
-        (response.topics[0].error_code, response.throttle_time_ms),
-        (0, 10_000)
+        create(&broker, 7, &[("b", 1)]).0,
+        [THROTTLING_QUOTA_EXCEEDED]
     );
+    assert_eq!(grow(&broker, 3, 2), THROTTLING_QUOTA_EXCEEDED);
+    assert_eq!(delete(&broker, 5, "a"), THROTTLING_QUOTA_EXCEEDED);
+    assert_eq!(delete(&broker, 5, "b"), 3);
+    let metadata = broker.wire().call(12, &metadata_request("b", true));
+    assert_eq!(
+        (metadata.topics[0].error_code, metadata.throttle_time_ms),
+        (3, 0)
+    );
+    let partitions =
+        ["t", "a", "b"].map(|it| describe_topic(&mut broker.wire(), it).partitions.len());
+    assert_eq!(partitions, [1, 3, 0]);
+}
+
+#[test]
+fn each_kind_of_partition_change_uses_the_quota() {
+    let changes: [fn(&Broker) -> i16; 3] = [
+        |broker| grow(broker, 3, 2),
+        |broker| delete(broker, 5, "t"),
+        |broker| broker.wire().call(12, &metadata_request("a", true)).topics[0].error_code,
+    ];
+    for (row, change) in changes.into_iter().enumerate() {
+        let broker = with_mutation_quota();
+        assert_eq!(change(&broker), 0, "{row}");
+        assert_eq!(
+            create(&broker, 7, &[("b", 1)]).0,
+            [THROTTLING_QUOTA_EXCEEDED],
+            "{row}"
+        );
+    }
+}
+
+#[test]
+fn partition_changes_in_old_versions_succeed_and_are_throttled() {
+    let broker = with_mutation_quota();
+    assert_eq!(create(&broker, 7, &[("a", 1)]), (vec![0], 0));
+    let (codes, throttle_ms) = create(&broker, 5, &[("b", 1)]);
+    assert!(
+        codes == [0] && throttle_ms > 100_000,
+        "{codes:?} {throttle_ms}"
+    );
+    assert_eq!([grow(&broker, 2, 2), delete(&broker, 4, "a")], [0, 0]);
+}
+
+#[test]
+fn request_time_is_throttled() {
+    let broker = start();
     set(&broker, "user", "request_percentage", 0.00001);
     assert!(
         broker

@@ -15,7 +15,7 @@ use super::{Call, Rule, TOPIC_DENIED, distinct, message};
 use crate::base::TopicId;
 use crate::broker::context::RequestContext;
 use crate::broker::errors::{ResponseError, text};
-use crate::broker::{reassignments, topics};
+use crate::broker::{mutation_quota, reassignments};
 use crate::cluster::MetadataImage;
 use crate::protocol::METADATA_TOPIC;
 use crate::security::acl::CLUSTER;
@@ -38,12 +38,11 @@ impl Rule for CreateTopicsRequest {
         };
         let mut response = match self.topics.is_empty() && !denied.is_empty() {
             true => Self::Response::default(),
-            false => topics::create_topics(call.broker, self).await,
+            false => mutation_quota::create_topics(call.broker, context, self).await,
         };
         for topic in response.topics.iter_mut().filter(|it| it.error_code == 0) {
             if !validate_only {
                 audit_creation(context, topic);
-                context.count_partition_changes(topic.num_partitions.try_into().unwrap_or(0));
             }
             if !context.allows(DescribeConfigs, Topic, &topic.name) {
                 topic.topic_config_error_code = TOPIC_DENIED.code();
@@ -88,19 +87,14 @@ impl Rule for CreatePartitionsRequest {
         let denied = context.take_denied(Alter, Topic, &mut self.topics, |it| &it.name);
         let counts = self.topics.iter().map(|it| (it.name.clone(), it.count));
         let counts: BTreeMap<TopicName, i32> = counts.collect();
-        let before = call.broker.image();
         let mut response = match self.topics.is_empty() && !denied.is_empty() {
             true => Self::Response::default(),
-            false => topics::create_partitions(call.broker, self).await,
+            false => mutation_quota::create_partitions(call.broker, context, self).await,
         };
         for topic in response.results.iter().filter(|it| it.error_code == 0) {
             if !validate_only && let Some(count) = counts.get(&topic.name) {
                 let name = topic.name.as_str();
                 context.audit_change(format_args!("grew topic {name} to {count} partitions"));
-                let had = before.topic(name).map_or(0, |it| it.partitions.len());
-                context.count_partition_changes(
-                    usize::try_from(*count).unwrap_or(0).saturating_sub(had),
-                );
             }
         }
         for (name, is_repeated) in distinct(denied.into_iter().map(|it| it.name)) {
@@ -143,17 +137,15 @@ impl Rule for DeleteTopicsRequest {
             self.topics
                 .retain(|it| is_allowed(it.name.as_ref(), it.topic_id));
         }
-        let before = broker.image();
         let is_empty = self.topics.is_empty() && self.topic_names.is_empty();
         let mut response = match is_empty && !refusals.is_empty() {
             true => Self::Response::default(),
-            false => topics::delete_topics(broker, call.version(), self).await,
+            false => mutation_quota::delete_topics(broker, context, call.version(), self).await,
         };
         for topic in response.responses.iter().filter(|it| it.error_code == 0) {
             let name = topic.name.as_ref().map_or("", |it| it.as_str());
             let id = TopicId(topic.topic_id);
             context.audit_change(format_args!("deleted topic {name} with id {id}"));
-            context.count_partition_changes(before.topic(name).map_or(0, |it| it.partitions.len()));
         }
         for ((name, id, code), is_repeated) in distinct(refusals) {
             let error = ResponseError::try_from_code(code).unwrap_or(TOPIC_DENIED);
