@@ -9,6 +9,8 @@ mod output;
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 
+use tracing::{Level, Metadata};
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, reload};
@@ -50,7 +52,10 @@ pub(crate) fn init_with(format: LogFormat) {
             .boxed(),
         LogFormat::Json => lines.event_format(format::Json).boxed(),
     };
-    let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    let subscriber = tracing_subscriber::registry()
+        .with(filter)
+        .with(filter_fn(may_be_logged))
+        .with(lines);
     if subscriber.try_init().is_err() {
         return;
     }
@@ -59,6 +64,12 @@ pub(crate) fn init_with(format: LogFormat) {
     if let Some(complaint) = complaint {
         tracing::warn!("{complaint}");
     }
+}
+
+/// Dependencies dump what they send and receive at DEBUG and TRACE, OAuth secrets and tokens included. No filter can
+/// enable those levels for them.
+fn may_be_logged(metadata: &Metadata<'_>) -> bool {
+    *metadata.level() <= Level::INFO || levels::is_own_target(metadata.target())
 }
 
 /// Ends the process with a last line, which no log level hides.

@@ -21,6 +21,7 @@ mod faults;
 mod harness;
 mod lockouts;
 mod outages;
+mod log_secrets;
 mod racks;
 mod reassignments;
 mod repair;

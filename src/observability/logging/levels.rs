@@ -96,6 +96,12 @@ impl Loggers {
     }
 }
 
+/// False for a dependency's.
+pub(super) fn is_own_target(target: &str) -> bool {
+    let root = target.split_once("::").map_or(target, |(root, _)| root);
+    TARGETS.contains(&root)
+}
+
 fn level_name(level: LevelFilter) -> &'static str {
     let named = LEVELS.iter().find(|(_, it)| *it == level);
     named.map_or("", |(name, _)| name)

@@ -26,6 +26,8 @@ pub struct Node {
     pub data_dir: PathBuf,
     /// What the next start runs.
     pub binary: String,
+    /// `RINGMAIN_LOG` for the next start.
+    pub log_filter: Option<&'static str>,
     /// The path of its configuration and log, without an extension.
     stem: PathBuf,
     pub(super) disk: Option<Mounted>,
@@ -44,6 +46,7 @@ impl Node {
             data_dir: home.join(format!("node-{id}")),
             binary: broker_binary(),
             stem: home.join(format!("node-{id}")),
+            log_filter: None,
             disk: None,
             namespace: None,
             is_secured: false,
@@ -108,6 +111,7 @@ impl Node {
         command
             .args(["serve", "--cores", cores, "--config"])
             .arg(self.file("toml"))
+            .envs(self.log_filter.map(|filter| ("RINGMAIN_LOG", filter)))
             .stdin(Stdio::null())
             .stdout(File::create(self.file("out")).unwrap())
             .stderr(log.unwrap());
