@@ -1,65 +1,93 @@
 //! The connections of admin HTTP: their limits, and TLS with a client listener's certificates.
+//!
+//! Every connection has a slot in the listener's [`Admission`]. That is enough for probes. Any other request may hold a
+//! large body or response, so its connection also needs one of fewer request slots, and keeps it until it closes.
 
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request};
-use axum::http::{HeaderValue, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::serve::{IncomingStream, Listener};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
+use tracing::warn;
 
 use super::login::VIA;
+use crate::net::admission::{Admission, Ticket};
 use crate::net::duplex::{self, Duplex};
 use crate::net::handshake_thread::HandshakeThread;
-use crate::security::ANONYMOUS;
+use crate::net::incoming::{self, Incoming};
 use crate::security::listener::ListenerSecurity;
 
-/// Further ones wait in the backlog, so that strangers cannot take the descriptors that Kafka clients need.
-const CONNECTIONS_MAX: usize = 128;
+const REQUEST_SLOTS: usize = 128;
+/// What a connection without a request slot may send for one response: headers with the largest token.
+const HEAD_BYTES_MAX: usize = 96 << 10;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A connection on which nothing was sent for so long is closed.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// The same while all connections are taken, so that idle ones do not keep a probe waiting.
-const CROWDED_SILENCE_MAX: Duration = Duration::from_secs(1);
+const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The other end of a connection.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Peer {
     pub address: SocketAddr,
     /// According to its certificate.
     pub principal: Arc<str>,
+    slots: Arc<Slots>,
+}
+
+impl std::fmt::Debug for Peer {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}", self.address)
+    }
+}
+
+/// What one connection holds.
+struct Slots {
+    connection: Ticket,
+    request: OnceLock<Ticket>,
+    requests: Arc<Admission>,
     /// Whether a handler is running. The connection's silence is then the server's own.
-    is_waiting: Arc<AtomicBool>,
-    connections: Arc<Semaphore>,
+    is_busy: AtomicBool,
+}
+
+impl Slots {
+    fn tickets(&self) -> impl Iterator<Item = &Ticket> {
+        [&self.connection].into_iter().chain(self.request.get())
+    }
+
+    fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
+    }
+
+    fn set_busy(&self) {
+        self.is_busy.store(true, Ordering::Relaxed);
+        self.tickets().for_each(Ticket::set_busy);
+    }
+
+    fn set_waiting(&self) {
+        self.is_busy.store(false, Ordering::Relaxed);
+        self.tickets().for_each(Ticket::set_waiting);
+    }
 }
 
 impl Peer {
-    fn new(address: SocketAddr, principal: &str, connections: Arc<Semaphore>) -> Self {
-        Self {
-            address,
-            principal: principal.into(),
-            is_waiting: Arc::default(),
-            connections,
-        }
-    }
-
     /// For a handler that reads the request's body: silence meanwhile is the client's.
     pub async fn receiving<T>(&self, body: impl Future<Output = T>) -> T {
-        self.is_waiting.store(false, Ordering::Relaxed);
+        self.slots.set_waiting();
         let body = body.await;
-        self.is_waiting.store(true, Ordering::Relaxed);
+        self.slots.set_busy();
         body
     }
 }
@@ -70,14 +98,31 @@ pub(super) async fn keep_open(
     request: Request,
     next: Next,
 ) -> Response {
-    peer.is_waiting.store(true, Ordering::Relaxed);
-    let mut response = next.run(request).await;
-    peer.is_waiting.store(false, Ordering::Relaxed);
-    if peer.connections.available_permits() == 0 {
-        // Otherwise busy clients would keep a probe in the backlog for ever.
-        let close = HeaderValue::from_static("close");
-        response.headers_mut().insert(header::CONNECTION, close);
+    let slots = &peer.slots;
+    let is_probe = matches!(request.uri().path(), "/healthz" | "/readyz");
+    if !is_probe && slots.request.get().is_none() {
+        // It can be evicted meanwhile, so that queued requests leave room for probes.
+        let (address, eviction) = (peer.address.ip().to_canonical(), &slots.connection.eviction);
+        let admitted = slots.requests.admit(address, eviction.clone(), sleep);
+        let Some(ticket) = eviction.or(admitted).await else {
+            let text = "too many connections; try again\n";
+            return closing((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
+        };
+        slots.request.get_or_init(|| ticket);
     }
+    slots.set_busy();
+    let response = next.run(request).await;
+    slots.set_waiting();
+    // Otherwise clients that are never silent would keep their slots for ever.
+    match slots.tickets().any(Ticket::is_contended) {
+        true => closing(response),
+        false => response,
+    }
+}
+
+fn closing(mut response: Response) -> Response {
+    let close = HeaderValue::from_static("close");
+    response.headers_mut().insert(header::CONNECTION, close);
     response
 }
 
@@ -87,13 +132,11 @@ impl Connected<IncomingStream<'_, HttpListener>> for Peer {
     }
 }
 
-type Established = (Box<dyn Duplex>, Peer);
-
 pub(super) struct HttpListener {
-    socket: TcpListener,
+    incoming: Incoming,
     security: Arc<ListenerSecurity>,
-    permits: Arc<Semaphore>,
-    handshakes: JoinSet<Option<(Established, OwnedSemaphorePermit)>>,
+    requests: Arc<Admission>,
+    handshakes: JoinSet<Option<(Box<dyn Duplex>, Peer)>>,
     /// `None` without TLS.
     thread: Option<HandshakeThread>,
 }
@@ -102,12 +145,46 @@ impl HttpListener {
     pub fn new(socket: TcpListener, security: Arc<ListenerSecurity>) -> io::Result<Self> {
         let thread = security.protocol().has_tls().then(HandshakeThread::spawn);
         Ok(Self {
-            socket,
+            incoming: Incoming::new(socket, VIA),
             security,
-            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            requests: Admission::new(VIA, REQUEST_SLOTS),
             handshakes: JoinSet::new(),
             thread: thread.transpose()?,
         })
+    }
+
+    fn start_handshake(&mut self, socket: TcpStream, address: SocketAddr, ticket: Ticket) {
+        let (security, requests) = (Arc::clone(&self.security), Arc::clone(&self.requests));
+        let established = async move {
+            let handshake = async {
+                if security.protocol().has_tls() {
+                    incoming::wait_for_handshake(&socket, &ticket).await;
+                }
+                duplex::accept(socket, address.ip().to_canonical(), &security, VIA).await
+            };
+            let handshake = ticket.eviction.or(timeout(HANDSHAKE_TIME_MAX, handshake));
+            let (stream, principal) = handshake.await?.ok()?.ok()?;
+            ticket.set_waiting();
+            let slots = Arc::new(Slots {
+                connection: ticket,
+                request: OnceLock::new(),
+                requests,
+                is_busy: AtomicBool::new(false),
+            });
+            let principal = principal.into();
+            Some((
+                stream,
+                Peer {
+                    address,
+                    principal,
+                    slots,
+                },
+            ))
+        };
+        match &self.thread {
+            Some(thread) => self.handshakes.spawn_on(established, thread.runtime()),
+            None => self.handshakes.spawn(established),
+        };
     }
 }
 
@@ -117,65 +194,53 @@ impl Listener for HttpListener {
 
     async fn accept(&mut self) -> (Connection, Peer) {
         loop {
-            let accepted = async {
-                let permit = Arc::clone(&self.permits).acquire_owned().await;
-                (permit, Listener::accept(&mut self.socket).await)
-            };
             tokio::select! {
-                (Ok(permit), (socket, address)) = accepted => {
-                    let established = establish(socket, address, Arc::clone(&self.security), Arc::clone(&self.permits));
-                    let established = async move { Some((established.await?, permit)) };
-                    match &self.thread {
-                        Some(thread) => self.handshakes.spawn_on(established, thread.runtime()),
-                        None => self.handshakes.spawn(established),
-                    };
-                }
+                biased;
                 Some(ended) = self.handshakes.join_next() => {
-                    if let Ok(Some(((stream, peer), permit))) = ended {
-                        return (Connection::new(stream, &peer, permit), peer);
+                    if let Ok(Some((stream, peer))) = ended {
+                        return (Connection::new(stream, Arc::clone(&peer.slots)), peer);
                     }
                 }
+                accepted = self.incoming.accept() => match accepted {
+                    Ok((socket, address, ticket)) => self.start_handshake(socket, address, ticket),
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                    Err(error) => {
+                        warn!(%error, "admin HTTP cannot accept connections");
+                        sleep(ACCEPT_BACKOFF).await;
+                    }
+                },
             }
         }
     }
 
+    /// A [`Peer`] stands for a connection.
     fn local_addr(&self) -> io::Result<Peer> {
-        Ok(Peer::new(
-            self.socket.local_addr()?,
-            ANONYMOUS,
-            Arc::clone(&self.permits),
-        ))
+        Err(io::ErrorKind::Unsupported.into())
     }
-}
-
-async fn establish(
-    socket: TcpStream,
-    address: SocketAddr,
-    listener: Arc<ListenerSecurity>,
-    connections: Arc<Semaphore>,
-) -> Option<Established> {
-    let accepted = duplex::accept(socket, address.ip().to_canonical(), &listener, VIA);
-    let (stream, principal) = timeout(HANDSHAKE_TIME_MAX, accepted).await.ok()?.ok()?;
-    Some((stream, Peer::new(address, &principal, connections)))
 }
 
 pub(super) struct Connection {
     stream: Box<dyn Duplex>,
+    slots: Arc<Slots>,
     /// Only what the server sends moves it, so a request that trickles in does not.
     silent_since: Instant,
+    /// Since then.
+    received_bytes: usize,
     next_check: Pin<Box<Sleep>>,
-    is_waiting: Arc<AtomicBool>,
-    permit: OwnedSemaphorePermit,
+    /// `None` once it has resolved.
+    evicted: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl Connection {
-    fn new(stream: Box<dyn Duplex>, peer: &Peer, permit: OwnedSemaphorePermit) -> Self {
+    fn new(stream: Box<dyn Duplex>, slots: Arc<Slots>) -> Self {
+        let eviction = slots.connection.eviction.clone();
         Self {
             stream,
+            slots,
             silent_since: Instant::now(),
-            next_check: Box::pin(sleep(CROWDED_SILENCE_MAX)),
-            is_waiting: Arc::clone(&peer.is_waiting),
-            permit,
+            received_bytes: 0,
+            next_check: Box::pin(sleep(SILENCE_MAX)),
+            evicted: Some(Box::pin(async move { eviction.wait().await })),
         }
     }
 
@@ -184,18 +249,23 @@ impl Connection {
         context: &mut Context<'_>,
         poll: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        while poll.is_pending() && self.next_check.as_mut().poll(context).is_ready() {
+        if poll.is_ready() {
+            return poll;
+        }
+        self.evicted
+            .take_if(|it| it.as_mut().poll(context).is_ready());
+        if self.evicted.is_none() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        while self.next_check.as_mut().poll(context).is_ready() {
             let now = Instant::now();
-            let silence_max = match self.permit.semaphore().available_permits() {
-                0 => CROWDED_SILENCE_MAX,
-                _ => SILENCE_MAX,
-            };
-            if self.is_waiting.load(Ordering::Relaxed) {
+            if self.slots.is_busy() {
                 self.silent_since = now;
-            } else if now - self.silent_since >= silence_max {
+            } else if now - self.silent_since >= SILENCE_MAX {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            self.next_check.as_mut().reset(now + CROWDED_SILENCE_MAX);
+            let deadline = self.silent_since + SILENCE_MAX;
+            self.next_check.as_mut().reset(deadline);
         }
         poll
     }
@@ -207,7 +277,12 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.received_bytes > HEAD_BYTES_MAX && self.slots.request.get().is_none() {
+            return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
+        }
+        let before = buffer.filled().len();
         let poll = Pin::new(&mut self.stream).poll_read(context, buffer);
+        self.received_bytes += buffer.filled().len() - before;
         self.until_deadline(context, poll)
     }
 }
@@ -220,7 +295,10 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.stream).poll_write(context, bytes);
         if poll.is_ready() {
-            self.silent_since = Instant::now();
+            (self.silent_since, self.received_bytes) = (Instant::now(), 0);
+            if !self.slots.is_busy() {
+                self.slots.set_waiting();
+            }
         }
         self.until_deadline(context, poll)
     }

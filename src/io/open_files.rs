@@ -9,6 +9,18 @@ use crate::base::limits::{
 /// A segment has one for direct I/O, and may have one for the page cache.
 const DESCRIPTORS_PER_SEGMENT: usize = 2;
 
+const CONTROL_CONNECTIONS_MIN: usize = 256;
+const CONTROL_CONNECTIONS_MAX: usize = 1024;
+
+/// The connections of admin HTTP, and also those of the controller listener that have not logged in. `limit` is the
+/// process's, `None` for "unlimited".
+pub(crate) fn control_connections_max(limit: Option<u64>) -> usize {
+    let share = limit.and_then(|limit| usize::try_from(limit / 16).ok());
+    share
+        .unwrap_or(usize::MAX)
+        .clamp(CONTROL_CONNECTIONS_MIN, CONTROL_CONNECTIONS_MAX)
+}
+
 /// How many may be open, by kind. The rest of the process's descriptors is for commit logs, rings, pipes, and
 /// partitions that are being opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,11 +32,13 @@ pub struct OpenFiles {
 impl OpenFiles {
     /// Shares out the process's limit, `None` for "unlimited".
     pub fn share_out(limit: Option<u64>, core_count: usize) -> Self {
+        // Reserving the minimum too would leave a process with a low limit no room for clients.
+        let control = 2 * (control_connections_max(limit) - CONTROL_CONNECTIONS_MIN);
         let limit = limit.map_or(usize::MAX, |limit| {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });
         let segments_max = (limit / 6).min(OPEN_SEGMENTS_PER_PROCESS_MAX);
-        let others = OTHER_FILES_PER_PROCESS + OTHER_FILES_PER_CORE * core_count;
+        let others = OTHER_FILES_PER_PROCESS + OTHER_FILES_PER_CORE * core_count + control;
         Self {
             segments_max,
             connections_max: limit
@@ -42,8 +56,8 @@ mod tests {
     fn connections_get_what_segments_and_the_rest_leave() {
         // Limit, cores; segments, connections.
         let rows = [
-            (Some(65_536), 2, 10_922, 43_372),
-            (Some(20_000), 2, 3_333, 13_014),
+            (Some(65_536), 2, 10_922, 41_836),
+            (Some(20_000), 2, 3_333, 11_478),
             (Some(1_024), 1, 170, 460),
             (Some(256), 8, 42, OPEN_CONNECTIONS_MIN),
         ];

@@ -23,7 +23,7 @@ use super::ring::{self, Watch};
 use crate::config::network::NetworkLimits;
 
 /// Connections that the kernel may hold between two calls of `accept`.
-pub const LISTEN_BACKLOG: i32 = 1024;
+pub const LISTEN_BACKLOG: i32 = 4096;
 
 /// Picks a free port for port 0, and finds out whether a port is taken: listeners that share a
 /// port (SO_REUSEPORT) would silently join another broker's.

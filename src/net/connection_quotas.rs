@@ -17,6 +17,9 @@ use crate::io::ring::across_threads;
 /// The minimum time between two warnings about the same limit.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
+/// An address may have this many unidentified connections even if its limit is lower, since it may be a node's.
+const UNIDENTIFIED_PER_IP_MIN: usize = 16;
+
 pub(crate) struct ConnectionQuotas {
     state: Mutex<State>,
     /// Signalled when a connection closes or the limits change.
@@ -31,12 +34,20 @@ pub(crate) struct ConnectionPermit {
     address: IpAddr,
 }
 
+/// Counts a connection as unidentified until it is dropped.
+pub(crate) struct UnidentifiedPermit {
+    quotas: Arc<ConnectionQuotas>,
+    address: IpAddr,
+}
+
 struct State {
     limits: ConnectionLimits,
     /// The overrides that were given by host name.
     resolved: BTreeMap<IpAddr, usize>,
     open: usize,
     open_by_address: HashMap<IpAddr, usize>,
+    /// Connections that may be a node's or a client's. They do not count as open.
+    unidentified_by_address: HashMap<IpAddr, usize>,
     /// A token bucket that holds one second's worth of new connections.
     tokens: f64,
     refilled_at: Instant,
@@ -108,6 +119,25 @@ impl ConnectionQuotas {
         }
     }
 
+    /// For a connection that only its TLS handshake can show to be a node's. Returns `None` if the address has as many
+    /// of those as its limit: the connection must then be closed.
+    pub(crate) fn admit_unidentified(
+        self: &Arc<Self>,
+        address: IpAddr,
+    ) -> Option<UnidentifiedPermit> {
+        let mut state = self.lock();
+        let limit = state.limit_of(address).max(UNIDENTIFIED_PER_IP_MIN);
+        let count = state.unidentified_by_address.entry(address).or_default();
+        if *count >= limit {
+            drop(state);
+            self.warn(&Exceeded::PerIp, address);
+            return None;
+        }
+        *count += 1;
+        let quotas = Arc::clone(self);
+        Some(UnidentifiedPermit { quotas, address })
+    }
+
     fn warn(&self, exceeded: &Exceeded, address: IpAddr) {
         let (setting, action) = match exceeded {
             Exceeded::PerIp => ("max.connections.per.ip or its override", "rejecting"),
@@ -135,6 +165,15 @@ impl Drop for ConnectionPermit {
     }
 }
 
+impl Drop for UnidentifiedPermit {
+    fn drop(&mut self) {
+        decrement(
+            &mut self.quotas.lock().unidentified_by_address,
+            self.address,
+        );
+    }
+}
+
 impl State {
     fn new(limits: ConnectionLimits, now: Instant) -> Self {
         Self {
@@ -143,17 +182,21 @@ impl State {
             resolved: BTreeMap::new(),
             open: 0,
             open_by_address: HashMap::new(),
+            unidentified_by_address: HashMap::new(),
             refilled_at: now,
             warned_at: HashMap::new(),
         }
     }
 
-    fn open(&mut self, address: IpAddr, now: Instant) -> Result<(), Exceeded> {
+    fn limit_of(&self, address: IpAddr) -> usize {
         let limit = self.limits.by_address.get(&address);
-        let limit = limit
+        *limit
             .or(self.resolved.get(&address))
-            .unwrap_or(&self.limits.per_ip);
-        if self.open_by_address.get(&address).unwrap_or(&0) >= limit {
+            .unwrap_or(&self.limits.per_ip)
+    }
+
+    fn open(&mut self, address: IpAddr, now: Instant) -> Result<(), Exceeded> {
+        if *self.open_by_address.get(&address).unwrap_or(&0) >= self.limit_of(address) {
             return Err(Exceeded::PerIp);
         }
         if self.open >= self.limits.total {
@@ -175,11 +218,15 @@ impl State {
 
     fn close(&mut self, address: IpAddr) {
         self.open -= 1;
-        if let Entry::Occupied(mut count) = self.open_by_address.entry(address) {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
+        decrement(&mut self.open_by_address, address);
+    }
+}
+
+fn decrement(counts: &mut HashMap<IpAddr, usize>, address: IpAddr) {
+    if let Entry::Occupied(mut count) = counts.entry(address) {
+        *count.get_mut() -= 1;
+        if *count.get() == 0 {
+            count.remove();
         }
     }
 }

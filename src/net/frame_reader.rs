@@ -75,6 +75,10 @@ impl RequestBudget {
         }
     }
 
+    pub(crate) fn capacity_bytes(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     pub(crate) fn used_bytes(&self) -> usize {
         self.bytes.capacity().saturating_sub(self.bytes.free())
     }

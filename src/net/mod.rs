@@ -3,18 +3,20 @@
 //! Reading order: `transport` and `tls` (the bytes), [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
 //! [`frame_reader`] (what comes in), [`connection`]
 //! (the two tasks of one connection, and the [`Service`](connection::Service) they serve),
-//! `connection_quotas` and `request_quotas` (the node's limits), `peer`, `console_link` and `peer_login` (connections between
-//! nodes), `duplex` and `handshake_thread` (TLS for the threads that run tokio).
+//! `admission` (connections before their log-in), `connection_quotas` and `request_quotas` (the node's limits), `peer`, `console_link` and `peer_login` (connections between
+//! nodes), `incoming`, `duplex` and `handshake_thread` (accepting and TLS for the threads that run tokio).
 //!
 //! Deliberately absent: anything of Kafka beyond the four bytes of a frame's length. The broker
 //! fills [`Service`](connection::Service).
 
+pub(crate) mod admission;
 pub mod connection;
 pub(crate) mod connection_quotas;
 pub(crate) mod console_link;
 pub(crate) mod duplex;
 pub mod frame_reader;
 pub(crate) mod handshake_thread;
+pub(crate) mod incoming;
 pub(crate) mod peer;
 pub(crate) mod peer_login;
 pub mod reply;

@@ -2,7 +2,6 @@
 
 mod accepting;
 mod console;
-mod pending;
 mod sasl;
 mod session;
 
@@ -123,6 +122,15 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             next_id: Cell::new(0),
             warned_at: Cell::new(None),
         })
+    }
+
+    /// How many connections of one listener may be before their log-in on this core. They take at most half of the
+    /// descriptors, and their buffers are in proportion to the memory for requests.
+    fn pending_connections_max(&self) -> usize {
+        const BYTES_PER_CONNECTION: usize = 32 << 10;
+        let by_memory = (self.budget.capacity_bytes() / BYTES_PER_CONNECTION).clamp(1024, 4096);
+        let by_files = self.places.count / 2 / usize::from(self.shard.shard_count());
+        by_memory.min(by_files.max(32))
     }
 
     /// Makes room for a new connection where there is none, and notes it.

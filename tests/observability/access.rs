@@ -100,25 +100,26 @@ fn without_authentication_other_sites_get_nothing_and_other_hosts_no_records() {
         "allow.remote",
     );
     assert_eq!(http.get(RECORDS).ok()["scanned"], 1);
-
-    // More idle connections than the server takes.
-    let _idle: Vec<_> = (0..130).map(|_| connect(&broker)).collect();
-    assert_eq!(broker.admin_get("/healthz").0, 200);
 }
 
 #[test]
-fn busy_connections_leave_room_for_probes() {
+fn connections_are_not_kept_alive_while_all_request_slots_are_taken() {
     let broker = Settings::default().start();
-    // Repeated, since the idle ones are closed after a second.
+    let mut sockets = Vec::new();
     wait_until("a response that ends its connection", || {
-        let mut sockets: Vec<_> = (0..128).map(|_| connect(&broker)).collect();
-        let last = sockets.last_mut().unwrap();
-        last.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            .unwrap();
-        let mut response = String::new();
-        last.read_to_string(&mut response).unwrap();
-        response.contains("connection: close")
+        (0..128).any(|_| {
+            let mut socket = connect(&broker);
+            socket
+                .write_all(b"GET /v1/session HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                .unwrap();
+            let mut response = [0; 4096];
+            let count = socket.read(&mut response).unwrap();
+            sockets.push(socket);
+            String::from_utf8_lossy(&response[..count]).contains("connection: close")
+        })
     });
+    assert!(sockets.len() >= 128, "{}", sockets.len());
+    assert_eq!(broker.admin_get("/v1/status").0, 200);
 }
 
 #[test]

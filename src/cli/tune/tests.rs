@@ -367,7 +367,7 @@ fn sockets_ports_and_pipes_are_judged() {
         (
             network::connection_queue("128"),
             Level::Advice,
-            "sysctl -w net.core.somaxconn=1024",
+            "sysctl -w net.core.somaxconn=4096",
         ),
         (
             network::ports("32768\t60999", "", &[9092, 9644]),

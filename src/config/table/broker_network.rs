@@ -96,7 +96,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The first wait for a connection to another broker, in milliseconds."],
     ["socket.listen.backlog.size", Int, "50", AtLeast(1), Medium, ReadOnly, Effective,
       "Maximum connections waiting to be accepted, divided among the cores, down to 25 each. Applies only when \
-       set; otherwise each core allows 1024."],
+       set; otherwise each core allows 4096."],
     ["socket.receive.buffer.bytes", Int, "102400", Any, High, ReadOnly, Effective,
       "SO_RCVBUF of client connections, in bytes. Applies only when set; otherwise, and with -1, \
        the kernel autotunes the buffer."],

@@ -1,33 +1,33 @@
 //! The controller listener.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io;
 use std::mem::discriminant;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
 use super::secure::{self, Stream};
 use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PeerEvent, configure};
+use crate::net::admission::Ticket;
 use crate::net::handshake_thread::HandshakeThread;
+use crate::net::incoming::{self, Incoming};
 use crate::security::node::NodeSecurity;
 
-/// Each peer needs one. Further ones are closed. As many again may be in their handshake.
+/// Each peer needs one. Further ones are closed. A connection counts from its first message on.
 const CONNECTIONS_MAX: usize = 256;
 /// Larger frames share one memory budget. Heartbeats and votes never wait for it.
 const SMALL_FRAME_BYTES_MAX: u32 = 64 << 10;
-/// While all places for handshakes are taken, one of this age makes way.
-const CROWDED_TIME_MAX: Duration = Duration::from_secs(1);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Runs until it is dropped. A listener with TLS needs `thread`.
@@ -43,25 +43,21 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
         .map_or_else(Handle::current, |it| it.runtime().clone());
     let budget = Arc::new(Semaphore::new(BODY_BYTES_MAX));
     let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
-    // Oldest first. Strangers can crowd out each other, but no peer that was admitted.
-    let mut pending: VecDeque<(Instant, AbortHandle)> = VecDeque::new();
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut incoming = Incoming::new(listener, security.controller().name());
     let mut accept_log = LogLimit::default();
     let mut close_logs: HashMap<_, LogLimit> = HashMap::new();
     loop {
         let (peer, error) = tokio::select! {
-            accepted = listener.accept() => {
+            accepted = incoming.accept() => {
                 match accepted {
-                    Ok((socket, peer)) => {
-                        pending.retain(|(_, task)| !task.is_finished());
-                        let is_full = pending.len() >= CONNECTIONS_MAX;
-                        if is_full && let Some((_, oldest)) = pending.pop_front_if(|it| it.0.elapsed() >= CROWDED_TIME_MAX) {
-                            oldest.abort();
-                        }
-                        if pending.len() < CONNECTIONS_MAX {
-                            let admitted = admit(socket, peer, Arc::clone(&security));
-                            let task = handshakes.spawn_on(async move { (peer, admitted.await) }, &runtime);
-                            pending.push_back((Instant::now(), task));
-                        }
+                    Ok((socket, peer, ticket)) => {
+                        let security = Arc::clone(&security);
+                        let admitted = async move {
+                            let stream = unless_evicted(&ticket, admit(socket, peer, &ticket, security)).await;
+                            (peer, stream.map(|stream| (stream, ticket)))
+                        };
+                        handshakes.spawn_on(admitted, &runtime);
                     }
                     Err(error) => {
                         if accept_log.allows() {
@@ -73,13 +69,9 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
                 continue;
             }
             Some(ended) = handshakes.join_next() => match ended {
-                Ok((peer, Ok(stream))) => {
-                    if connections.len() < CONNECTIONS_MAX {
-                        let received = receive(stream, Arc::clone(&budget), events.clone());
-                        connections.spawn(async move { (peer, received.await) });
-                    } else if accept_log.allows() {
-                        warn!(%peer, "the controller listener is at its limit of {CONNECTIONS_MAX} connections");
-                    }
+                Ok((peer, Ok((stream, ticket)))) => {
+                    let received = receive(stream, ticket, Arc::clone(&slots), Arc::clone(&budget), events.clone());
+                    connections.spawn(async move { (peer, received.await) });
                     continue;
                 }
                 Ok((peer, Err(error))) => (peer, error),
@@ -90,6 +82,11 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
         if matches!(error, FrameError::Tls(_) | FrameError::Login(_)) {
             count_failed_login();
         }
+        if matches!(&error, FrameError::Io(error) if error.kind() == io::ErrorKind::QuotaExceeded)
+            && accept_log.allows()
+        {
+            warn!(%peer, "the controller listener is at its limit of {CONNECTIONS_MAX} connections");
+        }
         let is_ordinary = matches!(error, FrameError::Io(_));
         if !is_ordinary && close_logs.entry(discriminant(&error)).or_default().allows() {
             warn!(%peer, "closed a connection to the controller listener: {error}");
@@ -99,13 +96,27 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     }
 }
 
+async fn unless_evicted<T>(
+    ticket: &Ticket,
+    work: impl Future<Output = Result<T, FrameError>>,
+) -> Result<T, FrameError> {
+    let result = ticket.eviction.or(work).await;
+    result.unwrap_or_else(|| Err(io::Error::other("evicted for a new connection").into()))
+}
+
 async fn admit(
     socket: TcpStream,
     peer: SocketAddr,
+    ticket: &Ticket,
     security: Arc<NodeSecurity>,
 ) -> Result<Stream, FrameError> {
     configure(&socket)?;
-    let admitted = secure::admit(socket, peer.ip().to_canonical(), &security);
+    let admitted = async {
+        if security.controller().protocol().has_tls() {
+            incoming::wait_for_handshake(&socket, ticket).await;
+        }
+        secure::admit(socket, peer.ip().to_canonical(), &security).await
+    };
     let (stream, version) = timeout(HANDSHAKE_TIMEOUT, admitted)
         .await
         .map_err(io::Error::from)??;
@@ -113,24 +124,39 @@ async fn admit(
     Ok(stream)
 }
 
+/// The connection keeps its ticket until its first message: without authentication, the preamble proves nothing.
 async fn receive<M: DeserializeOwned>(
     mut stream: Stream,
+    ticket: Ticket,
+    slots: Arc<Semaphore>,
     budget: Arc<Semaphore>,
     events: mpsc::Sender<PeerEvent<M>>,
 ) -> Result<Infallible, FrameError> {
+    unless_evicted(&ticket, forward(&mut stream, &budget, &events)).await?;
+    drop(ticket);
+    let _slot = slots
+        .try_acquire()
+        .map_err(|_| io::Error::from(io::ErrorKind::QuotaExceeded))?;
     loop {
-        let next = async {
-            let length = frame::read_length(&mut stream).await?;
-            let _permit = match length > SMALL_FRAME_BYTES_MAX {
-                true => budget.acquire_many(length).await.ok(),
-                false => None,
-            };
-            let message = frame::read_message(&mut stream, length).await?;
-            let sent = events.send(PeerEvent::Message(message)).await;
-            sent.map_err(|_| FrameError::Io(io::Error::other("the node is stopping")))
-        };
-        timeout(2 * IDLE_MAX, next)
-            .await
-            .map_err(io::Error::from)??;
+        forward(&mut stream, &budget, &events).await?;
     }
+}
+
+/// Passes on the next message.
+async fn forward<M: DeserializeOwned>(
+    stream: &mut Stream,
+    budget: &Semaphore,
+    events: &mpsc::Sender<PeerEvent<M>>,
+) -> Result<(), FrameError> {
+    let next = async {
+        let length = frame::read_length(stream).await?;
+        let _permit = match length > SMALL_FRAME_BYTES_MAX {
+            true => budget.acquire_many(length).await.ok(),
+            false => None,
+        };
+        let message = frame::read_message(stream, length).await?;
+        let sent = events.send(PeerEvent::Message(message)).await;
+        sent.map_err(|_| FrameError::Io(io::Error::other("the node is stopping")))
+    };
+    timeout(2 * IDLE_MAX, next).await.map_err(io::Error::from)?
 }

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use tracing::{debug, info, warn};
 
-use super::pending::{Pending, PendingPermit};
 use super::session::{Established, File, Session, establish, login_budget};
 use super::{Connections, ConsoleServer};
 use crate::config::security::SecurityProtocol;
 use crate::io::executor;
+use crate::io::local::Semaphore;
 use crate::io::socket::{Listener, Socket, is_out_of_files};
 use crate::io::workers::{self, Lane};
+use crate::net::admission::{Admission, Eviction, Ticket};
 use crate::net::connection::serve_frames;
 use crate::net::frame_reader::FrameReader;
 use crate::net::{
@@ -32,7 +33,10 @@ pub(in crate::shard) struct Acceptor<S> {
     connections: Rc<Connections<S>>,
     service: Rc<S>,
     security: Arc<ListenerSecurity>,
-    pending: Rc<Pending>,
+    /// Of the connections that have not shown who they are yet.
+    admission: Arc<Admission>,
+    /// Held by the TLS handshake that is the next to go to the workers.
+    next_handshake: Semaphore,
     login_budget: RequestBudget,
     console: Option<Rc<ConsoleServer<S>>>,
 }
@@ -45,10 +49,11 @@ impl<S: Service<File>> Acceptor<S> {
         console: Option<Rc<ConsoleServer<S>>>,
     ) -> Rc<Self> {
         Rc::new(Self {
+            admission: Admission::new(security.name(), connections.pending_connections_max()),
+            next_handshake: Semaphore::new(1),
             connections,
             service,
             security,
-            pending: Pending::new(),
             login_budget: login_budget(),
             console,
         })
@@ -57,27 +62,19 @@ impl<S: Service<File>> Acceptor<S> {
     pub async fn run(self: Rc<Self>, listener: Listener, takes_peers: bool) {
         /// After a failure such as EMFILE: time for connections to close.
         const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-        let lane = if takes_peers {
-            Lane::PeerHandshake
-        } else {
-            Lane::Handshake
-        };
+        let is_secured = self.security.protocol() != SecurityProtocol::Plaintext;
         loop {
-            if self.security.protocol().has_tls() {
-                wait_for_workers(lane).await;
-            }
             match listener.accept().await {
                 Ok(socket) => {
                     let (this, socket) = (Rc::clone(&self), Rc::new(socket));
-                    let is_secured = self.security.protocol() != SecurityProtocol::Plaintext;
-                    let pending = match takes_peers || is_secured {
-                        true => Some(self.pending.enter(&socket).await),
-                        false => None,
-                    };
                     if takes_peers {
-                        executor::spawn_local(this.accept_peer_or_client(socket, pending)).detach();
+                        let ticket = self.admit(&socket).await;
+                        executor::spawn_local(this.accept_peer_or_client(socket, ticket)).detach();
+                    } else if is_secured {
+                        let ticket = self.admit(&socket).await;
+                        this.accept_client(socket, None, Some(ticket)).await;
                     } else {
-                        this.accept_client(socket, None, pending).await;
+                        this.accept_client(socket, None, None).await;
                     }
                     // Others have their turn while a thousand connect.
                     executor::yield_if_needed().await;
@@ -96,46 +93,23 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
-    /// Tells a broker from a client by the first byte. The clients' limits must not keep a broker out, so a client that
-    /// they would keep waiting is closed.
-    async fn accept_peer_or_client(
-        self: Rc<Self>,
-        socket: Rc<Socket>,
-        pending: Option<PendingPermit>,
-    ) {
+    async fn admit(&self, socket: &Socket) -> Ticket {
+        let (address, eviction) = (socket.peer().ip(), Eviction::default());
+        self.admission
+            .admit(address, eviction, executor::sleep)
+            .await
+    }
+
+    /// The clients' limits must not keep a broker out, so a client that they would keep waiting is closed.
+    async fn accept_peer_or_client(self: Rc<Self>, socket: Rc<Socket>, ticket: Ticket) {
         let shard = Rc::clone(&self.connections.shard);
-        // Before the handshake, whose cost the rate is to bound. Without TLS, it applies to clients only.
-        let pending = match self.security.protocol().has_tls() {
-            true => match self.pace_address(&socket, pending).await {
-                Ok(pending) => pending,
-                Err(OverRate) => return socket.shutdown(),
-            },
-            false => pending,
+        let identified = Box::pin(self.accept_unless_client(&socket, &ticket));
+        let established = match ticket.eviction.or(identified).await {
+            Some(Some(established)) => established,
+            Some(None) => return,
+            None => return socket.shutdown(),
         };
-        let Some(established) = establish(
-            &self.security,
-            &socket,
-            Lane::PeerHandshake,
-            shard.metrics(),
-        )
-        .await
-        else {
-            return socket.shutdown();
-        };
-        match executor::timeout(UNDECIDED_TIME_MAX, established.transport.peek()).await {
-            Ok(Ok(Some(byte))) if byte == peer::MAGIC[0] => {
-                return accept_peer(&shard, established).await;
-            }
-            Ok(Ok(Some(byte))) if byte == console_link::MAGIC[0] => {
-                return match self.console.clone() {
-                    Some(console) => console.accept_remote(established).await,
-                    None => socket.shutdown(),
-                };
-            }
-            Ok(Err(_)) => return socket.shutdown(),
-            _ => {}
-        }
-        let accepted = self.accept_client(socket, Some(established), pending);
+        let accepted = self.accept_client(socket, Some(established), Some(ticket));
         if executor::timeout(UNDECIDED_TIME_MAX, accepted)
             .await
             .is_err()
@@ -144,12 +118,56 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
+    /// Tells a broker or a console from a client by the first byte. Returns the connection if it is a client's.
+    async fn accept_unless_client(
+        &self,
+        socket: &Rc<Socket>,
+        ticket: &Ticket,
+    ) -> Option<Established> {
+        let (shard, places) = (&self.connections.shard, &self.connections.places);
+        let _place = places.take();
+        // Before the handshake, whose cost these limits are to bound. Without TLS, they apply to clients only.
+        let _permit = if self.security.protocol().has_tls() {
+            let permit = places
+                .connection_quotas
+                .admit_unidentified(socket.peer().ip());
+            if permit.is_none() {
+                shard.metrics().connection_rejected();
+            }
+            if permit.is_none() || self.pace_address(socket).await.is_err() {
+                socket.shutdown();
+                return None;
+            }
+            permit
+        } else {
+            None
+        };
+        let Some(established) = self
+            .establish(socket, Lane::PeerHandshake, Some(ticket))
+            .await
+        else {
+            socket.shutdown();
+            return None;
+        };
+        let first = executor::timeout(UNDECIDED_TIME_MAX, established.transport.peek()).await;
+        match first {
+            Ok(Ok(Some(byte))) if byte == peer::MAGIC[0] => accept_peer(shard, established).await,
+            Ok(Ok(Some(byte))) if byte == console_link::MAGIC[0] => match self.console.clone() {
+                Some(console) => console.accept_remote(established).await,
+                None => socket.shutdown(),
+            },
+            Ok(Err(_)) => socket.shutdown(),
+            _ => return Some(established),
+        }
+        None
+    }
+
     /// Waits while the node's connection limits ask for it.
     async fn accept_client(
         self: Rc<Self>,
         socket: Rc<Socket>,
         established: Option<Established>,
-        pending: Option<PendingPermit>,
+        ticket: Option<Ticket>,
     ) {
         let connections = Rc::clone(&self.connections);
         let Some(permit) = connections
@@ -164,7 +182,7 @@ impl<S: Service<File>> Acceptor<S> {
         let (id, unsent) = connections.admit(&socket, Some(permit));
         executor::spawn_local(async move {
             connections.shard.metrics().connection_opened();
-            self.serve(&socket, established, pending, unsent).await;
+            self.serve(&socket, established, ticket, unsent).await;
             socket.shutdown();
             connections.open.borrow_mut().remove(&id);
             connections.shard.metrics().connection_closed();
@@ -176,43 +194,20 @@ impl<S: Service<File>> Acceptor<S> {
         &self,
         socket: &Rc<Socket>,
         established: Option<Established>,
-        pending: Option<PendingPermit>,
+        ticket: Option<Ticket>,
         unsent: Rc<ConnectionUnsent>,
     ) {
         let (connections, peer) = (&self.connections, socket.peer());
-        let shard = &connections.shard;
-        let pending = match &established {
-            Some(it) if it.transport.is_encrypted() => pending,
-            _ => match self.pace_address(socket, pending).await {
-                Ok(pending) => pending,
-                Err(OverRate) => return,
-            },
+        // Boxed, so that the task of an established connection does not keep room for it.
+        let login = Box::pin(self.log_in(socket, established, ticket.as_ref(), &unsent));
+        let logged_in = match &ticket {
+            Some(ticket) => ticket.eviction.or(login).await.flatten(),
+            None => login.await,
         };
-        let established = match established {
-            Some(established) => Some(established),
-            None => establish(&self.security, socket, Lane::Handshake, shard.metrics()).await,
-        };
-        let Some(Established {
-            transport,
-            principal,
-        }) = established
-        else {
+        let Some((mut reader, context, session)) = logged_in else {
             return;
         };
-        let mut context = ConnectionContext { peer, principal };
-        let session = Session::new(
-            Rc::clone(&self.service),
-            Rc::clone(shard),
-            &self.security,
-            socket,
-        );
-        let frame_bytes_max = self.security.current().login_frame_bytes_max;
-        let mut reader = FrameReader::over(transport, frame_bytes_max, self.login_budget.clone());
-        if let Err(reason) = session.log_in(&mut reader, &mut context, &unsent).await {
-            debug!(%peer, reason, "closing a connection that has not logged in");
-            return reader.transport().shutdown();
-        }
-        drop(pending);
+        drop(ticket);
         reader.set_limits(connections.frame_bytes_max, connections.budget.clone());
         match serve_frames(reader, context, Rc::new(session), unsent).await {
             FrameError::Closed => debug!(%peer, "connection closed"),
@@ -230,20 +225,78 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
-    /// Applies the `connection_creation_rate` of the client's address. A connection that is to be closed gives up its
-    /// place at once.
-    async fn pace_address(
+    /// TLS and SASL, where the listener has them. `None` if the connection has to be closed.
+    async fn log_in(
         &self,
-        socket: &Socket,
-        pending: Option<PendingPermit>,
-    ) -> Result<Option<PendingPermit>, OverRate> {
+        socket: &Rc<Socket>,
+        established: Option<Established>,
+        ticket: Option<&Ticket>,
+        unsent: &Rc<ConnectionUnsent>,
+    ) -> Option<(FrameReader, ConnectionContext, Session<S>)> {
+        let peer = socket.peer();
+        if !established
+            .as_ref()
+            .is_some_and(|it| it.transport.is_encrypted())
+        {
+            self.pace_address(socket).await.ok()?;
+        }
+        let Established {
+            transport,
+            principal,
+        } = match established {
+            Some(established) => established,
+            None => self.establish(socket, Lane::Handshake, ticket).await?,
+        };
+        let mut context = ConnectionContext { peer, principal };
+        let session = Session::new(
+            Rc::clone(&self.service),
+            Rc::clone(&self.connections.shard),
+            &self.security,
+            socket,
+        );
+        let frame_bytes_max = self.security.current().login_frame_bytes_max;
+        let mut reader = FrameReader::over(transport, frame_bytes_max, self.login_budget.clone());
+        if let Err(reason) = session.log_in(&mut reader, &mut context, unsent).await {
+            debug!(%peer, reason, "closing a connection that has not logged in");
+            reader.transport().shutdown();
+            return None;
+        }
+        Some((reader, context, session))
+    }
+
+    async fn establish(
+        &self,
+        socket: &Rc<Socket>,
+        lane: Lane,
+        ticket: Option<&Ticket>,
+    ) -> Option<Established> {
+        let turn = async {
+            if let Some(ticket) = ticket {
+                ticket.wait_for_handshake(self.wait_for_workers(lane)).await;
+            }
+        };
+        let metrics = self.connections.shard.metrics();
+        establish(&self.security, socket, lane, turn, metrics).await
+    }
+
+    /// Holds new handshakes back while many wait for a worker. Otherwise, in a storm, all would time out together.
+    async fn wait_for_workers(&self, lane: Lane) {
+        const WAITING_HANDSHAKES_MAX: usize = 16;
+        const PAUSE: Duration = Duration::from_millis(2);
+        let _next = self.next_handshake.acquire(1).await;
+        while workers::backlog(lane) > WAITING_HANDSHAKES_MAX {
+            executor::sleep(PAUSE).await;
+        }
+    }
+
+    /// Applies the `connection_creation_rate` of the client's address.
+    async fn pace_address(&self, socket: &Socket) -> Result<(), OverRate> {
         let (shard, address) = (&self.connections.shard, socket.peer().ip());
         let Some(rate) = shard.security_image().quotas.connection_rate(address) else {
-            return Ok(pending);
+            return Ok(());
         };
         let buckets = shard.security().quota_buckets();
         let Some(delay) = buckets.admit_connection(address, rate, Instant::now()) else {
-            drop(pending);
             shard.metrics().connection_rejected();
             // Slows a client that would connect again at once.
             executor::sleep(CONNECTION_DELAY_MAX).await;
@@ -252,19 +305,8 @@ impl<S: Service<File>> Acceptor<S> {
         if !delay.is_zero() {
             executor::sleep(delay).await;
         }
-        Ok(pending)
+        Ok(())
     }
 }
 
 struct OverRate;
-
-/// Leaves new connections in the backlog while many handshakes wait. Otherwise, in a storm, all would time out together.
-async fn wait_for_workers(lane: Lane) {
-    const WAITING_HANDSHAKES_MAX: usize = 32;
-    const PAUSE: Duration = Duration::from_millis(2);
-    // Lets the connection that was just accepted join the queue.
-    executor::yield_to_ring().await;
-    while workers::backlog(lane) > WAITING_HANDSHAKES_MAX {
-        executor::sleep(PAUSE).await;
-    }
-}

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tracing::debug;
 
@@ -38,11 +38,13 @@ pub(crate) struct Established {
     pub principal: Rc<str>,
 }
 
-/// `None` if the connection has failed, which has been logged.
+/// `None` if the connection has failed, which has been logged. A TLS handshake waits for `turn` once the client has
+/// begun it; that wait is not the client's, and does not count against its time.
 pub(super) async fn establish(
     listener: &ListenerSecurity,
     socket: &Rc<Socket>,
     lane: Lane,
+    turn: impl Future<Output = ()>,
     metrics: &ShardMetrics,
 ) -> Option<Established> {
     let loaded = listener.current();
@@ -53,6 +55,13 @@ pub(super) async fn establish(
             principal,
         });
     };
+    let accepted_at = Instant::now();
+    let Ok(Ok(Some(_))) = executor::timeout(LOGIN_TIME_MAX, socket.peek()).await else {
+        debug!(peer = %socket.peer(), "a connection began no TLS handshake");
+        return None;
+    };
+    let time_left = LOGIN_TIME_MAX.saturating_sub(accepted_at.elapsed());
+    turn.await;
     let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     // Boxed, so that the task of an established connection does not keep room for it.
     let handshake = Box::pin(async {
@@ -69,7 +78,7 @@ pub(super) async fn establish(
             principal,
         })
     });
-    match executor::timeout(LOGIN_TIME_MAX, handshake).await {
+    match executor::timeout(time_left, handshake).await {
         Ok(Ok(established)) => return Some(established),
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
             metrics.count_failed_authentication();

@@ -1,0 +1,189 @@
+//! Bounds the connections that a listener holds for clients it does not know yet, so that silent sockets lock nobody out.
+//!
+//! A listener's backlog is first in, first out, so a listener that stops accepting delays every address alike. A full
+//! one therefore evicts a connection instead; `policy` chooses it. The same code runs on the shards and on tokio.
+
+mod policy;
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+use tokio::sync::SetOnce;
+use tracing::warn;
+
+use policy::{ConnectionId, Decision, Policy};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+type Queue = tokio::sync::Mutex<()>;
+
+pub(crate) struct Admission {
+    /// For the log.
+    listener: String,
+    state: Mutex<State>,
+    /// Of the callers of [`Self::admit`], so that only the first one retries.
+    queue: Queue,
+}
+
+struct State {
+    policy: Policy,
+    next_id: ConnectionId,
+    evictions: HashMap<ConnectionId, (IpAddr, Eviction)>,
+    /// With the number of tickets that share each.
+    handshake_queues: HashMap<IpAddr, (usize, Arc<Queue>)>,
+    warned_at: Option<Instant>,
+}
+
+/// Tells a connection that it has to close. Clones are the same signal.
+#[derive(Clone, Default)]
+pub(crate) struct Eviction(Arc<SetOnce<()>>);
+
+impl Eviction {
+    pub async fn wait(&self) {
+        self.0.wait().await;
+    }
+
+    /// Runs `work`, or drops it and returns `None` when the connection is evicted.
+    pub async fn or<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let evicted = async {
+            self.wait().await;
+            None
+        };
+        or(async { Some(work.await) }, evicted).await
+    }
+}
+
+/// A connection's slot, which is free again when this is dropped.
+pub(crate) struct Ticket {
+    admission: Arc<Admission>,
+    id: ConnectionId,
+    address: IpAddr,
+    handshake_queue: Arc<Queue>,
+    pub eviction: Eviction,
+}
+
+impl Admission {
+    pub fn new(listener: &str, capacity: usize) -> Arc<Self> {
+        Arc::new(Self {
+            listener: listener.to_owned(),
+            state: Mutex::new(State {
+                policy: Policy::new(capacity),
+                next_id: 0,
+                evictions: HashMap::new(),
+                handshake_queues: HashMap::new(),
+                warned_at: None,
+            }),
+            queue: Queue::default(),
+        })
+    }
+
+    /// Waits, with the runtime's `sleep`, until a slot is free or a connection can be evicted. Cancel-safe.
+    pub async fn admit<F: Future<Output = ()>>(
+        self: &Arc<Self>,
+        address: IpAddr,
+        eviction: Eviction,
+        sleep: impl Fn(Duration) -> F,
+    ) -> Ticket {
+        let _first = self.queue.lock().await;
+        loop {
+            if let Some(ticket) = self.try_admit(address, &eviction, Instant::now()) {
+                return ticket;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn try_admit(
+        self: &Arc<Self>,
+        address: IpAddr,
+        eviction: &Eviction,
+        now: Instant,
+    ) -> Option<Ticket> {
+        let mut state = self.lock();
+        let victim = match state.policy.decide(now) {
+            Decision::Defer => return None,
+            Decision::Admit => None,
+            Decision::Evict(id) => {
+                state.policy.remove(id);
+                state.evictions.remove(&id)
+            }
+        };
+        let id = state.next_id;
+        state.next_id += 1;
+        state.policy.insert(id, address, now);
+        state.evictions.insert(id, (address, eviction.clone()));
+        let (tickets, queue) = state.handshake_queues.entry(address).or_default();
+        *tickets += 1;
+        let handshake_queue = Arc::clone(queue);
+        if let Some((address, _)) = &victim
+            && state
+                .warned_at
+                .is_none_or(|at| now >= at + WARNING_INTERVAL)
+        {
+            state.warned_at = Some(now);
+            warn!(listener = self.listener.as_str(), %address,
+                "too many connections are silent or have not logged in: closing some to accept new ones");
+        }
+        drop(state);
+        if let Some((_, eviction)) = victim {
+            let _ = eviction.0.set(());
+        }
+        Some(Ticket {
+            admission: Arc::clone(self),
+            id,
+            address,
+            handshake_queue,
+            eviction: eviction.clone(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Ticket {
+    /// Whether all slots are taken.
+    pub fn is_contended(&self) -> bool {
+        self.admission.lock().policy.is_full()
+    }
+
+    /// The server is working on a request, so the connection is not evicted.
+    pub fn set_busy(&self) {
+        self.admission.lock().policy.set_waiting(self.id, None);
+    }
+
+    /// The client owes the next step, from now on.
+    pub fn set_waiting(&self) {
+        let now = Some(Instant::now());
+        self.admission.lock().policy.set_waiting(self.id, now);
+    }
+
+    /// Waits until a TLS handshake may start. One connection of each address at a time waits for `capacity`, so the
+    /// addresses take turns: a thousand handshakes from one delay another's no more than a single one does.
+    /// The grace period then starts anew, so queued handshakes are evicted before those that have cost a signature.
+    pub async fn wait_for_handshake(&self, capacity: impl Future<Output = ()>) {
+        let _first = self.handshake_queue.lock().await;
+        capacity.await;
+        self.set_waiting();
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut state = self.admission.lock();
+        state.policy.remove(self.id);
+        state.evictions.remove(&self.id);
+        if let Entry::Occupied(mut queue) = state.handshake_queues.entry(self.address) {
+            queue.get_mut().0 -= 1;
+            if queue.get().0 == 0 {
+                queue.remove();
+            }
+        }
+    }
+}
