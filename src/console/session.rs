@@ -149,6 +149,12 @@ impl Session {
             })
     }
 
+    /// The caller, if sums over topics have to leave some out.
+    pub fn restricted_viewer(&self) -> Option<User> {
+        let sees_all = self.may_all(Operation::Describe, ResourceType::Topic);
+        (!sees_all).then(|| self.user.clone())
+    }
+
     /// A denial goes to the audit log.
     pub fn require(
         &self,

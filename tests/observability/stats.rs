@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::harness::security::{ADMIN, APP, Operation, Peers, Resource};
 use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
 use crate::http::Http;
-use crate::support::{Broker, RINGMAIN, temp_dir};
+use crate::support::calls::LATEST;
+use crate::support::{Broker, RINGMAIN, groups, temp_dir};
 use crate::workload::{LAG, RECORD_BYTES, Workload, fall_behind};
 
 fn list(value: &Value) -> &[Value] {
@@ -166,6 +167,7 @@ fn pages_name_only_what_the_caller_may_describe() {
         &[
             ("default.replication.factor", "1"),
             ("min.insync.replicas", "1"),
+            ("offsets.topic.replication.factor", "1"),
         ],
     );
     cluster.secure(Peers::TlsAndScram);
@@ -197,6 +199,25 @@ fn pages_name_only_what_the_caller_may_describe() {
             is_hot && page.contains(r#""topic":"open""#)
         });
     }
+
+    let mut wire = cluster[1].wire();
+    groups::find_coordinator(&mut wire, "mine");
+    for topic in ["open", "secret"] {
+        let code = groups::commit(&mut wire, "mine", (-1, ""), topic, (0, 0));
+        assert_eq!(code, 0);
+    }
+    let [open, secret] = ["open", "secret"].map(|it| cluster.offset(it, LATEST));
+    let path = "/v1/group/lag?id=mine";
+    wait_page(&admin, path, |it| {
+        list(&it["lag"]).last() == Some(&json!(open + secret))
+    });
+    let history = app.get(path).ok();
+    let lags = list(&history["lag"]);
+    assert_eq!(lags.last(), Some(&json!(open)), "{history}");
+    assert!(
+        lags.iter().all(|it| it.is_null() || *it == open),
+        "{history}"
+    );
 }
 
 #[test]

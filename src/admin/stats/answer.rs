@@ -1,7 +1,8 @@
-//! Answers a [`Query`] from this node's history. Nothing here is filtered by ACLs.
+//! Answers a [`Query`] from this node's history. Only sums over topics are filtered by ACLs here; the console filters names.
 
 use std::cmp::Reverse;
 
+use super::lag::TopicFilter;
 use super::query::{
     Answer, CoreStats, NodeCores, NodeOverview, NodeStats, Query, Symptoms, TrafficStep,
 };
@@ -9,9 +10,11 @@ use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
 use crate::admin::{AdminState, Status};
 use crate::base::TimestampMs;
+use crate::net::console_link::User;
 use crate::observability::histogram::{BOUNDS_NS, BUCKETS};
 use crate::observability::process::resident_bytes;
 use crate::observability::snapshot::GroupLag;
+use crate::security::acl::{Caller, Operation, ResourceType};
 
 const OFFLINE_LISTED_MAX: usize = 20;
 const GROWING_LISTED_MAX: usize = 20;
@@ -21,15 +24,47 @@ const SATURATED_SAMPLES: usize = 30;
 
 pub(crate) fn answer(state: &AdminState, query: &Query) -> Answer {
     match query {
-        Query::Overview { from_ms, step_ms } => {
-            Answer::Overview(Box::new(overview(state, *from_ms, *step_ms)))
+        Query::Overview {
+            from_ms,
+            step_ms,
+            viewer,
+        } => {
+            let filter = viewer.as_ref().map(|it| topic_filter(state, it));
+            let filter = filter.as_ref().map(|it| it as TopicFilter<'_>);
+            Answer::Overview(Box::new(overview(state, *from_ms, *step_ms, filter)))
         }
         Query::Cores => Answer::Cores(cores(state)),
-        Query::GroupLag { group } => {
-            let samples = state.history().samples();
-            Answer::GroupLag(samples.lag.points(group, TimestampMs::now().0))
+        Query::GroupLag { group } => group_lag(state, group, None),
+        Query::VisibleGroupLag { group, viewer } => {
+            group_lag(state, group, Some(&topic_filter(state, viewer)))
         }
     }
+}
+
+/// No topic passes on a node that does not have the current ACLs.
+fn topic_filter<'a>(state: &'a AdminState, viewer: &'a User) -> impl Fn(&str) -> bool + 'a {
+    let security = state.security().filter(|it| it.is_current());
+    let rules = security.and_then(|it| Some((it.authorizer()?, it.image().acls)));
+    move |topic: &str| {
+        let caller = Caller {
+            principal: &viewer.principal,
+            address: viewer.address,
+        };
+        rules.as_ref().is_some_and(|(authorizer, acls)| {
+            authorizer.allows(
+                acls,
+                caller,
+                Operation::Describe,
+                ResourceType::Topic,
+                topic,
+            )
+        })
+    }
+}
+
+fn group_lag(state: &AdminState, group: &str, filter: Option<TopicFilter<'_>>) -> Answer {
+    let samples = state.history().samples();
+    Answer::GroupLag(samples.lag.points(group, filter, TimestampMs::now().0))
 }
 
 pub(crate) fn latency_bounds_seconds() -> [f64; BUCKETS - 1] {
@@ -42,7 +77,12 @@ pub(super) fn total_lag(group: &GroupLag) -> Option<u64> {
     topics.map(|it| it.records).reduce(u64::saturating_add)
 }
 
-fn overview(state: &AdminState, from_ms: i64, step_ms: i64) -> NodeOverview {
+fn overview(
+    state: &AdminState,
+    from_ms: i64,
+    step_ms: i64,
+    filter: Option<TopicFilter<'_>>,
+) -> NodeOverview {
     let status = Status::of(state);
     let resident_bytes = resident_bytes().unwrap_or(0);
     let disk = state.metrics().node().disk_space();
@@ -68,16 +108,21 @@ fn overview(state: &AdminState, from_ms: i64, step_ms: i64) -> NodeOverview {
         latency_bounds_seconds: latency_bounds_seconds().to_vec(),
         traffic: samples.traffic_steps(from_ms, step_ms),
         hot_topics: samples.hot.topics.clone(),
-        symptoms: symptoms(state, status, &samples),
+        symptoms: symptoms(state, status, &samples, filter),
     }
 }
 
-fn symptoms(state: &AdminState, status: Status, samples: &Samples) -> Symptoms {
+fn symptoms(
+    state: &AdminState,
+    status: Status,
+    samples: &Samples,
+    filter: Option<TopicFilter<'_>>,
+) -> Symptoms {
     let shards = state.metrics().shards();
     let coordinators = state.metrics().group_lags();
     let groups = coordinators.iter().flat_map(|groups| groups.iter());
     let mut growing: Vec<_> = groups
-        .filter_map(|it| samples.lag.growth(&it.group))
+        .filter_map(|it| samples.lag.growth(&it.group, filter))
         .collect();
     growing.sort_by_key(|it| Reverse(it.to));
     growing.truncate(GROWING_LISTED_MAX);

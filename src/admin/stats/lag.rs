@@ -1,14 +1,15 @@
-//! One hour of each group's total lag.
+//! One hour of each group's total lag, and of its lag in each topic for callers who may describe only some.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 
 use super::query::{GrowingLag, LagPoint};
 
 pub(crate) const LAG_STEP_MS: i64 = 10_000;
 pub(crate) const LAG_POINTS: usize = 360;
-/// Beyond this many, the groups with the highest lag are kept.
+/// Beyond this many, the groups with the highest lag are kept. The same holds for pairs of group and topic.
 pub(super) const GROUPS_MAX: usize = 5000;
 
 const UNKNOWN: u64 = u64::MAX;
@@ -20,16 +21,40 @@ const GROWTH_RECORDS_MIN: u64 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct LagHistory {
     hasher: RandomState,
-    groups: HashMap<u64, Box<Ring>>,
+    groups: Rings<u64>,
+    topics: Rings<(u64, Arc<str>)>,
 }
 
-#[derive(Debug)]
+/// Whether the caller may describe a topic.
+pub(super) type TopicFilter<'a> = &'a dyn Fn(&str) -> bool;
+
+#[derive(Debug, Default)]
+struct Rings<K>(BTreeMap<K, Box<Ring>>);
+
+#[derive(Debug, Clone)]
 struct Ring {
     last_step: i64,
     values: [u64; LAG_POINTS],
 }
 
 impl Ring {
+    fn new(last_step: i64) -> Self {
+        Self {
+            last_step,
+            values: [UNKNOWN; LAG_POINTS],
+        }
+    }
+
+    /// A step is known if any of the rings has it.
+    fn sum(rings: &[&Self]) -> Option<Self> {
+        let mut sum = Self::new(rings.iter().map(|it| it.last_step).max()?);
+        for step in sum.last_step + 1 - LAG_POINTS as i64..=sum.last_step {
+            let lags = rings.iter().filter_map(|it| it.get(step));
+            sum.values[Self::slot(step)] = lags.reduce(u64::saturating_add).unwrap_or(UNKNOWN);
+        }
+        Some(sum)
+    }
+
     fn slot(step: i64) -> usize {
         step.rem_euclid(LAG_POINTS as i64) as usize
     }
@@ -50,49 +75,89 @@ impl Ring {
     }
 }
 
-impl LagHistory {
+impl<K: Ord + Clone> Rings<K> {
     /// A group that is absent keeps its past while there is room: it may only have another coordinator.
-    pub fn record<'a>(&mut self, now_ms: i64, groups: impl Iterator<Item = (&'a str, u64)>) {
+    fn record(&mut self, now_ms: i64, mut current: Vec<(K, u64)>) {
         let step = now_ms / LAG_STEP_MS;
-        self.groups
+        self.0
             .retain(|_, ring| (step - ring.last_step).abs() < LAG_POINTS as i64);
-        let mut current: Vec<(u64, u64)> = groups
-            .map(|(name, lag)| (self.hasher.hash_one(name), lag))
-            .collect();
         if current.len() > GROUPS_MAX {
-            let rank = |(key, lag): &(u64, u64)| Reverse((*lag, self.groups.contains_key(key)));
+            let rank = |(key, lag): &(K, u64)| Reverse((*lag, self.0.contains_key(key)));
             current.select_nth_unstable_by_key(GROUPS_MAX, rank);
             current.truncate(GROUPS_MAX);
         }
         self.make_room(&current);
         for (key, lag) in current {
-            let ring = self.groups.entry(key).or_insert_with(|| {
-                Box::new(Ring {
-                    last_step: step,
-                    values: [UNKNOWN; LAG_POINTS],
-                })
-            });
+            let ring = self
+                .0
+                .entry(key)
+                .or_insert_with(|| Box::new(Ring::new(step)));
             ring.set(step, lag);
         }
     }
 
     /// Drops the groups that have been absent longest.
-    fn make_room(&mut self, current: &[(u64, u64)]) {
-        if self.groups.len() + current.len() <= GROUPS_MAX {
+    fn make_room(&mut self, current: &[(K, u64)]) {
+        if self.0.len() + current.len() <= GROUPS_MAX {
             return;
         }
-        let current: HashSet<u64> = current.iter().map(|(key, _)| *key).collect();
-        let absent = self.groups.iter().filter(|(key, _)| !current.contains(key));
-        let mut absent: Vec<_> = absent.map(|(key, ring)| (ring.last_step, *key)).collect();
+        let current: BTreeSet<&K> = current.iter().map(|(key, _)| key).collect();
+        let absent = self.0.iter().filter(|(key, _)| !current.contains(key));
+        let mut absent: Vec<_> = absent
+            .map(|(key, ring)| (ring.last_step, key.clone()))
+            .collect();
         absent.sort_unstable();
         let excess = (absent.len() + current.len()).saturating_sub(GROUPS_MAX);
         for (_, key) in absent.iter().take(excess) {
-            self.groups.remove(key);
+            self.0.remove(key);
         }
     }
 
-    pub fn points(&self, group: &str, now_ms: i64) -> Vec<LagPoint> {
-        let Some(ring) = self.groups.get(&self.hasher.hash_one(group)) else {
+    /// A tree's nodes are at least half full.
+    fn memory_bytes(&self) -> usize {
+        self.0.len() * (2 * size_of::<(K, Box<Ring>)>() + size_of::<Ring>())
+    }
+}
+
+impl LagHistory {
+    pub fn record<'a>(&mut self, now_ms: i64, groups: impl Iterator<Item = (&'a str, u64)>) {
+        let current = groups.map(|(name, lag)| (self.hasher.hash_one(name), lag));
+        self.groups.record(now_ms, current.collect());
+    }
+
+    /// Takes group, topic and lag.
+    pub fn record_by_topic<'a>(
+        &mut self,
+        now_ms: i64,
+        lags: impl Iterator<Item = (&'a str, &'a Arc<str>, u64)>,
+    ) {
+        let current =
+            lags.map(|(group, topic, lag)| ((self.hasher.hash_one(group), Arc::clone(topic)), lag));
+        self.topics.record(now_ms, current.collect());
+    }
+
+    /// The total, or with a filter the sum over the topics that pass it.
+    fn ring(&self, group: &str, filter: Option<TopicFilter<'_>>) -> Option<Ring> {
+        let key = self.hasher.hash_one(group);
+        let Some(is_visible) = filter else {
+            return self.groups.0.get(&key).map(|ring| Ring::clone(ring));
+        };
+        let from = self.topics.0.range((key, Arc::<str>::default())..);
+        let visible: Vec<&Ring> = from
+            .take_while(|((group, _), _)| *group == key)
+            .filter(|((_, topic), _)| is_visible(topic))
+            .map(|(_, ring)| &**ring)
+            .collect();
+        Ring::sum(&visible)
+    }
+
+    pub fn points(
+        &self,
+        group: &str,
+        filter: Option<TopicFilter<'_>>,
+        now_ms: i64,
+    ) -> Vec<LagPoint> {
+        let Some(ring) = self.ring(group, filter) else {
             return Vec::new();
         };
         let now = now_ms / LAG_STEP_MS;
@@ -107,8 +172,8 @@ impl LagHistory {
 
     /// Lag rises and falls between commits. It counts as growing if its lowest value rose in each of the last
     /// minutes, to above all values of the first two.
-    pub fn growth(&self, group: &str) -> Option<GrowingLag> {
-        let ring = self.groups.get(&self.hasher.hash_one(group))?;
+    pub fn growth(&self, group: &str, filter: Option<TopicFilter<'_>>) -> Option<GrowingLag> {
+        let ring = &self.ring(group, filter)?;
         let mut minutes = [(0, 0); GROWTH_MINUTES];
         for (ago, minute) in (0..).zip(minutes.iter_mut().rev()) {
             let last = ring.last_step - ago * STEPS_PER_MINUTE;
@@ -124,11 +189,12 @@ impl LagHistory {
             from,
             to: ring.get(ring.last_step).unwrap_or(last_min),
             seconds: 60 * GROWTH_MINUTES as u64,
+            is_filtered: filter.is_some(),
         })
     }
 
     pub fn memory_bytes(&self) -> usize {
-        table_bytes(&self.groups) + self.groups.len() * size_of::<Ring>()
+        self.groups.memory_bytes() + self.topics.memory_bytes()
     }
 }
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
+use crate::net::console_link::User;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "query", rename_all = "snake_case")]
@@ -11,10 +12,19 @@ pub(crate) enum Query {
     Overview {
         from_ms: i64,
         step_ms: i64,
+        /// Lag counts only in the topics that this user may describe. Earlier releases ignore it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        viewer: Option<User>,
     },
     Cores,
     GroupLag {
         group: String,
+    },
+    /// In the topics that the user may describe. It is a query of its own so that earlier releases refuse it, instead of
+    /// giving the total.
+    VisibleGroupLag {
+        group: String,
+        viewer: User,
     },
 }
 
@@ -95,6 +105,8 @@ pub(crate) struct GrowingLag {
     pub from: u64,
     pub to: u64,
     pub seconds: u64,
+    /// Whether it counts only the topics that the query's viewer may describe.
+    pub is_filtered: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

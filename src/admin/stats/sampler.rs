@@ -115,8 +115,17 @@ impl Sampler {
                 .scan(&snapshots, |topic| image.topic_by_id(topic).is_some());
             let coordinators = metrics.group_lags();
             let groups = coordinators.iter().flat_map(|groups| groups.iter());
-            let lags = groups.filter_map(|it| Some((&*it.group, total_lag(it)?)));
+            let lags = groups
+                .clone()
+                .filter_map(|it| Some((&*it.group, total_lag(it)?)));
             samples.lag.record(now_ms, lags);
+            if state.security().is_some_and(|it| it.authorizer().is_some()) {
+                let lags = groups.flat_map(|group| {
+                    let known = group.topics.iter().filter(|it| it.is_known);
+                    known.map(|it| (&*group.group, &it.topic, it.records))
+                });
+                samples.lag.record_by_topic(now_ms, lags);
+            }
             metrics
                 .node()
                 .set_history_bytes(samples.memory_bytes() as u64);

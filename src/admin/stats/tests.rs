@@ -73,11 +73,18 @@ fn memory_is_bounded_with_64_cores_10_000_partitions_and_ever_new_groups() {
         samples
             .lag
             .record(now_ms, names.iter().map(String::as_str).zip(0..));
-        let kept = |group: usize| samples.lag.points(&names[group], now_ms).len();
+        let kept = |group: usize| samples.lag.points(&names[group], None, now_ms).len();
         assert_eq!([999, 1000, names.len() - 1].map(kept), [0, 1, 1]);
     }
     let bytes = samples.memory_bytes();
     assert!((14_000_000..17_000_000).contains(&bytes), "{bytes}");
+    let topics: Vec<Arc<str>> = (0..2 * GROUPS_MAX)
+        .map(|it| it.to_string().into())
+        .collect();
+    let lags = topics.iter().map(|topic| ("g", topic, 1));
+    samples.lag.record_by_topic(START_MS, lags);
+    let bytes = samples.memory_bytes();
+    assert!((28_000_000..32_000_000).contains(&bytes), "{bytes}");
 }
 
 #[test]
@@ -126,7 +133,7 @@ fn a_clock_that_jumps_leaves_times_in_order() {
     let mut history = lag_of([1, 2, 3, 4]);
     history.record(START_MS + LAG_STEP_MS, [("g", 9)].into_iter());
     history.record(START_MS + 4 * LAG_STEP_MS, [("g", 5)].into_iter());
-    let points = history.points("g", START_MS + 4 * LAG_STEP_MS);
+    let points = history.points("g", None, START_MS + 4 * LAG_STEP_MS);
     assert_eq!(
         points.iter().map(|it| it.lag).collect::<Vec<_>>(),
         [1, 9, 5]
@@ -137,20 +144,50 @@ fn a_clock_that_jumps_leaves_times_in_order() {
 fn lag_is_kept_for_an_hour_even_after_its_group_has_left() {
     let mut history = lag_of(0..400);
     let now_ms = START_MS + 399 * LAG_STEP_MS;
-    let points = history.points("g", now_ms);
+    let points = history.points("g", None, now_ms);
     assert_eq!((points.len(), points[0].lag), (LAG_POINTS, 40));
     history.record(now_ms + 1_800_000, std::iter::empty());
     assert_eq!(
-        history.points("g", now_ms + 1_800_000).len(),
+        history.points("g", None, now_ms + 1_800_000).len(),
         LAG_POINTS / 2
     );
     history.record(now_ms + 3_600_000, std::iter::empty());
-    assert!(history.points("g", now_ms).is_empty());
+    assert!(history.points("g", None, now_ms).is_empty());
+}
+
+#[test]
+fn lag_and_its_growth_count_only_the_topics_that_the_caller_may_describe() {
+    let [open, late, secret]: [Arc<str>; 3] = ["open", "late", "secret"].map(Arc::from);
+    let mut history = LagHistory::default();
+    for step in 0..30 {
+        let mut lags = vec![
+            ("g", &open, 7),
+            ("g", &secret, 1000 * step),
+            ("other", &open, 500),
+        ];
+        lags.extend((step == 29).then_some(("g", &late, 2)));
+        history.record_by_topic(START_MS + step as i64 * LAG_STEP_MS, lags.into_iter());
+    }
+    let last_two = |filter: &dyn Fn(&str) -> bool| -> Vec<u64> {
+        let points = history.points("g", Some(filter), START_MS + 29 * LAG_STEP_MS);
+        points.iter().skip(28).map(|it| it.lag).collect()
+    };
+    assert_eq!(last_two(&|topic| topic != "secret"), [7, 9]);
+    assert_eq!(last_two(&|_| true), [28_007, 29_009]);
+    assert!(last_two(&|_| false).is_empty());
+    let growth = |filter: &dyn Fn(&str) -> bool| {
+        let growth = history.growth("g", Some(filter));
+        growth.map(|it| (it.to, it.is_filtered))
+    };
+    assert_eq!(growth(&|topic| topic != "secret"), None);
+    assert_eq!(growth(&|topic| topic == "secret"), Some((29_000, true)));
 }
 
 #[test]
 fn lag_grows_only_if_it_rises_for_minutes_beyond_its_noise() {
-    let growth = lag_of((0..30).map(|step| 100 * step)).growth("g").unwrap();
+    let growth = lag_of((0..30).map(|step| 100 * step))
+        .growth("g", None)
+        .unwrap();
     assert_eq!((growth.from, growth.to), (0, 2900));
     let sawtooth = (0..30).map(|step| 100 * step + 50_000 * (step % 2));
     let one_burst = (0..30).map(|step| if step < 20 { 0 } else { 50_000 });
@@ -161,7 +198,7 @@ fn lag_grows_only_if_it_rises_for_minutes_beyond_its_noise() {
         lag_of(young),
         lag_of(0..30),
     ] {
-        assert_eq!(history.growth("g"), None);
+        assert_eq!(history.growth("g", None), None);
     }
 }
 

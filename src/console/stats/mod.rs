@@ -36,9 +36,11 @@ async fn group_lag(
     Query(GroupParameters { id }): Query<GroupParameters>,
 ) -> Result<Json<LagHistory>, ApiError> {
     session.require(Operation::Describe, ResourceType::Group, &id)?;
-    let answers = session
-        .ask_nodes(stats::Query::GroupLag { group: id })
-        .await;
+    let query = match session.restricted_viewer() {
+        Some(viewer) => stats::Query::VisibleGroupLag { group: id, viewer },
+        None => stats::Query::GroupLag { group: id },
+    };
+    let answers = session.ask_nodes(query).await;
     let series = answers.into_iter().filter_map(|(_, answer)| match answer {
         Ok(Answer::GroupLag(points)) => Some(points),
         _ => None,
