@@ -18,6 +18,13 @@ impl TimestampMs {
             .unwrap_or_default();
         Self(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
     }
+
+    /// The milliseconds since this time, for a timeout that is checked regularly. A time in the future is moved to
+    /// `now`, so a clock that was set back restarts the timeout instead of suspending it.
+    pub(crate) fn clamp_and_age_ms(&mut self, now: Self) -> i64 {
+        *self = now.min(*self);
+        now.0.saturating_sub(self.0)
+    }
 }
 
 impl fmt::Display for TimestampMs {

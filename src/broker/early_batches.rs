@@ -19,7 +19,7 @@ pub(super) struct EarlyBatches {
     /// The first sequence number refused, and when, by a hash of topic, partition and producer: names may be long.
     refused: RefCell<HashMap<u64, (i32, TimestampMs)>>,
     hasher: RandomState,
-    next_expiry_ms: Cell<i64>,
+    expired_at_ms: Cell<i64>,
 }
 
 impl EarlyBatches {
@@ -65,11 +65,11 @@ impl EarlyBatches {
     }
 
     fn expire(&self, now: TimestampMs) {
-        if now.0 >= self.next_expiry_ms.get() {
-            self.next_expiry_ms.set(now.0 + 1000);
+        if now.0.abs_diff(self.expired_at_ms.get()) >= 1000 {
+            self.expired_at_ms.set(now.0);
             self.refused
                 .borrow_mut()
-                .retain(|_, (_, at)| now.0 - at.0 < REFUSAL_KEPT_MS);
+                .retain(|_, (_, at)| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS);
         }
     }
 }

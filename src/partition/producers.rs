@@ -453,7 +453,7 @@ impl ProducerStates {
         let before = self.producers.len();
         self.producers.retain(|_, producer| {
             producer.transaction_first_offset.is_some()
-                || now.0.saturating_sub(producer.last_append.0) < expiration_ms
+                || producer.last_append.clamp_and_age_ms(now) < expiration_ms
         });
         before - self.producers.len()
     }

@@ -53,9 +53,10 @@ impl Admission {
         self.gaps.expire(now);
         self.count = count;
         self.count_max = budget_bytes / PRODUCER_STATE_BYTES;
-        let is_recent = |at: &TimestampMs| now.0.saturating_sub(at.0) < REFUSAL_KEPT_MS;
-        self.refusals.retain(|_, refusal| is_recent(&refusal.at));
-        self.overflowed_at = self.overflowed_at.filter(is_recent);
+        let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS;
+        self.refusals
+            .retain(|_, refusal| is_recent(&mut refusal.at));
+        self.overflowed_at.take_if(|at| !is_recent(at));
     }
 
     pub fn is_full(&self) -> bool {

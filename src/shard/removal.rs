@@ -12,6 +12,7 @@ use tracing::{info, warn};
 use super::events;
 use super::messages::PartitionKey;
 use super::partitions::Partitions;
+use crate::base::time::monotonic_now;
 use crate::base::{Offset, TimestampMs};
 use crate::io::disk::Disk;
 use crate::io::executor;
@@ -24,7 +25,7 @@ const STEP_MS: u64 = 1_000;
 
 /// Files that are to be removed. A start removes what a stop left of them.
 #[derive(Default)]
-pub(super) struct Doomed(RefCell<Vec<(TimestampMs, Remains)>>);
+pub(super) struct Doomed(RefCell<Vec<(Duration, Remains)>>);
 
 enum Remains {
     /// Segments of a partition below its log's start, which a checkpoint has.
@@ -35,8 +36,7 @@ enum Remains {
 
 impl Doomed {
     fn add(&self, remains: Remains, delay_ms: u64) {
-        let delay_ms = i64::try_from(delay_ms).unwrap_or(i64::MAX);
-        let due = TimestampMs(TimestampMs::now().0.saturating_add(delay_ms));
+        let due = monotonic_now().saturating_add(Duration::from_millis(delay_ms));
         self.0.borrow_mut().push((due, remains));
     }
 
@@ -56,7 +56,7 @@ impl Doomed {
         segments
     }
 
-    fn take_due(&self, now: TimestampMs) -> Vec<Remains> {
+    fn take_due(&self, now: Duration) -> Vec<Remains> {
         let mut doomed = self.0.borrow_mut();
         let due = doomed.extract_if(.., |(due, _)| *due <= now);
         due.map(|(_, remains)| remains).collect()
@@ -80,8 +80,8 @@ pub async fn keep_short(partitions: Partitions) {
             }
         }
         let now = match is_urgent {
-            true => TimestampMs(i64::MAX),
-            false => TimestampMs::now(),
+            true => Duration::MAX,
+            false => monotonic_now(),
         };
         partitions.remove_doomed(now).await;
     }
@@ -133,8 +133,8 @@ impl Partitions {
         Ok(())
     }
 
-    /// Removes the files that are due at `now`.
-    async fn remove_doomed(&self, now: TimestampMs) {
+    /// Removes the files that are due at `now`, by the monotonic clock.
+    async fn remove_doomed(&self, now: Duration) {
         for remains in self.doomed().take_due(now) {
             match remains {
                 Remains::Segments { key, below } => self.remove_segments(key, below).await,

@@ -249,6 +249,16 @@ fn expiry_goes_by_the_brokers_clock() {
 }
 
 #[test]
+fn a_clock_that_is_set_back_does_not_suspend_the_expiry() {
+    let mut host = Host::new();
+    host.accepts(0, 0, 10);
+    for (passed_ms, expired) in [(0, 0), (999, 0), (1000, 1)] {
+        let now = TimestampMs(NOW.0 - DAY_MS + passed_ms);
+        assert_eq!(host.states.expire(now, 1000), expired, "{passed_ms}");
+    }
+}
+
+#[test]
 fn other_producers_displace_no_state() {
     let mut states = ProducerStates::new();
     let batch = |id: i64, first: i32| AppendedBatch {

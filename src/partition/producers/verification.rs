@@ -117,7 +117,7 @@ impl Verifications {
 
     pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) {
         self.by_producer
-            .retain(|_, known| now.0.saturating_sub(known.asked_at.0) < expiration_ms);
+            .retain(|_, known| known.asked_at.clamp_and_age_ms(now) < expiration_ms);
     }
 }
 

@@ -60,6 +60,6 @@ impl SequenceGaps {
 
     pub(super) fn expire(&mut self, now: TimestampMs) {
         self.0
-            .retain(|_, gap| now.0.saturating_sub(gap.at.0) < REFUSAL_KEPT_MS);
+            .retain(|_, gap| gap.at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS);
     }
 }

@@ -71,8 +71,8 @@ impl<F: DiskFile> LogState<F> {
             self.unflushed_since = None;
             return None;
         }
-        let since = *self.unflushed_since.get_or_insert(now);
-        let is_due = now.0.saturating_sub(since.0) >= self.config.flush_ms;
+        let since = self.unflushed_since.get_or_insert(now);
+        let is_due = since.clamp_and_age_ms(now) >= self.config.flush_ms;
         is_due.then(|| {
             self.unflushed_since = None;
             self.log_end
