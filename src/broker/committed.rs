@@ -1,5 +1,6 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: how far groups have read.
 
+use std::time::Duration;
 use std::vec::IntoIter;
 
 use kafka_protocol::messages::offset_commit_response::{
@@ -26,6 +27,10 @@ use crate::coordinator::messages::{
     CommitRequest, FetchedTopic, Membership, OffsetToCommit, TopicPartitions,
 };
 use crate::coordinator::{GroupError, Reply, Request, Text};
+use crate::io::executor;
+
+/// For so long after a pause of the process, OffsetFetch waits for the current metadata, and for so long at most.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 /// The answers of a coordinator, given out to the partitions that it was asked about.
 pub(super) struct Answers(Result<IntoIter<Result<(), GroupError>>, ResponseError>);
@@ -131,6 +136,11 @@ pub async fn offset_fetch(
     version: i16,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
+    // The request may have waited in its socket while the topic was deleted and created again.
+    if executor::was_paused_within(CATCH_UP_TIME) && broker.config().cluster().is_clustered() {
+        // Offsets stay readable without a quorum.
+        let _ = executor::timeout(CATCH_UP_TIME, broker.control.await_current_image()).await;
+    }
     let asked = |topic: &TopicName, partitions: &[i32]| TopicPartitions {
         topic: Text::from(topic.as_str()),
         partitions: partitions.to_vec(),

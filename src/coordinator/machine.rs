@@ -4,12 +4,14 @@ mod committing;
 mod consumers;
 mod migrating;
 mod progress;
+mod topic_ids;
 mod transactions;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -24,11 +26,11 @@ use super::messages::{
     Timer,
 };
 use super::notices::Rebalance;
-use super::offsets::{Offsets, Pending};
+use super::offsets::Offsets;
 use super::records::{GroupMetadata, Record};
 use super::{GroupError, Text};
-use crate::base::TimestampMs;
 use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
+use crate::base::{TimestampMs, TopicId};
 use transactions::Transactions;
 
 pub(crate) use progress::GroupProgress;
@@ -81,6 +83,8 @@ pub struct GroupCoordinator {
     sender_rights: Option<TopicRights>,
     /// Those that the last event began.
     rebalances: Vec<Rebalance>,
+    /// The monotonic time since the load began.
+    age: Duration,
 }
 
 /// One group: what the log says of it, and what its members are doing.
@@ -88,6 +92,8 @@ struct Group {
     stored: Option<Rc<GroupMetadata>>,
     offsets: Offsets,
     classic: ClassicGroup,
+    /// The coordinator's age when the classic group came into its state.
+    state_changed_at: Duration,
     /// Of a group of the newer protocol; the classic one is deserted then.
     consumer: Option<ConsumerGroup>,
     charge: Charge,
@@ -101,6 +107,7 @@ impl Group {
             stored: None,
             offsets: Offsets::default(),
             classic: ClassicGroup::new(now),
+            state_changed_at: Duration::ZERO,
             consumer: None,
             charge: Charge::new(budget),
         }
@@ -142,7 +149,13 @@ impl GroupCoordinator {
             new_matches: None,
             sender_rights: None,
             rebalances: Vec::new(),
+            age: Duration::ZERO,
         }
+    }
+
+    /// A host calls this before each event.
+    pub(crate) fn set_age(&mut self, age: Duration) {
+        self.age = age;
     }
 
     /// The topics from now on. Groups look at them with their next heartbeats.
@@ -163,8 +176,17 @@ impl GroupCoordinator {
         self.groups.len()
     }
 
-    /// Applies a record of the log: one just decided and appended, or one that is loaded.
+    /// Applies a record of the log. An offset is taken for one of the topic that has its name now.
     pub fn replay(&mut self, record: &Record) {
+        let topic_id = match record {
+            Record::Offset { topic, .. } => self.current_topic_id(topic),
+            Record::Group { .. } | Record::Consumer { .. } => None,
+        };
+        self.replay_with(record, topic_id);
+    }
+
+    /// Applies a record that was just decided, or one that is loaded. `topic_id` is that of an offset.
+    fn replay_with(&mut self, record: &Record, topic_id: Option<TopicId>) {
         let (id, time) = match record {
             Record::Offset { group, value, .. } => {
                 (group, value.as_ref().map(|value| value.committed_at))
@@ -183,6 +205,7 @@ impl GroupCoordinator {
         if let Some(producer) = record.transaction() {
             self.transactions.began(producer);
         }
+        let age = self.age;
         self.on_group(id, |group| match record {
             Record::Offset {
                 topic,
@@ -190,13 +213,14 @@ impl GroupCoordinator {
                 value,
                 transaction,
                 ..
-            } => match (value.clone(), *transaction) {
-                (Some(offset), None) => group.offsets.insert(topic, *partition, offset),
-                (Some(offset), Some(producer)) => {
-                    let pending = Pending { producer, offset };
-                    group.offsets.insert_pending(topic, *partition, pending);
+            } => match value.clone() {
+                Some(offset) => {
+                    let key = (topic, *partition);
+                    group
+                        .offsets
+                        .replay(key, topic_id, offset, *transaction, age);
                 }
-                (None, _) => group.offsets.remove(topic, *partition),
+                None => group.offsets.remove(topic, *partition),
             },
             Record::Group { value, .. } => {
                 group.stored = value.clone();
@@ -252,7 +276,7 @@ impl GroupCoordinator {
         decision: &mut Decision,
         act: impl FnOnce(&mut ClassicGroup, &mut Turn<'_>) -> T,
     ) -> Option<T> {
-        let settings = Rc::clone(&self.settings);
+        let (settings, age) = (Rc::clone(&self.settings), self.age);
         let (outcome, rebalance) = self.on_group(id, |group| {
             let mut turn = Turn {
                 now,
@@ -261,7 +285,11 @@ impl GroupCoordinator {
                 is_stored: group.stored.is_some(),
                 decision,
             };
+            let before = (group.classic.state(), group.classic.state_since());
             let outcome = act(&mut group.classic, &mut turn);
+            if before != (group.classic.state(), group.classic.state_since()) {
+                group.state_changed_at = age;
+            }
             (outcome, group.classic.take_rebalance())
         })?;
         self.rebalances.extend(rebalance);

@@ -26,7 +26,8 @@ pub enum Event {
     Timeout(Timer),
     /// All records of the partition were replayed.
     Loaded,
-    /// Topics are gone, and with them the offsets committed for them.
+    /// Topics are gone, and with them their offsets: those whose topic id no longer exists, and of those without an
+    /// id the ones under these names.
     TopicsDeleted(Vec<Text>),
     /// Time to look for offsets and groups that nobody needs any more.
     ExpireOffsets,

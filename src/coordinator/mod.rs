@@ -18,6 +18,9 @@
 //! **Invariant:** what the log says of a group changes in [`GroupCoordinator::replay`] only, in
 //! operation and when a partition is loaded alike.
 //!
+//! **Invariant:** a timeout that counts from a stored time also ends by the coordinator's *age*, the monotonic time since
+//! it began to load its partition. So a clock that was ahead, here or on an earlier coordinator, cannot prolong it.
+//!
 //! Deliberately absent: clocks, sockets, random numbers (times and ids are arguments), and Kafka's
 //! requests and error codes (the broker translates).
 

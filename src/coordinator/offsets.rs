@@ -8,11 +8,12 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::messages::{FetchedTopic, TopicPartitions};
 use super::records::CommittedOffset;
 use super::{GroupError, Text};
-use crate::base::{PartitionIndex, ProducerId, ProducerSession, TimestampMs};
+use crate::base::{PartitionIndex, ProducerId, ProducerSession, TimestampMs, TopicId};
 use crate::protocol::marker::TransactionResult;
 
 /// What an offset costs beside its metadata, in bytes.
@@ -33,6 +34,10 @@ struct Known {
     committed: Option<CommittedOffset>,
     /// In the order of the log; all are newer than what is committed.
     pending: Vec<Pending>,
+    /// Of the topic that they were committed for. Earlier releases stored none.
+    topic_id: Option<TopicId>,
+    /// The coordinator's age at the last record, in seconds, rounded up.
+    written_at_seconds: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +76,47 @@ impl Offsets {
     /// The committed offset of a partition.
     pub fn get(&self, topic: &str, partition: PartitionIndex) -> Option<&CommittedOffset> {
         self.known(topic, partition)?.committed.as_ref()
+    }
+
+    /// The id of the topic that the partition's offsets were committed for, if the log has it.
+    pub(crate) fn topic_id(&self, topic: &str, partition: PartitionIndex) -> Option<TopicId> {
+        self.known(topic, partition)?.topic_id
+    }
+
+    /// [`Self::topic_id`] of all partitions that have an offset, in order.
+    pub(crate) fn topic_ids(
+        &self,
+    ) -> impl Iterator<Item = (&Text, PartitionIndex, Option<TopicId>)> {
+        self.by_topic.iter().flat_map(|(topic, partitions)| {
+            let partitions = partitions.iter();
+            partitions.map(move |(partition, known)| (topic, *partition, known.topic_id))
+        })
+    }
+
+    /// The offset that was written last, with its transaction if it is pending.
+    pub(crate) fn newest(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Option<(&CommittedOffset, Option<ProducerSession>)> {
+        let known = self.known(topic, partition)?;
+        match known.pending.last() {
+            Some(pending) => Some((&pending.offset, Some(pending.producer))),
+            None => Some((known.committed.as_ref()?, None)),
+        }
+    }
+
+    /// The time to give a commit: `now`, unless a pending offset is from a clock that was ahead.
+    /// [`Self::insert`] would take that one for the later of the two.
+    pub(crate) fn commit_time(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        now: TimestampMs,
+    ) -> TimestampMs {
+        let known = self.has_pending().then(|| self.known(topic, partition));
+        let pending = known.flatten().into_iter().flat_map(|it| &it.pending);
+        pending.map(|it| it.offset.committed_at).fold(now, Ord::max)
     }
 
     /// Whether there is an offset of the partition, be it pending.
@@ -113,6 +159,31 @@ impl Offsets {
         if partitions.is_empty() {
             self.by_topic.remove(topic);
             self.bytes -= TOPIC_OVERHEAD_BYTES + topic.len();
+        }
+    }
+
+    /// Takes the offset of a record, at the coordinator's `age`. It displaces those of another topic of the same name.
+    pub(crate) fn replay(
+        &mut self,
+        (topic, partition): (&Text, PartitionIndex),
+        topic_id: Option<TopicId>,
+        offset: CommittedOffset,
+        transaction: Option<ProducerSession>,
+        age: Duration,
+    ) {
+        let ids = self.topic_id(topic, partition).zip(topic_id);
+        if ids.is_some_and(|(former, new)| former != new) {
+            self.remove(topic, partition);
+        }
+        match transaction {
+            Some(producer) => self.insert_pending(topic, partition, Pending { producer, offset }),
+            None => self.insert(topic, partition, offset),
+        }
+        let partitions = self.by_topic.get_mut(topic);
+        if let Some(known) = partitions.and_then(|it| it.get_mut(&partition)) {
+            let seconds = age.as_millis().div_ceil(1000);
+            known.topic_id = topic_id;
+            known.written_at_seconds = u32::try_from(seconds).unwrap_or(u32::MAX);
         }
     }
 
@@ -218,7 +289,7 @@ impl Offsets {
         unused_since: UnusedSince,
         is_in_use: impl Fn(&str) -> bool,
     ) -> Vec<(Text, PartitionIndex)> {
-        let is_expired = |offset: &CommittedOffset| match offset.expires_at {
+        self.select(is_in_use, |offset, _| match offset.expires_at {
             Some(expires_at) => now >= expires_at,
             None => {
                 let since = match unused_since {
@@ -227,14 +298,45 @@ impl Offsets {
                 };
                 now.0.saturating_sub(since.0) >= retention_ms
             }
-        };
+        })
+    }
+
+    /// Like [`Self::expired`], by the coordinator's `age` instead of stored times. The group was in use until the age
+    /// `used_until`.
+    pub(crate) fn expired_by_age(
+        &self,
+        age: Duration,
+        retention_ms: i64,
+        used_until: Duration,
+        is_in_use: impl Fn(&str) -> bool,
+    ) -> Vec<(Text, PartitionIndex)> {
+        self.select(is_in_use, |offset, written_at| {
+            let (since, retention_ms) = match offset.expires_at {
+                Some(at) => (written_at, at.0.saturating_sub(offset.committed_at.0)),
+                None => (written_at.max(used_until), retention_ms),
+            };
+            age.saturating_sub(since).as_millis() as i128 >= retention_ms.into()
+        })
+    }
+
+    /// `is_expired` gets an offset, and the coordinator's age when it was written.
+    fn select(
+        &self,
+        is_in_use: impl Fn(&str) -> bool,
+        is_expired: impl Fn(&CommittedOffset, Duration) -> bool,
+    ) -> Vec<(Text, PartitionIndex)> {
         let mut expired = Vec::new();
         for (topic, partitions) in &self.by_topic {
             if is_in_use(topic) {
                 continue;
             }
             for (partition, known) in partitions {
-                if known.pending.is_empty() && known.committed.as_ref().is_some_and(is_expired) {
+                let written_at = Duration::from_secs(known.written_at_seconds.into());
+                let settled = known
+                    .committed
+                    .as_ref()
+                    .filter(|_| known.pending.is_empty());
+                if settled.is_some_and(|offset| is_expired(offset, written_at)) {
                     expired.push((topic.clone(), *partition));
                 }
             }

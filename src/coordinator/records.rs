@@ -3,13 +3,16 @@
 //!
 //! ```text
 //!   key                                            value (null: the key is forgotten)
-//!   i16 1, group, topic, i32 partition             i16 4, offset, leader epoch, metadata, time
+//!   i16 1, group, topic, i32 partition             i16 4, offset, leader epoch, metadata, time; tag 0: topic id
 //!   i16 2, group                                   i16 3, protocol type, generation, members, …
 //! ```
 //! Those of consumer groups are in [`consumer::records`](super::consumer::records).
 //!
 //! Every key and value begins with its version; big-endian. Older versions are read, too: a data
 //! directory may come from Kafka. Offsets that are part of a transaction are in batches of its producer.
+//!
+//! An offset with its own retention needs version 1, which has no tagged fields. Its topic id follows the value in the
+//! same form, where Kafka and earlier releases have stopped reading.
 
 use std::rc::Rc;
 
@@ -17,7 +20,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Text;
 use super::consumer::ConsumerRecord;
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ProducerSession, TimestampMs};
+use crate::base::{LeaderEpoch, Offset, PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use crate::protocol::wire::{Reader, WireError, Writer};
 
 /// One record: what is known of a key from now on, or that it is forgotten.
@@ -86,6 +89,7 @@ const OFFSET_VERSION: i16 = 4;
 const GROUP_VERSION: i16 = 3;
 /// From here on values have compact lengths and tagged fields.
 const FLEXIBLE_VERSION: i16 = 4;
+const TOPIC_ID_TAG: u32 = 0;
 
 /// Why a record cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -107,6 +111,11 @@ impl Record {
 
     /// Key and value of the record.
     pub fn encode(&self) -> (Bytes, Option<Bytes>) {
+        self.encode_with(None)
+    }
+
+    /// [`Self::encode`], with the id of an offset's topic.
+    pub(crate) fn encode_with(&self, topic_id: Option<TopicId>) -> (Bytes, Option<Bytes>) {
         let mut key = BytesMut::with_capacity(64);
         match self {
             Self::Offset {
@@ -120,7 +129,8 @@ impl Record {
                 key.put_string(group, false);
                 key.put_string(topic, false);
                 key.put_i32(*partition);
-                (key.freeze(), value.as_ref().map(encode_offset))
+                let value = value.as_ref().map(|it| encode_offset(it, topic_id));
+                (key.freeze(), value)
             }
             Self::Group { group, value } => {
                 key.put_i16(GROUP_KEY_VERSION);
@@ -144,30 +154,45 @@ impl Record {
         value: Option<&[u8]>,
         transaction: Option<ProducerSession>,
     ) -> Result<Option<Self>, RecordError> {
+        let decoded = Self::decode_with_topic_id(key, value, transaction)?;
+        Ok(decoded.map(|(record, _)| record))
+    }
+
+    /// [`Self::decode`], and the id of an offset's topic. Earlier releases stored none.
+    pub(crate) fn decode_with_topic_id(
+        key: &[u8],
+        value: Option<&[u8]>,
+        transaction: Option<ProducerSession>,
+    ) -> Result<Option<(Self, Option<TopicId>)>, RecordError> {
         let mut reader = Reader::new(key);
-        match reader.read_i16()? {
-            0..=OFFSET_KEY_VERSION => Ok(Some(Self::Offset {
-                group: reader.read_string(false)?.into(),
-                topic: reader.read_string(false)?.into(),
-                partition: reader.read_i32()?,
-                value: value.map(decode_offset).transpose()?,
-                transaction,
-            })),
-            GROUP_KEY_VERSION => Ok(Some(Self::Group {
+        let record = match reader.read_i16()? {
+            0..=OFFSET_KEY_VERSION => {
+                let (value, topic_id) = value.map(decode_offset).transpose()?.unzip();
+                let record = Self::Offset {
+                    group: reader.read_string(false)?.into(),
+                    topic: reader.read_string(false)?.into(),
+                    partition: reader.read_i32()?,
+                    value,
+                    transaction,
+                };
+                return Ok(Some((record, topic_id.flatten())));
+            }
+            GROUP_KEY_VERSION => Self::Group {
                 group: reader.read_string(false)?.into(),
                 value: value.map(decode_group).transpose()?.map(Rc::new),
-            })),
-            kind if ConsumerRecord::KEYS.contains(&kind) => Ok(Some(Self::Consumer {
+            },
+            kind if ConsumerRecord::KEYS.contains(&kind) => Self::Consumer {
                 group: reader.read_string(false)?.into(),
                 record: ConsumerRecord::decode(kind, &mut reader, value)?,
-            })),
-            _ => Ok(None),
-        }
+            },
+            _ => return Ok(None),
+        };
+        Ok(Some((record, None)))
     }
 }
 
-fn encode_offset(value: &CommittedOffset) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(32 + value.metadata.len());
+fn encode_offset(value: &CommittedOffset, topic_id: Option<TopicId>) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(50 + value.metadata.len());
     match value.expires_at {
         Some(expires_at) => {
             bytes.put_i16(EXPIRING_OFFSET_VERSION);
@@ -182,13 +207,21 @@ fn encode_offset(value: &CommittedOffset) -> Bytes {
             bytes.put_i32(value.leader_epoch.0);
             bytes.put_string(&value.metadata, true);
             bytes.put_i64(value.committed_at.0);
-            bytes.put_no_tags(true);
         }
+    }
+    match topic_id {
+        Some(TopicId(id)) => {
+            bytes.put_unsigned_varint(1);
+            bytes.put_unsigned_varint(TOPIC_ID_TAG);
+            bytes.put_unsigned_varint(id.as_bytes().len() as u32);
+            bytes.put_slice(id.as_bytes());
+        }
+        None => bytes.put_no_tags(value.expires_at.is_none()),
     }
     bytes.freeze()
 }
 
-fn decode_offset(bytes: &[u8]) -> Result<CommittedOffset, RecordError> {
+fn decode_offset(bytes: &[u8]) -> Result<(CommittedOffset, Option<TopicId>), RecordError> {
     let mut reader = Reader::new(bytes);
     let version = read_version(&mut reader)?;
     let offset = Offset(reader.read_i64()?);
@@ -202,13 +235,22 @@ fn decode_offset(bytes: &[u8]) -> Result<CommittedOffset, RecordError> {
         EXPIRING_OFFSET_VERSION => Some(TimestampMs(reader.read_i64()?)),
         _ => None,
     };
-    Ok(CommittedOffset {
+    let mut topic_id = None;
+    let has_tags = reader.remaining() > 0;
+    reader.read_tagged_fields(has_tags, |tag, mut field| {
+        if tag == TOPIC_ID_TAG {
+            topic_id = Some(TopicId(field.read_uuid()?));
+        }
+        Ok(())
+    })?;
+    let value = CommittedOffset {
         offset,
         leader_epoch,
         metadata,
         committed_at,
         expires_at: expires_at.filter(|at| *at != TimestampMs::NONE),
-    })
+    };
+    Ok((value, topic_id.filter(|id| *id != TopicId::ZERO)))
 }
 
 fn encode_group(value: &GroupMetadata) -> Bytes {

@@ -35,6 +35,7 @@ pub use running::{Named, TaskName, named, named_as};
 pub(super) use timers::next_due;
 pub use timers::sleep;
 pub use watchdog::Stall;
+pub(crate) use watchdog::was_paused_within;
 
 #[cfg(test)]
 pub mod tests;

@@ -83,6 +83,24 @@ pub trait Kind: Sized + 'static {
         value: Option<&[u8]>,
         transaction: Option<ProducerSession>,
     ) -> Result<Option<Self::Record>, String>;
+    /// What is appended for a record that has been replayed. The machine may add what the record has no field for.
+    fn encode_replayed(_: &Self::Machine, record: &Self::Record) -> (Bytes, Option<Bytes>) {
+        Self::encode(record)
+    }
+    /// Replays what [`Kind::encode_replayed`] has made.
+    fn load(
+        machine: &mut Self::Machine,
+        key: &[u8],
+        value: Option<&[u8]>,
+        transaction: Option<ProducerSession>,
+    ) -> Result<(), String> {
+        if let Some(record) = Self::decode(key, value, transaction)? {
+            Self::replay(machine, &record);
+        }
+        Ok(())
+    }
+    /// Before each event: the monotonic time since the load began.
+    fn set_age(_: &mut Self::Machine, _: Duration) {}
     /// Whose transaction the record is a part of.
     fn transaction(_: &Self::Record) -> Option<ProducerSession> {
         None
@@ -175,6 +193,7 @@ pub struct Hosted<K: Kind> {
     key: PartitionKey,
     /// In which it was loaded; it appends in no other.
     leader_epoch: LeaderEpoch,
+    opened_at: Instant,
     condition: Cell<Condition>,
     machine: RefCell<K::Machine>,
     outbox: RefCell<Outbox<K>>,
@@ -347,6 +366,7 @@ impl<K: Kind> Coordinators<K> {
         let hosted = Rc::new(Hosted {
             key,
             leader_epoch,
+            opened_at: Instant::now(),
             condition: Cell::new(Condition::Loading),
             machine: RefCell::new(self.0.kind.new_machine(self.0.image.borrow().as_ref())),
             outbox: RefCell::default(),
@@ -428,13 +448,23 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn handle(&self, hosted: &Rc<Hosted<K>>, event: K::Event) {
+        self.decide(hosted, |machine, now| K::handle(machine, now, event));
+    }
+
+    /// Carries out what the machine decides.
+    fn decide(
+        &self,
+        hosted: &Rc<Hosted<K>>,
+        decide: impl FnOnce(&mut K::Machine, TimestampMs) -> Decided<K>,
+    ) {
         let now = TimestampMs::now();
         let mut machine = hosted.machine.borrow_mut();
-        let decided = K::handle(&mut machine, now, event);
+        K::set_age(&mut machine, hosted.opened_at.elapsed());
+        let decided = decide(&mut machine, now);
         let mut outbox = hosted.outbox.borrow_mut();
         for record in &decided.records {
-            outbox.push(record, now);
             K::replay(&mut machine, record);
+            outbox.push(&machine, record, now);
         }
         let is_settled = outbox.batches.is_empty() && !hosted.is_writing.get();
         let mut ready = Vec::new();

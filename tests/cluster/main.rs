@@ -16,6 +16,7 @@ mod can_stop;
 mod cleanup;
 mod commands;
 mod controller;
+mod coordinators;
 mod elections;
 mod faults;
 mod harness;

@@ -40,6 +40,10 @@ pub trait Topics {
     fn find(&self, name: &str) -> Option<Topic>;
     fn names(&self) -> Box<dyn Iterator<Item = &Text> + '_>;
     fn name_of(&self, id: TopicId) -> Option<Text>;
+    /// Whether the topic that has this name now is newer than `version` of the metadata.
+    fn is_created_after(&self, _name: &str, _version: i64) -> bool {
+        false
+    }
     /// True for the broker's own host, which matches patterns between events so that it can yield.
     /// Otherwise a heartbeat matches them itself.
     fn host_matches_patterns(&self) -> bool {

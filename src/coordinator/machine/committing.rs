@@ -1,5 +1,7 @@
 //! Offsets: committed, deleted, expired.
 
+use std::time::Duration;
+
 use super::{Group, GroupCoordinator};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
@@ -39,12 +41,13 @@ impl GroupCoordinator {
                 group.renew_session(turn, &request.membership.member);
             }
         });
-        let expires_at = request
-            .retention_ms
-            .map(|retention_ms| TimestampMs(now.0.saturating_add(retention_ms)));
-        // Its offsets were removed, and must not come back: another topic may get the name.
-        let is_newer = self.topics.version() > request.topics_version;
-        let is_gone = |topic: &str| is_newer && self.topics.find(topic).is_none();
+        // The topic that the request meant was deleted since: another one may have its name, now or later.
+        let (topics, version) = (&self.topics, request.topics_version);
+        let is_gone = |topic: &str| {
+            topics.version() > version
+                && (topics.find(topic).is_none() || topics.is_created_after(topic, version))
+        };
+        let known = self.groups.get(id).map(|group| &group.offsets);
         let commit = |offset: &OffsetToCommit| {
             if is_gone(&offset.topic) {
                 return Err(GroupError::UnknownTopic);
@@ -52,6 +55,12 @@ impl GroupCoordinator {
             if self.is_too_long(&offset.metadata) {
                 return Err(GroupError::MetadataTooLarge);
             }
+            let committed_at = known.map_or(now, |it| {
+                it.commit_time(&offset.topic, offset.partition, now)
+            });
+            let expires_at = request
+                .retention_ms
+                .map(|retention_ms| TimestampMs(committed_at.0.saturating_add(retention_ms)));
             out.records.push(Record::Offset {
                 group: id.clone(),
                 topic: offset.topic.clone(),
@@ -64,7 +73,7 @@ impl GroupCoordinator {
                         None => LeaderEpoch(offset.leader_epoch),
                     },
                     metadata: offset.metadata.clone(),
-                    committed_at: now,
+                    committed_at,
                     expires_at,
                 }),
                 transaction,
@@ -140,16 +149,6 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    pub(super) fn forget_topics(&self, topics: &[Text], out: &mut Decision) {
-        for (id, group) in &self.groups {
-            for (topic, partition, ..) in group.offsets.iter() {
-                if topics.contains(topic) {
-                    out.records.push(forgotten(id, topic, partition));
-                }
-            }
-        }
-    }
-
     /// Forgets offsets that nobody used for `offsets.retention.minutes`, and groups without any.
     pub(super) fn expire(&self, now: TimestampMs, out: &mut Decision) {
         for (id, group) in &self.groups {
@@ -175,7 +174,14 @@ impl GroupCoordinator {
                 subscribed.is_some_and(|topics| topics.contains(topic))
             };
             let offsets = &group.offsets;
-            let expired = offsets.expired(now, retention_ms, unused_since, is_in_use);
+            let used_until = match unused_since {
+                UnusedSince::Commit => Duration::ZERO,
+                UnusedSince::Time(_) => group.state_changed_at,
+            };
+            let mut expired = offsets.expired(now, retention_ms, unused_since, is_in_use);
+            expired.extend(offsets.expired_by_age(self.age, retention_ms, used_until, is_in_use));
+            expired.sort();
+            expired.dedup();
             let is_all = expired.len() == offsets.iter().count();
             for (topic, partition) in expired {
                 out.records.push(forgotten(id, &topic, partition));
@@ -188,7 +194,7 @@ impl GroupCoordinator {
     }
 }
 
-fn forgotten(group: &Text, topic: &Text, partition: i32) -> Record {
+pub(super) fn forgotten(group: &Text, topic: &Text, partition: i32) -> Record {
     Record::Offset {
         group: group.clone(),
         topic: topic.clone(),

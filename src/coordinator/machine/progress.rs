@@ -24,6 +24,9 @@ impl GroupCoordinator {
             let Some(committed) = committed.filter(|it| it.offset >= Offset::ZERO) else {
                 continue;
             };
+            if self.is_stale(topic, group.offsets.topic_id(topic, partition)) {
+                continue;
+            }
             let entry = (partition, committed.offset);
             match offsets.last_mut() {
                 Some((last, partitions)) if last == topic => partitions.push(entry),

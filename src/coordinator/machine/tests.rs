@@ -18,6 +18,7 @@ mod consumers;
 mod members;
 mod offsets;
 mod random;
+mod stored;
 mod transactions;
 
 const GROUP: &str = "group";

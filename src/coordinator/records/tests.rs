@@ -23,6 +23,36 @@ fn offset(expires_at: Option<TimestampMs>) -> Record {
 }
 
 #[test]
+fn a_topic_id_is_tag_0_behind_the_fields_that_earlier_releases_read() {
+    let id = TopicId(uuid::Uuid::from_u128(0xab));
+    let tags = "01 00 10 000000000000000000000000000000ab";
+    let rows = [
+        (None, "0004 0000000000000005 00000002 026d 0000000000000007"),
+        (
+            Some(TimestampMs(9)),
+            "0001 0000000000000005 00016d 0000000000000007 0000000000000009",
+        ),
+    ];
+    for (expires_at, fields) in rows {
+        let record = offset(expires_at);
+        let (_, value) = record.encode_with(Some(id));
+        assert_eq!(
+            hex(&value.unwrap()),
+            format!("{fields}{tags}").replace(' ', "")
+        );
+        for (written, read) in [
+            (Some(id), Some(id)),
+            (Some(TopicId::ZERO), None),
+            (None, None),
+        ] {
+            let (key, value) = record.encode_with(written);
+            let decoded = Record::decode_with_topic_id(&key, value.as_deref(), None);
+            assert_eq!(decoded, Ok(Some((record.clone(), read))));
+        }
+    }
+}
+
+#[test]
 fn records_have_the_bytes_of_kafkas_schemas() {
     let (key, value) = offset(None).encode();
     assert_eq!(hex(&key), "00010001670002747400000003");

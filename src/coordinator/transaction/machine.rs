@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::messages::{Caller, Decision, Event, ListedTransaction, Output, Reply};
 use super::records::{Record, State, Stored};
@@ -39,6 +40,8 @@ pub struct TransactionCoordinator {
     expired_at: TimestampMs,
     /// Those of the last event.
     fencings: Vec<Fencing>,
+    /// The monotonic time since the load began.
+    age: Duration,
 }
 
 /// One transactional id: what the log says of it, and what goes on.
@@ -46,6 +49,15 @@ struct Known {
     stored: Rc<Stored>,
     live: Live,
     charge: Charge,
+    /// The coordinator's age at the last record, and at the first one of the ongoing transaction.
+    changed_at_age: Duration,
+    started_at_age: Duration,
+}
+
+impl Known {
+    fn is_ongoing(&self) -> bool {
+        self.stored.state == State::Ongoing
+    }
 }
 
 /// What a partition of a transaction takes in memory.
@@ -67,7 +79,13 @@ impl TransactionCoordinator {
             open: BTreeSet::new(),
             expired_at: TimestampMs::NONE,
             fencings: Vec::new(),
+            age: Duration::ZERO,
         }
+    }
+
+    /// A host calls this before each event.
+    pub(crate) fn set_age(&mut self, age: Duration) {
+        self.age = age;
     }
 
     /// Applies a record of the log: one just decided and appended, or one that is loaded.
@@ -87,7 +105,13 @@ impl TransactionCoordinator {
             stored: Rc::clone(stored),
             live: Live::default(),
             charge: Charge::new(&self.budget),
+            changed_at_age: self.age,
+            started_at_age: self.age,
         });
+        if !known.is_ongoing() {
+            known.started_at_age = self.age;
+        }
+        known.changed_at_age = self.age;
         known.stored = Rc::clone(stored);
         let partitions_bytes = PARTITION_BYTES * stored.partitions.len();
         known.charge.set(id_bytes(id) + partitions_bytes);
@@ -113,10 +137,13 @@ impl TransactionCoordinator {
                 producer,
                 partitions,
             } => self.turn(now, &id, &mut out, |turn| turn.marked(producer, partitions)),
+            Event::Timeout(id) if self.ids.get(&id).is_some_and(Known::is_ongoing) => {
+                self.time_out(now, &id, &mut out);
+            }
             Event::Timeout(id) => self.turn(now, &id, &mut out, |turn| turn.lose_patience()),
             Event::Loaded => {
-                for id in self.open_ids(|known| known.stored.state != State::Ongoing) {
-                    self.turn(now, &id, &mut out, |turn| turn.resume());
+                for id in self.open_ids(|_| true) {
+                    self.turn(now, &id, &mut out, |turn| turn.take_over());
                 }
             }
             Event::Tick => self.tick(now, &mut out),
@@ -163,26 +190,62 @@ impl TransactionCoordinator {
         wanted.map(|(_, id)| id.clone()).collect()
     }
 
+    /// Moves start times that lie in the future to `now`, so that the next coordinator does not grant these
+    /// transactions their whole timeout again.
+    pub(crate) fn correct_start_times(&self, now: TimestampMs) -> Decision {
+        let newest_first = self.open.iter().rev();
+        let future = newest_first.take_while(|(started_at, _)| *started_at > now);
+        let corrected = future.filter_map(|(_, id)| {
+            let known = self.ids.get(id).filter(|it| it.is_ongoing())?;
+            let stored = Stored {
+                started_at: now,
+                changed_at: now,
+                ..Stored::clone(&known.stored)
+            };
+            Some(Record {
+                transactional_id: id.clone(),
+                value: Some(Rc::new(stored)),
+            })
+        });
+        Decision {
+            records: corrected.collect(),
+            ..Decision::default()
+        }
+    }
+
+    fn time_out(&mut self, now: TimestampMs, id: &Text, out: &mut Decision) {
+        self.turn(now, id, out, |turn| {
+            turn.note_fencing(FencingReason::TransactionTimeout);
+            turn.abort();
+        });
+    }
+
     fn tick(&mut self, now: TimestampMs, out: &mut Decision) {
+        // First, so that the record of an abort comes after it.
+        out.records.extend(self.correct_start_times(now).records);
+        let age = self.age;
+        let ms_since = |then: Duration| age.saturating_sub(then).as_millis() as i128;
         let is_late = |known: &Known| {
             let stored = &known.stored;
             let end = stored.started_at.0.saturating_add(stored.timeout_ms.into());
-            stored.state == State::Ongoing && end < now.0
+            known.is_ongoing()
+                && (end < now.0 || ms_since(known.started_at_age) > stored.timeout_ms.into())
         };
         for id in self.open_ids(is_late) {
-            self.turn(now, &id, out, |turn| {
-                turn.note_fencing(FencingReason::TransactionTimeout);
-                turn.abort();
-            });
+            self.time_out(now, &id, out);
         }
-        if now.0.saturating_sub(self.expired_at.0) < self.settings.expiry_interval_ms {
+        // It is negative after the clock was set back.
+        let waited_ms = now.0.saturating_sub(self.expired_at.0);
+        if (0..self.settings.expiry_interval_ms).contains(&waited_ms) {
             return;
         }
         self.expired_at = now;
-        let used_since = now.0.saturating_sub(self.settings.id_expiration_ms);
+        let expiration_ms = self.settings.id_expiration_ms;
+        let used_since = now.0.saturating_sub(expiration_ms);
         let unused = self.ids.iter().filter(|(_, known)| {
             let stored = &known.stored;
-            !stored.state.is_open() && stored.changed_at.0 <= used_since
+            let is_idle = ms_since(known.changed_at_age) >= expiration_ms.into();
+            !stored.state.is_open() && (stored.changed_at.0 <= used_since || is_idle)
         });
         out.records.extend(unused.map(|(id, _)| Record {
             transactional_id: id.clone(),

@@ -22,7 +22,8 @@ pub enum Event {
         producer: ProducerSession,
         partitions: Vec<TopicPartition>,
     },
-    /// Who waits for the end of this id's transaction has waited for long enough.
+    /// Who waits for the end of this id's transaction has waited for long enough, or a transaction that was open at
+    /// the load has had its time.
     Timeout(Text),
     /// All records of the partition were replayed.
     Loaded,

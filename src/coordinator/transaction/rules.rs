@@ -353,8 +353,25 @@ impl Turn<'_> {
         self.resume();
     }
 
+    /// Continues with a transaction that is open at the load. An ongoing one gets the rest of its time. If the
+    /// coordinators' clocks may differ, it gets its whole timeout at most.
+    pub fn take_over(&mut self) {
+        match self.stored.clone() {
+            Some(stored) if stored.state == State::Ongoing => {
+                let timeout_ms = i64::from(stored.timeout_ms);
+                let used_ms = self.now.0.saturating_sub(stored.started_at.0);
+                let left_ms = match (0..timeout_ms).contains(&used_ms) {
+                    true => timeout_ms - used_ms,
+                    false => timeout_ms,
+                };
+                self.set_timer(Some(u64::try_from(left_ms).unwrap_or(0)));
+            }
+            _ => self.resume(),
+        }
+    }
+
     /// Has the partitions told how the transaction ends.
-    pub fn resume(&mut self) {
+    fn resume(&mut self) {
         let Some(stored) = self.stored.clone() else {
             return;
         };

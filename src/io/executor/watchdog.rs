@@ -19,6 +19,9 @@ use super::times::{Scheduled, ThreadTimes};
 /// its executor.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
+/// The last look, and the last one that came late because the whole process did not run.
+static LOOKS: Mutex<Option<(Instant, Option<Instant>)>> = Mutex::new(None);
+
 static WATCHED: Mutex<Vec<Watched>> = Mutex::new(Vec::new());
 
 struct Watched {
@@ -63,13 +66,27 @@ pub fn start() {
     });
 }
 
+/// Whether the process did not run for a while within the last `window`. Pauses under 400 ms may go unnoticed.
+pub(crate) fn was_paused_within(window: Duration) -> bool {
+    let looks = *LOOKS.lock().unwrap_or_else(PoisonError::into_inner);
+    looks.is_some_and(|(last, late)| {
+        // The caller may have resumed before the watching thread.
+        last.elapsed() > 2 * LOOK_PERIOD || late.is_some_and(|at| at.elapsed() < window)
+    })
+}
+
 fn watch_forever() {
+    let mut late = None;
     let mut last = Instant::now();
     loop {
         thread::sleep(LOOK_PERIOD);
         let now = Instant::now();
         let elapsed = now.duration_since(last);
         last = now;
+        if elapsed > 2 * LOOK_PERIOD {
+            late = Some(now);
+        }
+        *LOOKS.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, late));
         for watched in &mut *WATCHED.lock().unwrap_or_else(PoisonError::into_inner) {
             let beats = watched.beats.load(Ordering::Relaxed);
             if std::mem::replace(&mut watched.beats_seen, beats) == beats {

@@ -2,7 +2,7 @@
 //! topics.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::coordinator::consumer::{Assignor, Topic, Topics};
 use crate::coordinator::machine::SettingsLookup;
 use crate::coordinator::messages::{ListedGroup, Membership};
 use crate::coordinator::{
-    Caller, ConsumerSettings, Event, GroupCoordinator, GroupError, GroupSettings, MemoryBudget,
-    Record, Reply, Request, Text, Timer,
+    Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
+    MemoryBudget, Record, Reply, Request, Text, Timer,
 };
 use crate::observability::ShardMetrics;
 use crate::protocol::marker::EndMarker;
@@ -42,9 +42,30 @@ pub struct Groups {
     /// Topics that were deleted while the groups' partition took nothing or was not loaded: their offsets are to
     /// be forgotten before anybody asks, as topics of the same names may come.
     deleted_topics: RefCell<BTreeMap<PartitionKey, Vec<Text>>>,
+    /// For the topics created since the start, the version of this shard's first image that had them.
+    first_versions: RefCell<Arc<HashMap<TopicId, i64>>>,
 }
 
 impl Groups {
+    fn known_topics(&self, image: &Arc<MetadataImage>) -> Arc<dyn Topics> {
+        Arc::new(KnownTopics {
+            image: Arc::clone(image),
+            first_versions: Arc::clone(&self.first_versions.borrow()),
+        })
+    }
+
+    fn note_first_versions(&self, former: &MetadataImage, image: &MetadataImage) {
+        let mut versions = self.first_versions.borrow_mut();
+        for topic in former.topics_gone_in(image) {
+            Arc::make_mut(&mut versions).remove(&topic.id);
+        }
+        for topic in image.topics_changed_since(former) {
+            if former.topic_by_id(topic.id).is_none() {
+                Arc::make_mut(&mut versions).insert(topic.id, image.version());
+            }
+        }
+    }
+
     fn settings_lookup(&self, image: &Arc<MetadataImage>) -> SettingsLookup {
         let (defaults, image) = (Rc::clone(&self.settings), Arc::clone(image));
         Box::new(move |group| {
@@ -80,7 +101,7 @@ impl Kind for Groups {
         let (settings, budget) = (Rc::clone(&self.settings), Rc::clone(&self.budget));
         let mut machine = GroupCoordinator::new(settings, budget);
         if let Some(image) = image {
-            machine.set_topics(Arc::new(KnownTopics(Arc::clone(image))));
+            machine.set_topics(self.known_topics(image));
             machine.set_group_settings(self.settings_lookup(image));
         }
         machine
@@ -89,13 +110,11 @@ impl Kind for Groups {
     fn handle(machine: &mut GroupCoordinator, now: TimestampMs, event: Event) -> Decided<Self> {
         let decision = machine.handle(now, event);
         machine.take_rebalances().for_each(events::log_rebalance);
-        let timers = decision.timers.into_iter();
-        let timers = timers.map(|it| (it.timer, it.after_ms.map(Duration::from_millis)));
-        Decided {
-            records: decision.records,
-            outputs: decision.replies,
-            timers: timers.collect(),
-        }
+        decided(decision)
+    }
+
+    fn set_age(machine: &mut GroupCoordinator, age: Duration) {
+        machine.set_age(age);
     }
 
     fn replay(machine: &mut GroupCoordinator, record: &Record) {
@@ -112,6 +131,20 @@ impl Kind for Groups {
         transaction: Option<ProducerSession>,
     ) -> Result<Option<Record>, String> {
         Record::decode(key, value, transaction).map_err(|error| error.to_string())
+    }
+
+    fn encode_replayed(machine: &GroupCoordinator, record: &Record) -> (Bytes, Option<Bytes>) {
+        machine.encode(record)
+    }
+
+    fn load(
+        machine: &mut GroupCoordinator,
+        key: &[u8],
+        value: Option<&[u8]>,
+        transaction: Option<ProducerSession>,
+    ) -> Result<(), String> {
+        let loaded = machine.load(key, value, transaction);
+        loaded.map_err(|error| error.to_string())
     }
 
     fn transaction(record: &Record) -> Option<ProducerSession> {
@@ -132,8 +165,7 @@ impl Kind for Groups {
 
     fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
         host.handle(hosted, Event::Loaded);
-        host.forget_deleted_topics(hosted);
-        host.forget_unknown_topics(hosted);
+        host.check_offsets(hosted);
     }
 
     fn timeout(timer: Timer) -> Event {
@@ -145,7 +177,7 @@ impl Kind for Groups {
     }
 
     fn catch_up(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
-        host.forget_unknown_topics(hosted);
+        host.check_offsets(hosted);
     }
 
     fn is_fleeting((_, reply): &Self::Output) -> bool {
@@ -188,6 +220,7 @@ impl Coordinators<Groups> {
             expiry_interval: Duration::from_millis(interval_ms),
             budget,
             deleted_topics: RefCell::default(),
+            first_versions: RefCell::default(),
         };
         let pause = Duration::from_millis(config.append_linger_ms);
         Self::of_kind(groups, partitions, router, pause)
@@ -195,6 +228,9 @@ impl Coordinators<Groups> {
 
     /// Acts on a new image, after its partitions were opened.
     pub fn follow(&self, image: &Arc<MetadataImage>) {
+        if let Some(former) = &*self.0.image.borrow() {
+            self.kind().note_first_versions(former, image);
+        }
         let Some(former) = self.replace_image(image) else {
             return;
         };
@@ -218,7 +254,7 @@ impl Coordinators<Groups> {
         let has_new_acls = !Arc::ptr_eq(&former.security().acls, &image.security().acls);
         if has_new_acls || !gone.is_empty() || image.topics_changed_since(&former).next().is_some()
         {
-            let topics: Arc<dyn Topics> = Arc::new(KnownTopics(Arc::clone(image)));
+            let topics = self.kind().known_topics(image);
             for hosted in self.0.hosted.borrow().values() {
                 let mut machine = hosted.machine.borrow_mut();
                 machine.set_topics(Arc::clone(&topics));
@@ -338,8 +374,9 @@ impl Coordinators<Groups> {
         Ok(self.active().iter().flat_map(groups).collect())
     }
 
-    /// Topics may have been deleted just before a crash, or while the log took nothing.
-    fn forget_unknown_topics(&self, hosted: &Rc<Hosted<Groups>>) {
+    /// Forgets the offsets of topics that were deleted unseen: under another coordinator, just before a crash, or while
+    /// the log took nothing. Then stores the topic ids that the others lack.
+    fn check_offsets(&self, hosted: &Rc<Hosted<Groups>>) {
         let Some(image) = self.0.image.borrow().clone() else {
             return;
         };
@@ -350,10 +387,25 @@ impl Coordinators<Groups> {
                 .filter(|topic| image.topic(topic).is_none());
             unknown.cloned().collect()
         };
-        if !unknown.is_empty() {
-            self.note_deleted_topics(hosted, &unknown);
-            self.forget_deleted_topics(hosted);
+        self.note_deleted_topics(hosted, &unknown);
+        if hosted.machine.borrow().has_stale_offsets() {
+            let mut deleted = self.kind().deleted_topics.borrow_mut();
+            deleted.entry(hosted.key()).or_default();
         }
+        if !self.refuses_appends(hosted.key()) {
+            self.forget_deleted_topics(hosted);
+            self.decide(hosted, |machine, _| decided(machine.add_topic_ids()));
+        }
+    }
+}
+
+fn decided(decision: Decision) -> Decided<Groups> {
+    let timers = decision.timers.into_iter();
+    let timers = timers.map(|it| (it.timer, it.after_ms.map(Duration::from_millis)));
+    Decided {
+        records: decision.records,
+        outputs: decision.replies,
+        timers: timers.collect(),
     }
 }
 
@@ -369,7 +421,10 @@ fn only_asks(request: &Request) -> bool {
 }
 
 /// The topics of an image, for the groups that read them.
-struct KnownTopics(Arc<MetadataImage>);
+struct KnownTopics {
+    image: Arc<MetadataImage>,
+    first_versions: Arc<HashMap<TopicId, i64>>,
+}
 
 impl Topics for KnownTopics {
     fn host_matches_patterns(&self) -> bool {
@@ -377,11 +432,11 @@ impl Topics for KnownTopics {
     }
 
     fn version(&self) -> i64 {
-        self.0.version()
+        self.image.version()
     }
 
     fn find(&self, name: &str) -> Option<Topic> {
-        let topic = self.0.topic(name)?;
+        let topic = self.image.topic(name)?;
         Some(Topic {
             id: topic.id,
             partition_count: PartitionIndex::try_from(topic.partitions.len()).ok()?,
@@ -389,11 +444,17 @@ impl Topics for KnownTopics {
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &Text> + '_> {
-        Box::new(self.0.topics().map(|topic| &topic.name))
+        Box::new(self.image.topics().map(|topic| &topic.name))
     }
 
     fn name_of(&self, id: TopicId) -> Option<Text> {
-        self.0.topic_by_id(id).map(|topic| topic.name.clone())
+        self.image.topic_by_id(id).map(|topic| topic.name.clone())
+    }
+
+    fn is_created_after(&self, name: &str, version: i64) -> bool {
+        let topic = self.image.topic(name);
+        let first = topic.and_then(|it| self.first_versions.get(&it.id));
+        first.is_some_and(|first| *first > version)
     }
 }
 

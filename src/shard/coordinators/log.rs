@@ -158,7 +158,7 @@ fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>) -> bool {
             return true;
         };
         for record in &records {
-            bytes += outbox.push(record, now);
+            bytes += outbox.push(&machine, record, now);
         }
         *last = Some(id);
     }
@@ -193,10 +193,9 @@ fn replay_batches<K: Kind>(
         for record in batch.records() {
             let record = record.map_err(|error| error.to_string())?;
             record_count += 1;
-            match K::decode(record.key.unwrap_or_default(), record.value, transaction) {
-                Ok(Some(record)) => K::replay(machine, &record),
-                Ok(None) => {}
-                Err(error) => warn!(error, "passing over a record of {}", K::TOPIC),
+            let key = record.key.unwrap_or_default();
+            if let Err(error) = K::load(machine, key, record.value, transaction) {
+                warn!(error, "passing over a record of {}", K::TOPIC);
             }
         }
     }

@@ -33,8 +33,8 @@ impl<K: Kind> Default for Outbox<K> {
 }
 
 impl<K: Kind> Outbox<K> {
-    /// Returns the record's bytes.
-    pub fn push(&mut self, record: &K::Record, now: TimestampMs) -> usize {
+    /// Takes a record that the machine has replayed, and returns its bytes.
+    pub fn push(&mut self, machine: &K::Machine, record: &K::Record, now: TimestampMs) -> usize {
         let transaction = K::transaction(record);
         let has_room = |batch: &BatchBuilder| batch.size_bytes() < BATCH_BYTES;
         if self.transaction != transaction || !self.batches.last().is_some_and(has_room) {
@@ -48,7 +48,7 @@ impl<K: Kind> Outbox<K> {
             });
             self.transaction = transaction;
         }
-        let (key, value) = K::encode(record);
+        let (key, value) = K::encode_replayed(machine, record);
         if let Some(batch) = self.batches.last_mut() {
             batch.push(now, Some(&key), value.as_deref(), &[]);
         }

@@ -13,7 +13,9 @@ use super::{Condition, Coordinators, Decided, Hosted, Kind};
 use crate::base::{ProducerSession, TimestampMs, TopicPartition};
 use crate::cluster::MetadataImage;
 use crate::config::TransactionsConfig;
-use crate::coordinator::transaction::messages::{Caller, Ending, ListedTransaction, Output};
+use crate::coordinator::transaction::messages::{
+    Caller, Decision, Ending, ListedTransaction, Output,
+};
 use crate::coordinator::transaction::{
     Event, Record, Reply, Request, TransactionCoordinator, TransactionError, TransactionSettings,
 };
@@ -77,14 +79,11 @@ impl Kind for Transactions {
     ) -> Decided<Self> {
         let decision = machine.handle(now, event);
         machine.take_fencings().for_each(events::log_fencing);
-        let timers = decision.timers.into_iter();
-        Decided {
-            records: decision.records,
-            outputs: decision.outputs,
-            timers: timers
-                .map(|(id, after_ms)| (id, after_ms.map(Duration::from_millis)))
-                .collect(),
-        }
+        decided(decision)
+    }
+
+    fn set_age(machine: &mut TransactionCoordinator, age: Duration) {
+        machine.set_age(age);
     }
 
     fn replay(machine: &mut TransactionCoordinator, record: &Record) {
@@ -117,6 +116,12 @@ impl Kind for Transactions {
 
     fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
         host.handle(hosted, Event::Loaded);
+        // Otherwise the first tick does it.
+        if !host.refuses_appends(hosted.key) {
+            host.decide(hosted, |machine, now| {
+                decided(machine.correct_start_times(now))
+            });
+        }
     }
 
     fn timeout(id: Text) -> Event {
@@ -243,7 +248,11 @@ impl Coordinators<Transactions> {
                     transactional_id: "".into(),
                     value: None,
                 };
-                hosted.outbox.borrow_mut().push(&record, TimestampMs::now());
+                let now = TimestampMs::now();
+                hosted
+                    .outbox
+                    .borrow_mut()
+                    .push(&hosted.machine.borrow(), &record, now);
                 self.expect_commit(hosted).await.is_ok()
             }
             _ => false,
@@ -284,6 +293,17 @@ impl Coordinators<Transactions> {
             };
             self.handle(&ending.hosted, marked);
         }
+    }
+}
+
+fn decided(decision: Decision) -> Decided<Transactions> {
+    let timers = decision.timers.into_iter();
+    Decided {
+        records: decision.records,
+        outputs: decision.outputs,
+        timers: timers
+            .map(|(id, after_ms)| (id, after_ms.map(Duration::from_millis)))
+            .collect(),
     }
 }
 

@@ -33,6 +33,8 @@ pub struct Node {
     pub(super) disk: Option<Mounted>,
     pub(super) namespace: Option<String>,
     pub(super) is_secured: bool,
+    /// Takes effect at the next start.
+    pub environment: Vec<(&'static str, String)>,
     settings: BTreeMap<String, String>,
     process: Option<Child>,
     is_paused: bool,
@@ -50,6 +52,7 @@ impl Node {
             disk: None,
             namespace: None,
             is_secured: false,
+            environment: Vec::new(),
             settings: BTreeMap::new(),
             process: None,
             is_paused: false,
@@ -112,6 +115,7 @@ impl Node {
             .args(["serve", "--cores", cores, "--config"])
             .arg(self.file("toml"))
             .envs(self.log_filter.map(|filter| ("RINGMAIN_LOG", filter)))
+            .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(File::create(self.file("out")).unwrap())
             .stderr(log.unwrap());

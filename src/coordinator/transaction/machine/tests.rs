@@ -9,6 +9,7 @@ use crate::coordinator::transaction::messages::{
 use crate::coordinator::transaction::{Request, TransactionError as Error};
 use crate::protocol::marker::TransactionResult::{self, Abort, Commit};
 
+mod clocks;
 mod simulation;
 
 const ID: &str = "tx";

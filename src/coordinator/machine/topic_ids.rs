@@ -1,0 +1,96 @@
+//! Ties offsets to their topic's id, so that they never apply to a later topic of the same name.
+//!
+//! A coordinator need not see the deletion: it may be paused, or load its partition only afterwards. So the id is
+//! stored with the offset and compared with the metadata. An offset without one, from an earlier release, is valid
+//! for the topic that has its name, and is stored again with that topic's id.
+
+use bytes::Bytes;
+
+use super::GroupCoordinator;
+use super::committing::forgotten;
+use crate::base::{ProducerSession, TopicId};
+use crate::coordinator::Text;
+use crate::coordinator::messages::Decision;
+use crate::coordinator::records::{Record, RecordError};
+
+impl GroupCoordinator {
+    /// Key and value of a record that has been replayed. An offset has the id that it is known with.
+    pub(crate) fn encode(&self, record: &Record) -> (Bytes, Option<Bytes>) {
+        let topic_id = match record {
+            Record::Offset {
+                group,
+                topic,
+                partition,
+                ..
+            } => {
+                let group = self.groups.get(group);
+                group.and_then(|it| it.offsets.topic_id(topic, *partition))
+            }
+            Record::Group { .. } | Record::Consumer { .. } => None,
+        };
+        record.encode_with(topic_id)
+    }
+
+    /// Replays a stored record, with the topic id that it has.
+    pub(crate) fn load(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        transaction: Option<ProducerSession>,
+    ) -> Result<(), RecordError> {
+        if let Some((record, topic_id)) = Record::decode_with_topic_id(key, value, transaction)? {
+            self.replay_with(&record, topic_id);
+        }
+        Ok(())
+    }
+
+    pub(super) fn current_topic_id(&self, topic: &str) -> Option<TopicId> {
+        self.topics.find(topic).map(|it| it.id)
+    }
+
+    /// Whether offsets with this id belong to a deleted topic.
+    pub(super) fn is_stale(&self, topic: &str, topic_id: Option<TopicId>) -> bool {
+        topic_id.is_some() && topic_id != self.current_topic_id(topic)
+    }
+
+    /// If so, they must be forgotten before a request is answered.
+    pub(crate) fn has_stale_offsets(&self) -> bool {
+        let mut all = self.groups.values().flat_map(|it| it.offsets.topic_ids());
+        all.any(|(topic, _, topic_id)| self.is_stale(topic, topic_id))
+    }
+
+    /// Forgets stale offsets, and those without an id whose topic is among `deleted`.
+    pub(super) fn forget_topics(&self, deleted: &[Text], out: &mut Decision) {
+        for (id, group) in &self.groups {
+            for (topic, partition, topic_id) in group.offsets.topic_ids() {
+                if self.is_stale(topic, topic_id) || (topic_id.is_none() && deleted.contains(topic))
+                {
+                    out.records.push(forgotten(id, topic, partition));
+                }
+            }
+        }
+    }
+
+    /// Repeats the last record of each partition that lacks its topic's id; the replay adds it. Those of deleted
+    /// topics must have been forgotten.
+    pub(crate) fn add_topic_ids(&self) -> Decision {
+        let mut out = Decision::default();
+        for (id, group) in &self.groups {
+            for (topic, partition, topic_id) in group.offsets.topic_ids() {
+                if topic_id.is_none()
+                    && self.current_topic_id(topic).is_some()
+                    && let Some((offset, transaction)) = group.offsets.newest(topic, partition)
+                {
+                    out.records.push(Record::Offset {
+                        group: id.clone(),
+                        topic: topic.clone(),
+                        partition,
+                        value: Some(offset.clone()),
+                        transaction,
+                    });
+                }
+            }
+        }
+        out
+    }
+}

@@ -1,0 +1,90 @@
+//! Timeouts when coordinators' clocks differ, or a clock is set back. Transactions have 10 s.
+
+use super::*;
+
+const DAY_MS: i64 = 86_400_000;
+
+impl Scene {
+    /// Lets time pass, up to a tick.
+    fn wait(&mut self, ms: i64) {
+        self.now.0 += ms;
+        self.machine
+            .set_age(self.machine.age + Duration::from_millis(ms as u64));
+        self.handle(Event::Tick);
+    }
+
+    /// Returns the timers that the next coordinator sets.
+    fn fail_over(&mut self) -> Vec<(Text, Option<u64>)> {
+        self.machine = self.replayed(&self.budget);
+        let timers = self.handle(Event::Loaded).timers;
+        for record in self.machine.correct_start_times(self.now).records {
+            self.machine.replay(&record);
+            self.log.push(record);
+        }
+        timers
+    }
+}
+
+#[test]
+fn a_transaction_from_a_clock_that_was_ahead_has_its_timeout_once() {
+    let mut scene = Scene::new();
+    scene.now.0 += DAY_MS;
+    scene.begun();
+    scene.now.0 -= DAY_MS;
+    for left_ms in [10_000, 6000, 2000] {
+        assert_eq!(scene.fail_over(), [(Text::from(ID), Some(left_ms))]);
+        scene.now.0 += 4000;
+    }
+    assert_eq!(scene.state(), "Ongoing");
+    scene.handle(Event::Timeout(ID.into()));
+    assert_eq!(scene.mark_all(), [(session(1, 1), Abort)]);
+}
+
+#[test]
+fn the_timer_of_a_loaded_transaction_ends_with_it() {
+    let mut scene = Scene::new();
+    let producer = scene.begun();
+    scene.fail_over();
+    scene.ask(end_1(producer, Commit));
+    let marked = scene.handle(Event::Marked {
+        transactional_id: ID.into(),
+        producer,
+        partitions: vec![partition(0), partition(1)],
+    });
+    assert_eq!(marked.timers, [(Text::from(ID), None)]);
+}
+
+#[test]
+fn setting_the_clock_back_does_not_prolong_a_transaction() {
+    for step_ms in [3000, DAY_MS] {
+        let mut scene = Scene::new();
+        scene.now.0 += DAY_MS;
+        scene.wait(50_000);
+        let producer = scene.begun();
+        scene.wait(6000);
+        scene.now.0 -= step_ms;
+        scene.ask(add(producer, &[2]));
+        scene.wait(4000);
+        assert_eq!(scene.state(), "Ongoing", "{step_ms}");
+        scene.wait(1);
+        assert_eq!(scene.state(), "PrepareAbort", "{step_ms}");
+    }
+}
+
+#[test]
+fn a_clock_that_was_ahead_does_not_keep_an_unused_id() {
+    for is_failover in [true, false] {
+        let mut scene = Scene::new();
+        scene.now.0 += DAY_MS;
+        scene.wait(50_000);
+        scene.ask(init(None, 1));
+        scene.now.0 -= DAY_MS;
+        if is_failover {
+            scene.fail_over();
+        }
+        scene.wait(EXPIRATION_MS - 1);
+        assert_eq!(scene.state(), "Empty");
+        scene.wait(1);
+        assert_eq!(scene.state(), "none");
+    }
+}
