@@ -47,7 +47,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// dropped while the log is in use.
     ///
     /// # Errors
-    /// The device is full and the log is as it was, or the device failed.
+    /// The device is full and the log is as it was, the log is damaged, or the device failed.
     pub(crate) async fn truncate(
         &self,
         cut: Cut,
@@ -78,7 +78,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             return Err(error);
         }
         // From here on the files no longer match the state: after a failure this log cannot go on.
-        self.commit().await.inspect_err(|error| inner.fail(error))?;
+        self.commit()
+            .await
+            .inspect_err(|error| match error.kind() {
+                // A missing segment is damage to this log, not a failure of the device.
+                io::ErrorKind::NotFound => inner.mark_broken(error),
+                _ => inner.fail(error),
+            })?;
         let recovered = self
             .reopen(blank(), now)
             .await

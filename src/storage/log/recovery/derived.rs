@@ -59,14 +59,14 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                     _ => None,
                 };
                 let position = index.map_or(0, |index| index.position_at_or_before(from));
-                self.replay(segment, position, whole.position, from).await?;
+                self.replay(segment, position, whole, from).await?;
             }
         }
         if let Some(segment) = first
             && start.offset > from
         {
             let position = first_index.position_at_or_before(from);
-            self.replay(segment, position, start.position, from).await?;
+            self.replay(segment, position, start, from).await?;
         }
         Ok(())
     }
@@ -155,21 +155,29 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Replays what lies between two positions of a file and is not below `from`.
-    pub(super) async fn replay(
+    /// Replays what lies between two places of a file and is not below `from`.
+    async fn replay(
         &mut self,
         segment: &Segment<D::File>,
         start: u64,
-        end: u64,
+        end: Start,
         from: Offset,
     ) -> Result<(), OpenError> {
         let open = self.open_segment(segment).await?;
-        let mut scanner = Scanner::walk(&open.file, end);
-        let mut position = start;
+        let mut scanner = Scanner::walk(&open.file, end.position);
+        let (mut position, mut next) = (start, segment.base);
         loop {
             match self.io(scanner.batch_at(position, None).await)? {
+                // The CRC does not cover the base offset, and the derived state relies on its order.
+                Found::Batch(batch)
+                    if batch.base_offset() < next || batch.last_offset() >= end.offset =>
+                {
+                    let reason = format!("base offset {} is out of order", batch.base_offset());
+                    return Err(self.corrupt(segment.base, position, reason));
+                }
                 Found::Batch(batch) => {
                     position += batch.len() as u64;
+                    next = batch.last_offset().next();
                     if batch.base_offset() >= from {
                         self.derived.borrow_mut().replay(&batch);
                     }

@@ -158,8 +158,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         };
         let open = inner.open_for_reading(segment).await?;
         let mut scanner = Scanner::look(&open.file, segment.size_bytes.get());
+        let base_max = end.max(self.gaps_below());
         while kept.end < end {
-            match inner.looked_at(segment, scanner.header_at(kept.size_bytes).await)? {
+            // Whole batches, since a damaged header would move the cut. The CRC does not cover the base offset.
+            match inner.looked_at(segment, scanner.batch_at(kept.size_bytes, None).await)? {
+                Found::Batch(batch) if !(kept.end..=base_max).contains(&batch.base_offset()) => {
+                    let reason = format!("base offset {} is out of order", batch.base_offset());
+                    return Err(inner.corrupt(segment, kept.size_bytes, reason));
+                }
                 Found::Batch(batch) if batch.last_offset() < end => {
                     kept.index
                         .note(indexed(&batch, kept.size_bytes), interval_bytes);
