@@ -1,5 +1,6 @@
 //! Startup, service and shutdown of a node, in order. Runs on the main thread, beside admin HTTP.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -17,6 +18,7 @@ use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, security};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
+use crate::base::TopicId;
 use crate::broker::Broker;
 use crate::broker::dispatch::BrokerService;
 use crate::cluster::MetadataImage;
@@ -29,7 +31,7 @@ use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
-use crate::shard::sweep::{mark_unassigned, sweep_data_dir};
+use crate::shard::sweep::{mark_dropped, sweep_data_dir};
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
 
 /// How long a stop waits for a partition that moves to another core.
@@ -50,6 +52,8 @@ pub(super) struct Lifecycle {
     pub quorum: QuorumLink,
     pub security: Arc<NodeSecurity>,
     pub console: ConsoleLink,
+    /// As of the stored metadata. The last run may have left their files.
+    pub deleted_topics: Arc<BTreeSet<TopicId>>,
 }
 
 impl Lifecycle {
@@ -71,15 +75,16 @@ impl Lifecycle {
         };
         self.state.set_image(Arc::clone(&image));
         let data_dir = self.config.data_dir.clone();
-        let previous_epoch = mark_unassigned(&data_dir, &image, self.config.node_id)
-            .and_then(|()| sweep_data_dir(&data_dir, &image))
-            .and_then(|()| clean_stop::take(&data_dir))
-            .map_err(|error| {
-                NodeError::run(format!(
-                    "cannot read the data directory {}: {error}",
-                    data_dir.display()
-                ))
-            })?;
+        let previous_epoch =
+            mark_dropped(&data_dir, &image, &self.deleted_topics, self.config.node_id)
+                .and_then(|()| sweep_data_dir(&data_dir, &image))
+                .and_then(|()| clean_stop::take(&data_dir))
+                .map_err(|error| {
+                    NodeError::run(format!(
+                        "cannot read the data directory {}: {error}",
+                        data_dir.display()
+                    ))
+                })?;
         let shards = self.spawn_shards(&image, open_files)?;
         let handle = shards.handle();
         // A signal stays pending until the shards have started: one that was stopped earlier would never respond.
@@ -173,6 +178,7 @@ impl Lifecycle {
                 .then_some(self.cluster.inter_broker_listener),
             security: Arc::clone(&self.security),
             console: self.console.clone(),
+            deleted_topics: Arc::clone(&self.deleted_topics),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {

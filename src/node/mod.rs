@@ -152,7 +152,9 @@ impl Node {
             static_entries: config.settings.static_entries.clone(),
         };
         let context = controller_context(&config, defaults.clone());
+        let deleted_topics = Arc::new(self.quorum.deleted_topics());
         let quorum_thread = QuorumThread {
+            config: Arc::clone(&config),
             plane: ControlPlane::new(self.quorum, settings, context, Duration::ZERO),
             origin: Instant::now(),
             state: state.clone(),
@@ -186,6 +188,7 @@ impl Node {
             quorum,
             security: self.security,
             console: console_link,
+            deleted_topics,
         };
         let result = runtime.block_on(lifecycle.run(open_files, self.signals));
         // Drops the tasks, and with them the last links to the quorum thread.

@@ -1,5 +1,6 @@
 //! The thread that runs the [`ControlPlane`] and its connections. It blocks on the metadata files and on nothing else.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -17,10 +18,12 @@ use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL}
 use crate::cluster::reports::{BrokerEpoch, IsrChange};
 use crate::cluster::store::RealFiles;
 use crate::cluster::{ControlHandle, MetadataImage, control_channel};
+use crate::config::BrokerConfig;
 use crate::net::handshake_thread::HandshakeThread;
 use crate::observability::logging;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
+use crate::shard::sweep::mark_dropped;
 
 /// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
 const QUEUED_EVENTS_MAX: usize = 64;
@@ -29,6 +32,7 @@ const SINGLE_NODE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTH_PART: &str = "quorum";
 
 pub(super) struct QuorumThread {
+    pub config: Arc<BrokerConfig>,
     pub plane: ControlPlane<RealFiles>,
     /// Time zero of the plane.
     pub origin: Instant,
@@ -177,8 +181,23 @@ impl QuorumThread {
                 Ok(request) = inputs.requests.requests().recv_async(), if self.plane.accepts_requests() => {
                     self.batch_requests(request, &inputs.requests)
                 }
-                event = inputs.events.recv() => match event { Some(event) => event, None => return },
+                event = inputs.events.recv() => match event { Some(event) => event, None => break },
             };
+        }
+        if progress.borrow().publish.is_some() {
+            self.mark_late_deletions();
+        }
+    }
+
+    /// The shards have ended. A snapshot may keep the next startup from seeing the deletions that they missed.
+    fn mark_late_deletions(&self) {
+        let (published, newest) = (self.state.image(), self.plane.image());
+        let deleted: BTreeSet<_> = published.topics_gone_in(newest).map(|it| it.id).collect();
+        if !deleted.is_empty()
+            && let Err(error) =
+                mark_dropped(&self.config.data_dir, newest, &deleted, self.config.node_id)
+        {
+            tracing::warn!(%error, "cannot remove a deleted topic; the next start removes it or puts it aside");
         }
     }
 

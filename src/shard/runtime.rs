@@ -377,6 +377,8 @@ impl ShardSeed {
         );
         if let Some(link) = &self.link {
             partitions.set_incarnation(link.incarnation);
+            let logged = &mut found.logged.partitions;
+            logged.retain(|(topic_id, _), _| !link.deleted_topics.contains(topic_id));
         }
         partitions.apply(&self.image, &mut found).await;
         partitions.finish_recovery(found).await?;

@@ -1,5 +1,6 @@
 //! What a stop in the middle of a deletion leaves behind, put away before the shards start.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -56,19 +57,23 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
     Ok(())
 }
 
-/// Marks for deletion the replicas that were reassigned to other nodes before the last run could drop them.
-pub(crate) fn mark_unassigned(
+/// Marks for deletion the replicas that the shards had no time to drop: those of `deleted` topics, and those that were
+/// reassigned to other nodes.
+pub(crate) fn mark_dropped(
     data_dir: &Path,
     image: &MetadataImage,
+    deleted: &BTreeSet<TopicId>,
     node: NodeId,
 ) -> io::Result<()> {
     for entry in std::fs::read_dir(data_dir)? {
         let path = entry?.path();
         if let Some(name) = path.file_name().and_then(|name| name.to_str())
             && let Some((topic, index)) = parse_partition_folder(name)
-            && let Some(topic) = image.topic(topic)
-            && image.is_assigned_elsewhere(topic.key(index), node)
-            && topic_id_in(&path) == Some(topic.id)
+            && let Some(id) = topic_id_in(&path)
+            && (deleted.contains(&id)
+                || image.topic(topic).is_some_and(|it| {
+                    it.id == id && image.is_assigned_elsewhere(it.key(index), node)
+                }))
         {
             let marked = folder_aside(name, uuid::Uuid::new_v4(), "-delete");
             std::fs::rename(&path, data_dir.join(marked))?;

@@ -1,10 +1,11 @@
-//! Retention, DeleteRecords and compaction, each with a replica that is away.
+//! Retention, DeleteRecords, compaction and the deletion of a topic, each with a replica that is away.
 
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 
+use crate::harness::disk::copy_over;
 use crate::harness::replicas::latest_values;
 use crate::harness::{Cluster, wait_equal, wait_until};
 use crate::support::batch::Batch;
@@ -108,4 +109,32 @@ fn a_tombstone_stays_until_an_absent_replica_has_it() {
     );
     cluster.revive();
     cluster.stop_and_compare(&["t"]);
+}
+
+#[test]
+fn a_topic_whose_deletion_only_the_metadata_has_seen_is_removed_at_startup() {
+    let mut cluster = Cluster::start(&[]);
+    let (data_dir, copy) = (
+        cluster[3].data_dir.clone(),
+        cluster[3].data_dir.with_extension("copy"),
+    );
+    // A kill also leaves the record in a commit log.
+    for signal in [libc::SIGTERM, libc::SIGKILL] {
+        cluster.create("t", &[1, 2, 3], &[]);
+        cluster.write("t", "a");
+        cluster[3].signal(signal);
+        cluster[3].wait_exit();
+        copy_over(&data_dir, &copy);
+        calls::delete_topic(&mut cluster[1].wire(), "t");
+        cluster[3].start();
+        wait_until("the deletion", || !data_dir.join("t-0").exists());
+        cluster[3].stop();
+
+        cluster[3].restore_logs(&copy);
+        assert!(data_dir.join("t-0").exists());
+        cluster[3].start();
+        assert!(!data_dir.join("t-0").exists());
+        assert_eq!(cluster[3].folders_aside(), [""; 0]);
+        cluster.wait_healthy();
+    }
 }

@@ -8,6 +8,7 @@
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
 mod damage;
+mod deletions;
 pub(super) mod directory;
 mod discovery;
 mod divergence;

@@ -18,7 +18,7 @@ mod throttle;
 mod upkeep;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use super::connections::ConsoleLink;
 use super::core::Shard;
 use super::follower_reads::Contacts;
-use crate::base::NodeId;
+use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use crate::io::local::{Gate, Notify, Semaphore};
@@ -51,6 +51,8 @@ pub(crate) struct ClusterLink {
     pub peer_listener: Option<usize>,
     pub security: Arc<NodeSecurity>,
     pub console: ConsoleLink,
+    /// Startup drops what the commit logs still have of these.
+    pub deleted_topics: Arc<BTreeSet<TopicId>>,
 }
 
 /// One shard's relations to other brokers.

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::Command;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
@@ -21,7 +22,22 @@ pub fn flip(path: &Path, position: u64) {
     file.sync_all().unwrap();
 }
 
+/// Replaces `to` with a copy of the directory `from`.
+pub fn copy_over(from: &Path, to: &Path) {
+    if to.exists() {
+        fs::remove_dir_all(to).unwrap();
+    }
+    let status = Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(status.unwrap().success());
+}
+
 impl Node {
+    /// Puts back the partitions and commit logs of a copy of the data directory, and keeps the metadata.
+    pub fn restore_logs(&self, copy: &Path) {
+        copy_over(&self.data_dir.join("metadata"), &copy.join("metadata"));
+        copy_over(copy, &self.data_dir);
+    }
+
     /// Gives a node that has not run yet a file system of its own.
     pub fn mount_disk(&mut self, size_bytes: u64) {
         let image = self.data_dir.with_extension("ext4");
