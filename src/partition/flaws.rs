@@ -28,6 +28,8 @@ pub(crate) enum Flaw {
     NoResetBelowDropped,
     /// A damaged replica reports progress although it is about to be emptied.
     ProgressBeforeRebuild,
+    /// A follower trusts that equal epochs and offsets mean equal records.
+    NoBatchComparison,
 }
 
 thread_local! {

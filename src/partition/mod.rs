@@ -26,6 +26,7 @@ pub(crate) mod repair;
 pub mod replayed;
 pub mod replica;
 pub(crate) mod replication;
+mod samples;
 #[cfg(test)]
 mod simulation;
 pub mod state;

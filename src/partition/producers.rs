@@ -13,12 +13,9 @@
 //! wait, like the reply to the original, until the high watermark passes its last offset.
 //!
 //! Transactional batches open a transaction, which a marker ends; see [`verification`] for who may open one.
-//!
-//! Expiry goes by the broker's clock at the append, not by the records' timestamps, which producers choose
-//! (Kafka goes by the latter, and forgets a producer of old records at once). Nothing else forgets a
-//! producer: the shard bounds their number before it appends.
+//! Only [`expiry`] forgets a producer: the shard bounds their number before it appends.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
 use crate::base::limits::PRODUCER_BATCHES_REMEMBERED;
 use crate::base::{Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
@@ -27,6 +24,7 @@ use crate::protocol::marker::EndMarker;
 use super::error::PartitionError;
 use super::transactions::Transactions;
 
+pub(crate) mod expiry;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -114,6 +112,8 @@ struct Producer {
     last_timestamp: TimestampMs,
     /// The broker's clock at the last append, or at the restore.
     last_append: TimestampMs,
+    /// The offset after its last batch or marker, or a later one where a snapshot does not tell that.
+    written_below: Offset,
 }
 
 impl Producer {
@@ -125,6 +125,7 @@ impl Producer {
             transaction_first_offset: None,
             last_timestamp: TimestampMs::NONE,
             last_append: TimestampMs::NONE,
+            written_below: Offset::ZERO,
         }
     }
 
@@ -201,6 +202,11 @@ pub struct ProducerStates {
     producers: BTreeMap<ProducerId, Producer>,
     transactions: Transactions,
     verifications: Verifications,
+    /// Producers whose last write is below it have expired, unless their transaction is open.
+    expired_below: Offset,
+    /// Those without an open transaction whose last write was replayed or copied later, so that its time is unknown.
+    /// By `written_below`.
+    recovered: BTreeSet<(Offset, ProducerId)>,
 }
 
 impl ProducerStates {
@@ -213,7 +219,10 @@ impl ProducerStates {
     }
 
     pub(crate) fn forget(&mut self, producer_id: ProducerId) {
-        self.producers.remove(&producer_id);
+        if let Some(producer) = self.producers.remove(&producer_id) {
+            self.recovered
+                .remove(&(producer.written_below, producer_id));
+        }
     }
 
     /// How many producers are remembered.
@@ -368,7 +377,7 @@ impl ProducerStates {
 
     /// Records an accepted batch with its offsets. Whether a transaction begins with it.
     pub fn update(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
-        let producer = self.touch(batch.producer_id, batch.epoch, now);
+        let producer = self.touch(batch.producer_id, batch.epoch, batch.last_offset, now);
         producer.enter_epoch(batch.epoch);
         producer.last_timestamp = batch.timestamp;
         let delta = batch.last_offset.0.saturating_sub(batch.base_offset.0);
@@ -399,7 +408,7 @@ impl ProducerStates {
     ) -> Option<Offset> {
         let ProducerSession { id, epoch } = marker.producer;
         self.verifications.forget(id);
-        let producer = self.touch(id, epoch, now);
+        let producer = self.touch(id, epoch, offset, now);
         producer.enter_epoch(epoch);
         producer.last_timestamp = timestamp;
         producer.coordinator_epoch = marker.coordinator_epoch;
@@ -436,31 +445,24 @@ impl ProducerStates {
         &mut self,
         producer_id: ProducerId,
         epoch: ProducerEpoch,
+        last_offset: Offset,
         now: TimestampMs,
     ) -> &mut Producer {
         let producer = self
             .producers
             .entry(producer_id)
             .or_insert_with(|| Producer::new(epoch));
+        self.recovered
+            .remove(&(producer.written_below, producer_id));
+        producer.written_below = last_offset.next();
         producer.last_append = now;
         producer
-    }
-
-    /// Forgets producers that appended nothing for `expiration_ms` (`producer.id.expiration.ms`)
-    /// and have no open transaction. How many it were.
-    pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
-        self.verifications.expire(now, expiration_ms);
-        let before = self.producers.len();
-        self.producers.retain(|_, producer| {
-            producer.transaction_first_offset.is_some()
-                || producer.last_append.clamp_and_age_ms(now) < expiration_ms
-        });
-        before - self.producers.len()
     }
 
     /// Forgets everything: the log was cut or emptied, and what remains will be replayed.
     pub fn clear(&mut self) {
         self.producers.clear();
+        self.recovered.clear();
         self.transactions.clear();
     }
 }

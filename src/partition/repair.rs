@@ -4,11 +4,13 @@
 //! 2. Once an intact replica leads, the controller takes it out of the ISR and ELR, in a new leader epoch.
 //! 3. The node sees that in its image, puts the folder aside, opens an empty one, and reports it no more.
 //! 4. The replica copies the leader's log and joins the ISR. The node deletes the damaged copy.
+//!
+//! A replica from another history of the cluster goes the same way, but its folder is left to the operator.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,7 +33,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Repairs<D: Disk> {
     node: NodeId,
     logs: Rc<LogManager<D, Rc<Partition<D>>>>,
-    copies: RefCell<BTreeMap<PartitionKey, PathBuf>>,
+    /// The replicas that are being rebuilt, each with its damaged copy if it has one.
+    copies: RefCell<BTreeMap<PartitionKey, Option<PathBuf>>>,
+    /// Outlasts a failed attempt to set one aside, which closes the replica.
+    diverged: RefCell<BTreeSet<PartitionKey>>,
     attempted_at: RefCell<BTreeMap<PartitionKey, Duration>>,
     full_until: Cell<Option<Duration>>,
 }
@@ -55,6 +60,7 @@ where
             node,
             logs,
             copies: RefCell::default(),
+            diverged: RefCell::default(),
             attempted_at: RefCell::default(),
             full_until: Cell::new(None),
         }
@@ -63,7 +69,10 @@ where
     /// Takes over the damaged copies of earlier runs.
     pub async fn resume(&self) {
         match self.logs.damaged_copies().await {
-            Ok(copies) => self.copies.borrow_mut().extend(copies),
+            Ok(copies) => {
+                let copies = copies.into_iter().map(|(key, copy)| (key, Some(copy)));
+                self.copies.borrow_mut().extend(copies);
+            }
             Err(error) => {
                 warn!(%error, "cannot look for damaged copies; they stay until the next start")
             }
@@ -78,7 +87,8 @@ where
         for (key, replica) in self.logs.online() {
             let log = replica.log();
             is_full |= log.is_out_of_space();
-            report.offline.extend(log.is_broken().then_some(key));
+            let is_offline = log.is_broken() || replica.is_diverged();
+            report.offline.extend(is_offline.then_some(key));
             report.damaged.extend(log.is_damaged().then_some(key));
         }
         if is_full || (self.is_disk_full() && storage.is_short_of_space()) {
@@ -161,11 +171,25 @@ where
         if let Some(Slot::Online(replica)) = self.logs.get(key) {
             let _lock = replica.lock_edits().await;
             replica.resign();
+            if replica.is_diverged() {
+                self.diverged.borrow_mut().insert(key);
+            }
         }
-        match self.logs.set_aside(key, topic).await {
-            Ok(copy) => {
+        let is_diverged = self.diverged.borrow().contains(&key);
+        match self.logs.set_aside(key, topic, is_diverged).await {
+            Ok(None) => {
+                warn!(
+                    topic,
+                    partition = key.partition,
+                    "rebuilding a replica of another history from its leader"
+                );
+                self.diverged.borrow_mut().remove(&key);
+                self.copies.borrow_mut().entry(key).or_default();
+                true
+            }
+            Ok(Some(copy)) => {
                 warn!(topic, partition = key.partition, copy = %copy.display(), "rebuilding a damaged replica from its leader");
-                self.copies.borrow_mut().insert(key, copy);
+                self.copies.borrow_mut().insert(key, Some(copy));
                 true
             }
             Err(error) => {
@@ -183,6 +207,13 @@ where
             let assigned = image
                 .partition(key)
                 .filter(|(_, it)| it.replicas.contains(&self.node));
+            let Some(copy) = copy else {
+                if assigned.is_none_or(|(_, it)| it.isr.contains(&self.node)) {
+                    repaired += u64::from(assigned.is_some());
+                    self.copies.borrow_mut().remove(&key);
+                }
+                continue;
+            };
             let released = match assigned {
                 _ if image
                     .replica_states(key)
@@ -191,6 +222,13 @@ where
                     self.logs.keep_as_stray(&copy).await
                 }
                 None => self.logs.discard(&copy).await,
+                Some((_, it))
+                    if it.isr.contains(&self.node) && self.has_other_records(key, &copy).await =>
+                {
+                    warn!(copy = %copy.display(), "a rebuilt replica is in sync; its damaged copy is from another history of the cluster, and is kept");
+                    repaired += 1;
+                    self.logs.keep_as_stray(&copy).await
+                }
                 Some((topic, it)) if it.isr.contains(&self.node) => {
                     info!(
                         topic = &*topic.name,
@@ -214,6 +252,17 @@ where
             self.copies.borrow_mut().remove(&key);
         }
         repaired
+    }
+
+    async fn has_other_records(&self, key: PartitionKey, copy: &Path) -> bool {
+        match self.logs.get(key) {
+            Some(Slot::Online(replica)) => {
+                replica
+                    .is_contradicted_by(&self.logs.storage().disk, copy)
+                    .await
+            }
+            _ => false,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::epochs::LeaderEpochs;
+use super::producers::expiry::ReplayBound;
 use super::producers::{AppendedBatch, ProducerStates, last_sequence};
 use crate::base::{Offset, ProducerId, TimestampMs};
 use crate::protocol::batch::Attributes;
@@ -21,6 +22,8 @@ pub struct Replayed {
     saved_epochs: LeaderEpochs,
     /// The clock when the log is opened: what a producer's silence is counted from.
     opened_at: TimestampMs,
+    /// Until the replay is finished.
+    bound: ReplayBound,
 }
 
 /// What a batch does to the transaction of its producer.
@@ -36,14 +39,26 @@ impl Replayed {
             saved_epochs: epochs.clone(),
             epochs,
             opened_at,
+            bound: ReplayBound::None,
         }
+    }
+
+    pub(crate) fn within(self, bound: ReplayBound) -> Self {
+        Self { bound, ..self }
     }
 
     pub(crate) fn without_producers(&self, now: TimestampMs) -> Self {
         Self {
             saved_epochs: self.saved_epochs.clone(),
+            bound: self.producers.known(),
             ..Self::new(self.epochs.clone(), now)
         }
+    }
+
+    /// The log has been recovered, and ends at `log_end`.
+    pub(crate) fn finish_replay(&mut self, log_end: Offset) {
+        let bound = std::mem::take(&mut self.bound);
+        self.producers.finish_replay(bound, log_end);
     }
 
     /// Updates the producers with a stored batch, without judging it.
@@ -92,6 +107,8 @@ impl DerivedState for Replayed {
 
     fn replay(&mut self, batch: &BatchView<'_>) {
         self.apply(batch, self.opened_at);
+        self.producers
+            .bound_replay(batch.producer_id(), &self.bound, self.opened_at);
     }
 
     fn scanned(&mut self, batch: &BatchView<'_>) {

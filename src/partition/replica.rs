@@ -3,12 +3,14 @@
 pub(crate) mod commit;
 pub(crate) mod copying;
 mod cost;
+mod divergence;
 mod epoch_history;
 pub(crate) mod flush_times;
 pub(crate) mod follower;
 mod follower_reads;
 mod leader;
 mod moving;
+mod producer_expiry;
 mod role;
 pub(crate) mod serving;
 #[cfg(test)]
@@ -28,6 +30,7 @@ use super::epochs::{EpochEnd, LeaderEpochs};
 use super::error::PartitionError;
 use super::list_offsets::{self, ListedOffset, Plan};
 use super::producers::ActiveProducer;
+use super::producers::expiry::ReplayBound;
 use super::replayed::Replayed;
 use super::state::{Assignment, FetchRange, Isolation, LogRange, PartitionState};
 use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
@@ -143,7 +146,7 @@ impl<D: Disk> Partition<D> {
     /// The folder cannot be used, or acknowledged records are damaged: the text says what to do.
     pub async fn open(core: &Rc<CoreStorage<D>>, setup: PartitionSetup) -> Result<Self, String> {
         let (node, epoch, now) = (setup.node, setup.leader_epoch, setup.now);
-        let partition = Self::open_replica(core, setup).await?;
+        let partition = Self::open_replica(core, setup, ReplayBound::None).await?;
         partition
             .state
             .borrow_mut()
@@ -156,14 +159,13 @@ impl<D: Disk> Partition<D> {
     pub(crate) async fn open_replica(
         core: &Rc<CoreStorage<D>>,
         setup: PartitionSetup,
+        bound: ReplayBound,
     ) -> Result<Self, String> {
         let disk = &core.disk;
         let epochs = prepare_folder(disk, &setup).await?;
         let has_epochs = epochs.is_some();
-        let replayed = Rc::new(RefCell::new(Replayed::new(
-            epochs.unwrap_or_default(),
-            setup.now,
-        )));
+        let replayed = Replayed::new(epochs.unwrap_or_default(), setup.now).within(bound);
+        let replayed = Rc::new(RefCell::new(replayed));
         let replication = Rc::new(Replication::new(RoleState::default(), setup.on_commit));
         let assignment = Assignment::none();
         // The real range is known after recovery; until then nothing is visible.
@@ -191,6 +193,7 @@ impl<D: Disk> Partition<D> {
             end: log.log_end_offset(),
         };
         *state.borrow_mut() = PartitionState::new(setup.node, assignment, range, setup.now);
+        replayed.borrow_mut().finish_replay(range.end);
         {
             let producers = &mut replayed.borrow_mut().producers;
             producers.forget_aborted_below(range.start);
@@ -621,14 +624,6 @@ impl<D: Disk> Partition<D> {
     /// Flushes, and says from where recovery may begin.
     pub async fn checkpoint(&self) -> PartitionCheckpoint {
         self.log.checkpoint().await
-    }
-
-    /// Forgets producers that were silent for too long; returns how many.
-    pub fn expire_producers(&self, now: TimestampMs, expiration_ms: i64) -> usize {
-        self.replayed
-            .borrow_mut()
-            .producers
-            .expire(now, expiration_ms)
     }
 
     /// See [`Log::carried_over`].

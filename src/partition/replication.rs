@@ -7,11 +7,14 @@
 //!      |---- Position (fetch) --------------->|  while both flush
 //!      |---- Position (progress) ------------>|  after the flush: the high watermark can move
 //! ```
+//! A follower outside the ISR begins by asking for a [`LogSummary`], and its position counts only after that.
+//!
 //! Messages may be lost, late, repeated or reordered: each one names the leader epoch and the log end that it is about.
 
 use serde::{Deserialize, Serialize};
 
 use super::replica::copying::CopySource;
+use super::samples::BatchSample;
 use crate::base::{LeaderEpoch, NodeId, Offset};
 use crate::cluster::reports::{BrokerEpoch, LogEnd};
 
@@ -26,7 +29,7 @@ pub(crate) struct ReplicaId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub leader_epoch: LeaderEpoch,
-    /// An epoch and an offset name one batch, so logs that agree here agree on everything before.
+    /// An epoch and an offset name one batch, so logs of one history that agree here agree on everything before.
     pub end: LogEnd,
     pub flushed: Offset,
     /// The log start that would survive a crash.
@@ -35,8 +38,29 @@ pub(crate) struct Position {
     pub watermarks: Option<Watermarks>,
     /// The leader's `dropped_below` when the follower began to copy from scratch, if that was in this epoch.
     pub copy_began_at: Option<Offset>,
+    pub need: Need,
+}
+
+/// What a follower asks of its leader. Protocol versions 1 and 2 have a `bool` here, which encodes like the first two.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Need {
+    Batches,
     /// The last response had a bad batch for `end`, so the leader should verify its log.
-    pub has_refused: bool,
+    IntactBatches,
+    /// From [`SUMMARY_VERSION`] on.
+    Summary,
+}
+
+/// The first peer protocol version with [`Need::Summary`] and [`FetchOutcome::Summary`].
+pub(crate) const SUMMARY_VERSION: u16 = 3;
+
+/// What a follower must know of its leader's log before it copies from it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogSummary {
+    /// Of the last batches that the two logs share, by their leader epochs.
+    pub samples: Vec<BatchSample>,
+    /// Producers whose last write is below this offset have expired.
+    pub producers_expired_below: Offset,
 }
 
 /// The offsets that only the leader decides.
@@ -74,6 +98,8 @@ pub(crate) enum FetchOutcome {
     Stale,
     /// The leader cannot read its log.
     Failed(String),
+    /// The answer to [`Need::Summary`].
+    Summary(LogSummary),
 }
 
 impl Position {
@@ -103,4 +129,19 @@ pub(crate) struct MarkerSerial {
     /// A coordinator with a single replica keeps its epoch over a restart.
     pub broker_epoch: BrokerEpoch,
     pub number: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_protocol_versions_read_a_need_as_their_flag() {
+        for (need, has_refused) in [(Need::Batches, false), (Need::IntactBatches, true)] {
+            assert_eq!(
+                postcard::to_stdvec(&need).unwrap(),
+                postcard::to_stdvec(&has_refused).unwrap()
+            );
+        }
+    }
 }

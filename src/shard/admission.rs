@@ -44,6 +44,9 @@ pub(super) struct Admission {
     /// When a refusal last found no room in `refusals`.
     overflowed_at: Option<TimestampMs>,
     refused_count: u64,
+    evicted_count: u64,
+    /// The last attempt found too few recovered producers to evict.
+    is_exhausted: bool,
     pub gaps: gaps::SequenceGaps,
 }
 
@@ -52,6 +55,7 @@ impl Admission {
     pub fn update(&mut self, count: usize, budget_bytes: usize, now: TimestampMs) {
         self.gaps.expire(now);
         self.count = count;
+        self.is_exhausted = false;
         self.count_max = budget_bytes / PRODUCER_STATE_BYTES;
         let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS;
         self.refusals
@@ -70,6 +74,25 @@ impl Admission {
     /// How often the budget has refused since the last call.
     pub fn take_refused_count(&mut self) -> u64 {
         std::mem::take(&mut self.refused_count)
+    }
+
+    pub fn take_evicted_count(&mut self) -> u64 {
+        std::mem::take(&mut self.evicted_count)
+    }
+
+    /// Counts producers that were not admitted here: replayed, copied or migrated ones.
+    pub fn added(&mut self, count: usize, is_any_evictable: bool) {
+        self.count += count;
+        self.is_exhausted &= !is_any_evictable;
+    }
+
+    pub fn should_evict_recovered(&self) -> bool {
+        self.is_full() && !self.is_exhausted
+    }
+
+    pub fn evicted(&mut self, count: usize, remaining: usize, is_exhausted: bool) {
+        self.evicted_count += count as u64;
+        (self.count, self.is_exhausted) = (remaining, is_exhausted);
     }
 
     /// Whether the batch may be appended. Follow with [`admitted`](Self::admitted) or [`refused`](Self::refused).

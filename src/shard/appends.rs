@@ -313,6 +313,7 @@ impl Shard {
         let produced = match first_batch(key, Some(&partition), &header) {
             None => partition.append_ingested(ingested, now),
             Some(first) => {
+                self.partitions().make_room_for_producers(now);
                 let admission = || self.partitions().admission();
                 let mut checked = admission().check(first);
                 if !partition.is_sole_replica() && partition.leader_epoch().0 > 0 {

@@ -4,6 +4,7 @@ mod dropping;
 mod high_watermarks;
 mod metrics;
 mod moving;
+mod offsets_file;
 mod producers;
 mod repair;
 mod roles;
@@ -34,8 +35,10 @@ use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
 use crate::storage::commit::LoggedEntries;
+use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
 use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot, StartupReader};
 use crate::storage::{CoreStorage, Log};
+use offsets_file::OffsetsFile;
 
 pub use crate::storage::log_manager::Found;
 
@@ -71,7 +74,10 @@ struct Inner {
     watchers: Watchers,
     /// Files that are to be removed.
     doomed: Doomed,
-    high_watermarks: high_watermarks::HighWatermarkFile,
+    high_watermarks: OffsetsFile,
+    expired_producers: OffsetsFile,
+    /// What that file had, until startup has opened the partitions.
+    saved_expiry: RefCell<SavedOffsets>,
 }
 
 /// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
@@ -134,7 +140,9 @@ impl Partitions {
             lost: RefCell::default(),
             watchers: Watchers::default(),
             doomed: Doomed::default(),
-            high_watermarks: Default::default(),
+            high_watermarks: OffsetsFile::new(HIGH_WATERMARKS),
+            expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS),
+            saved_expiry: RefCell::default(),
         }))
     }
 
@@ -279,6 +287,7 @@ impl Partitions {
                 };
                 opened
                     .await
+                    .inspect(|partition| this.producers_recovered(partition))
                     .map(Rc::new)
                     .inspect_err(|reason| this.0.metrics.partition_offline(&name, reason))
             };
@@ -329,6 +338,7 @@ impl Partitions {
                 partition,
             })
         });
+        self.0.saved_expiry.take();
         self.restore_high_watermarks().await;
         self.0.logs.finish_recovery(found).await
     }
@@ -476,7 +486,11 @@ impl Partitions {
 
     /// Like [`Self::close`]; true if every log was flushed and closed.
     pub(super) async fn close_all(&self) -> io::Result<bool> {
-        self.save_high_watermarks().await;
+        // After a failed startup, the core's folder and its partitions may be missing.
+        if self.0.storage.commit_log().is_some() {
+            self.save_high_watermarks().await;
+            self.save_producer_expiry().await;
+        }
         Ok(self.0.logs.close().await?.is_empty())
     }
 
@@ -497,6 +511,7 @@ impl Partitions {
                 next_expiry_ms = elapsed_ms + PRODUCER_EXPIRY_CHECK_MS;
                 self.expire_producers(TimestampMs::now());
             }
+            self.start_saving_producer_expiry();
             if elapsed_ms >= next_checkpoint_ms {
                 next_checkpoint_ms = elapsed_ms + config.checkpoint_interval_ms;
                 if let Err(error) = self.write_checkpoint().await {

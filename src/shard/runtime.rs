@@ -380,6 +380,7 @@ impl ShardSeed {
             let logged = &mut found.logged.partitions;
             logged.retain(|(topic_id, _), _| !link.deleted_topics.contains(topic_id));
         }
+        partitions.read_producer_expiry().await;
         partitions.apply(&self.image, &mut found).await;
         partitions.finish_recovery(found).await?;
         let shard = Shard::new(

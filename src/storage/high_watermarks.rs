@@ -1,8 +1,8 @@
-//! The high watermarks of a core's replicated partitions, in `core-NNN/high-watermarks`.
+//! Files with one offset for each of a core's partitions: `core-NNN/high-watermarks` and `core-NNN/expired-producers`.
 //!
 //! ```text
 //! "RMHW"  u32 version  u32 CRC-32C of all that follows
-//! each: topic id (16)  i32 partition  i64 high watermark  i32 leader epoch of the offset before it
+//! each: topic id (16)  i32 partition  i64 offset  i32 leader epoch of the offset before it
 //! ```
 //! They are lower bounds, and nothing is truncated by them: a stale, missing or damaged file does no harm.
 
@@ -19,25 +19,29 @@ use super::partition_files::replace_file;
 use crate::base::{LeaderEpoch, Offset, ShardId, TopicId};
 use crate::io::disk::Disk;
 
-const FILE_NAME: &str = "high-watermarks";
+/// Of replicated partitions.
+pub(crate) const HIGH_WATERMARKS: &str = "high-watermarks";
+/// Producers whose last write is below the offset have expired.
+pub(crate) const EXPIRED_PRODUCERS: &str = "expired-producers";
 const MAGIC: &[u8; 4] = b"RMHW";
 const ENTRY_BYTES: usize = 32;
 
-/// The epoch tells whether the log still has the records that were committed.
+/// The epoch tells whether the log still has the records below the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SavedHighWatermark {
+pub(crate) struct SavedOffset {
     pub epoch_before: LeaderEpoch,
     pub offset: Offset,
 }
 
-pub(crate) type HighWatermarks = BTreeMap<PartitionKey, SavedHighWatermark>;
+pub(crate) type SavedOffsets = BTreeMap<PartitionKey, SavedOffset>;
 
 /// Replaces the core's file. The core's folder must exist.
 pub(crate) async fn write<D: Disk>(
     disk: &D,
     data_dir: &Path,
     shard: ShardId,
-    all: &HighWatermarks,
+    name: &str,
+    all: &SavedOffsets,
 ) -> io::Result<()> {
     let mut body = Vec::with_capacity(all.len() * ENTRY_BYTES);
     for (key, saved) in all {
@@ -46,39 +50,33 @@ pub(crate) async fn write<D: Disk>(
         body.put_i64(saved.offset.0);
         body.put_i32(saved.epoch_before.0);
     }
-    replace_file(
-        disk,
-        &core_dir(data_dir, shard),
-        FILE_NAME,
-        &frame(MAGIC, &body),
-    )
-    .await
+    replace_file(disk, &core_dir(data_dir, shard), name, &frame(MAGIC, &body)).await
 }
 
 /// The newest entry of each partition in the files of all cores.
-pub(crate) async fn read_all<D: Disk>(disk: &D, data_dir: &Path) -> HighWatermarks {
-    let mut all = HighWatermarks::new();
+pub(crate) async fn read_all<D: Disk>(disk: &D, data_dir: &Path, name: &str) -> SavedOffsets {
+    let mut all = SavedOffsets::new();
     for dir in core_dirs(disk, data_dir).await.unwrap_or_default() {
-        let path = dir.join(FILE_NAME);
+        let path = dir.join(name);
         let merged = match disk.read_file(&path).await {
             Ok(file) => merge(&mut all, &file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error.to_string()),
         };
         if let Err(reason) = merged {
-            tracing::warn!(file = %path.display(), %reason, "ignoring the saved high watermarks; replication restores them");
+            tracing::warn!(file = %path.display(), %reason, "ignoring a file of saved offsets; it will be written again");
         }
     }
     all
 }
 
-fn merge(all: &mut HighWatermarks, file: &[u8]) -> Result<(), String> {
+fn merge(all: &mut SavedOffsets, file: &[u8]) -> Result<(), String> {
     for mut entry in unframe(MAGIC, file)?.chunks_exact(ENTRY_BYTES) {
         let key = PartitionKey {
             topic_id: TopicId(uuid::Uuid::from_u128(entry.get_u128())),
             partition: entry.get_i32(),
         };
-        let saved = SavedHighWatermark {
+        let saved = SavedOffset {
             offset: Offset(entry.get_i64()),
             epoch_before: LeaderEpoch(entry.get_i32()),
         };

@@ -44,6 +44,7 @@ mod segment;
 mod space;
 mod times;
 mod truncate;
+pub(crate) mod unopened;
 mod upkeep;
 mod verify;
 mod writer;
@@ -484,6 +485,8 @@ struct LogState<F: crate::io::disk::DiskFile> {
     dropped_below: Offset,
     /// The snapshot that recovery began with. The one at the recovered end is of no use to a truncation.
     recovered_snapshot: Option<(Offset, Vec<u8>)>,
+    /// The derived state has changed without an append since the last checkpoint.
+    is_snapshot_stale: bool,
     /// How many segments were removed since the log was opened.
     removed_segments: u64,
     integrity: verify::Integrity,
@@ -541,6 +544,7 @@ impl<S: DerivedState> OpenedLog<S> {
             compaction: flushed.compaction,
             dropped_below: flushed.dropped_below,
             recovered_snapshot: None,
+            is_snapshot_stale: false,
             removed_segments: 0,
             integrity: Default::default(),
             end_at_tick: log_end,

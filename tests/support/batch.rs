@@ -50,7 +50,7 @@ pub struct Batch {
 }
 
 /// Older records would not be kept.
-fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     since_epoch.expect("a clock that is set").as_millis() as i64
 }

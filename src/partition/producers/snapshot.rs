@@ -108,7 +108,12 @@ impl ProducerStates {
     }
 
     fn restore_entry(&mut self, entry: SnapshotEntry, now: TimestampMs) {
-        let producer = self.touch(entry.producer_id, entry.epoch, now);
+        // The file does not say where a producer's last marker is.
+        let last_offset = match entry.coordinator_epoch < 0 && entry.batch.last_offset.0 >= 0 {
+            true => entry.batch.last_offset,
+            false => Offset(i64::MAX),
+        };
+        let producer = self.touch(entry.producer_id, entry.epoch, last_offset, now);
         producer.enter_epoch(entry.epoch);
         producer.coordinator_epoch = entry.coordinator_epoch;
         let first_offset = entry.transaction_first_offset;
@@ -120,6 +125,7 @@ impl ProducerStates {
         if first_offset.0 >= 0 {
             self.transactions.begin(first_offset);
         }
+        self.mark_recovered(entry.producer_id);
     }
 }
 

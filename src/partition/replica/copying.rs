@@ -240,6 +240,9 @@ impl<D: Disk> Partition<D> {
             }
             None => {}
         }
+        if last_offset < self.committed_before_copy() {
+            replayed.producers.mark_recovered(batch.producer_id());
+        }
         Ok(())
     }
 }

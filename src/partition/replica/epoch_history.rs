@@ -7,7 +7,7 @@ use super::{Partition, bytes_of};
 use crate::base::{LeaderEpoch, Offset};
 use crate::io::disk::Disk;
 use crate::partition::LeaderEpochs;
-use crate::storage::high_watermarks::SavedHighWatermark;
+use crate::storage::high_watermarks::SavedOffset;
 use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, place_file};
 use crate::storage::{BatchView, DerivedState};
 
@@ -30,16 +30,16 @@ impl<D: Disk> Partition<D> {
             .assign(epoch, self.log.log_end_offset());
     }
 
-    pub(crate) fn high_watermark_to_save(&self) -> SavedHighWatermark {
+    pub(crate) fn high_watermark_to_save(&self) -> SavedOffset {
         let offset = self.high_watermark();
-        SavedHighWatermark {
+        SavedOffset {
             epoch_before: self.epoch_before(offset),
             offset,
         }
     }
 
     /// For a replica without a role. Does nothing if the log was cut below `saved` since.
-    pub(crate) fn restore_high_watermark(&self, saved: SavedHighWatermark) {
+    pub(crate) fn restore_high_watermark(&self, saved: SavedOffset) {
         if saved.epoch_before != LeaderEpoch::UNKNOWN
             && self.epoch_before(saved.offset) == saved.epoch_before
         {

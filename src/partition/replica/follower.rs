@@ -5,11 +5,12 @@ use tracing::{info, warn};
 
 use super::Partition;
 use super::copying::CopySource;
+use super::divergence::Divergence;
 use super::role::Role;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::reports::LogEnd;
 use crate::io::disk::Disk;
-use crate::partition::replication::{FetchOutcome, FetchResponse, Position, Watermarks};
+use crate::partition::replication::{FetchOutcome, FetchResponse, Need, Position, Watermarks};
 use crate::protocol::batch::BatchHeader;
 
 /// What a follower knows in one leader epoch.
@@ -25,11 +26,17 @@ pub(super) struct Following {
     /// Known even if no append succeeds, so that a full disk gets room.
     leader_log_start: Offset,
     copy_began_at: Option<Offset>,
-    has_refused: bool,
+    /// As of the response that is being applied.
+    leader_high_watermark: Offset,
+    /// From the leader's summary.
+    producers_expired_below: Offset,
+    need: Need,
+    /// Whether it [compares](super::divergence) its log with the leader's, at first and after each truncation.
+    compares: bool,
 }
 
 impl Following {
-    pub fn new(topic: &str) -> Self {
+    pub fn new(topic: &str, is_in_sync: bool) -> Self {
         Self {
             is_internal: matches!(topic, "__consumer_offsets" | "__transaction_state"),
             watermarks: None,
@@ -37,7 +44,14 @@ impl Following {
             next_log_start: None,
             leader_log_start: Offset::ZERO,
             copy_began_at: None,
-            has_refused: false,
+            leader_high_watermark: Offset::ZERO,
+            producers_expired_below: Offset::ZERO,
+            need: if is_in_sync {
+                Need::Batches
+            } else {
+                Need::Summary
+            },
+            compares: !is_in_sync,
         }
     }
 
@@ -83,8 +97,17 @@ impl<D: Disk> Partition<D> {
             saved_log_start: replication.saved_log_start,
             watermarks: following.watermarks,
             copy_began_at: following.copy_began_at,
-            has_refused: following.has_refused,
+            need: following.need,
         })
+    }
+
+    /// For a leader whose protocol version has no summaries.
+    pub(crate) fn skip_summary(&self) {
+        self.with_following(|following| {
+            if std::mem::take(&mut following.compares) {
+                following.need = Need::Batches;
+            }
+        });
     }
 
     /// Acts on the leader's response. Appended batches are not flushed yet when it resolves. Must not be cancelled.
@@ -105,7 +128,10 @@ impl<D: Disk> Partition<D> {
             .ok_or(FetchError::Stale)?;
         // After a failure below, this has the leader answer the next fetch at once.
         self.with_following(|following| {
-            (following.watermarks, following.has_refused) = (None, false)
+            following.watermarks = None;
+            if following.need == Need::IntactBatches {
+                following.need = Need::Batches;
+            }
         });
         if !matches!(response.outcome, FetchOutcome::Matched { .. }) {
             self.with_following(|following| following.matched_high_watermark = None);
@@ -125,10 +151,15 @@ impl<D: Disk> Partition<D> {
     ) -> Result<(), FetchError> {
         match outcome {
             FetchOutcome::Matched { watermarks, source } => {
-                self.with_following(|following| following.leader_log_start = watermarks.log_start);
+                let expired_below = self.with_following(|following| {
+                    following.leader_log_start = watermarks.log_start;
+                    following.leader_high_watermark = watermarks.high_watermark;
+                    following.producers_expired_below
+                });
                 if let Some(source) = source {
                     self.append_fetched(batches, &source, now).await?;
                 }
+                self.expire_producers_below(expired_below.unwrap_or_default());
                 self.fsync_if_due().await?;
                 let moved = self
                     .state
@@ -138,7 +169,26 @@ impl<D: Disk> Partition<D> {
                 self.with_following(|following| following.watermarks = Some(watermarks));
                 Ok(())
             }
-            FetchOutcome::Diverged(common) => self.truncate_diverged(common, now).await,
+            FetchOutcome::Summary(summary) => {
+                if let Some(cause) = self.compare(&summary.samples).await {
+                    self.mark_diverged(cause);
+                }
+                self.with_following(|following| {
+                    following.need = Need::Batches;
+                    following.producers_expired_below = summary.producers_expired_below;
+                });
+                Ok(())
+            }
+            FetchOutcome::Diverged(common) => {
+                self.truncate_diverged(common, now).await?;
+                // The samples may all have been above the cut.
+                self.with_following(|following| {
+                    if following.compares {
+                        following.need = Need::Summary;
+                    }
+                });
+                Ok(())
+            }
             FetchOutcome::Reset {
                 start,
                 dropped_below,
@@ -180,6 +230,12 @@ impl<D: Disk> Partition<D> {
         self.replication.wake_watchers();
     }
 
+    /// Batches below it were committed without this follower, at any time in the past.
+    pub(super) fn committed_before_copy(&self) -> Offset {
+        self.with_following(|it| it.leader_high_watermark)
+            .unwrap_or_default()
+    }
+
     fn with_following<T>(&self, change: impl FnOnce(&mut Following) -> T) -> Option<T> {
         match &mut self.replication.state.borrow_mut().role {
             Role::Follower(following) => Some(change(following)),
@@ -211,7 +267,9 @@ impl<D: Disk> Partition<D> {
         self.append_copied(batches, source, self.leader_epoch(), now)
             .await
             .inspect_err(|_| {
-                self.with_following(|it| it.has_refused = !self.log.refuses_appends());
+                if !self.log.refuses_appends() {
+                    self.with_following(|it| it.need = Need::IntactBatches);
+                }
             })
             .map_err(failed)
     }
@@ -239,6 +297,12 @@ impl<D: Disk> Partition<D> {
             .epochs
             .end_offset_for(common.epoch, log_end);
         let cut = common.offset.min(own.end_offset);
+        let (from, until) = (cut.max(self.log_start()), self.high_watermark());
+        let may_lose_committed = self.replication.state.borrow().may_lose_committed;
+        if cut >= Offset::ZERO && from < until && !may_lose_committed {
+            self.mark_diverged(Divergence::CommittedRecords { from, until });
+            return Ok(());
+        }
         if !(self.log_start()..log_end).contains(&cut) {
             // Nothing that this log still has is known to match.
             return self

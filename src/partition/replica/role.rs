@@ -44,6 +44,10 @@ pub(super) struct RoleState {
     image_version: i64,
     /// The image lists the replica as offline, so it may be emptied and must not report progress.
     pub is_suspended: bool,
+    /// The log is from another history of the cluster, so the replica takes no role.
+    pub is_diverged: bool,
+    /// Whether a leader can lack committed records: after an unclean election, or with relaxed flushing.
+    pub may_lose_committed: bool,
     /// The time of the last tick.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.
@@ -123,6 +127,13 @@ impl<D: Disk> Partition<D> {
         else {
             return false;
         };
+        if self.leader_epoch() == LeaderEpoch::UNKNOWN
+            && partition.replicas.len() > 1
+            && !self.is_diverged()
+            && let Some(cause) = self.future_epoch(partition.leader_epoch)
+        {
+            self.mark_diverged(cause);
+        }
         let _lock = match partition.leader_epoch > self.leader_epoch() {
             true => Some(self.lock_edits().await),
             false => None,
@@ -131,6 +142,7 @@ impl<D: Disk> Partition<D> {
         if image.version() < replication.image_version
             || self.replication.has_moved.get()
             || self.log.is_broken()
+            || replication.is_diverged
         {
             return false;
         }
@@ -139,6 +151,10 @@ impl<D: Disk> Partition<D> {
             .replica_states(key)
             .is_some_and(|it| it.offline.contains(&node))
             && !flaw!(ProgressBeforeRebuild);
+        replication.may_lose_committed = image.has_relaxed_flushing(topic)
+            || image
+                .replica_states(key)
+                .is_some_and(|it| it.had_unclean_election);
         if partition.replicas.len() == 1 {
             // It gets no more ticks.
             replication.flush_due = None;
@@ -159,7 +175,10 @@ impl<D: Disk> Partition<D> {
                         },
                     )))
                 }
-                Some(_) => Role::Follower(Box::new(Following::new(&topic.name))),
+                Some(_) => Role::Follower(Box::new(Following::new(
+                    &topic.name,
+                    partition.isr.contains(&node),
+                ))),
             };
         }
         let assignment = Assignment {

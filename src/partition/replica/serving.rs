@@ -9,7 +9,9 @@ use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::LogEnd;
 use crate::io::disk::{Disk, Extent};
-use crate::partition::replication::{FetchOutcome, FetchResponse, Position, ReplicaId, Watermarks};
+use crate::partition::replication::{
+    FetchOutcome, FetchResponse, Need, Position, ReplicaId, Watermarks,
+};
 
 /// A response with its batches.
 pub(crate) type Served<D> = (FetchResponse, Vec<Extent<SharedFile<D>>>);
@@ -63,6 +65,13 @@ impl<D: Disk> Partition<D> {
     ) -> Option<Served<D>> {
         let position = message.position;
         let without_batches = |outcome| Some((position.respond(outcome), Vec::new()));
+        if position.need == Need::Summary && self.is_current_follower(message) {
+            let summary = self.summarize(position.end).await;
+            return without_batches(match self.is_current_follower(message) {
+                true => FetchOutcome::Summary(summary),
+                false => FetchOutcome::Stale,
+            });
+        }
         if let Err(outcome) = self.record_progress(message) {
             return without_batches(outcome);
         }
@@ -79,7 +88,7 @@ impl<D: Disk> Partition<D> {
                 source: None,
             });
         }
-        if position.has_refused {
+        if position.need == Need::IntactBatches {
             self.log.suspect(position.end.offset);
         }
         let read = self.read_for_copy(position.end.offset, bytes_max).await;
@@ -133,8 +142,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Passes if the follower's log is a prefix of this one, and can be continued from it.
-    fn check_position(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
+    fn is_current_follower(&self, message: FollowerMessage<'_>) -> bool {
         let FollowerMessage {
             from,
             position,
@@ -145,7 +153,13 @@ impl<D: Disk> Partition<D> {
         let is_registered = image
             .registration(from.node)
             .is_some_and(|it| it.epoch == from.broker_epoch);
-        if !is_follower || !is_registered || position.leader_epoch != self.leader_epoch() {
+        is_follower && is_registered && position.leader_epoch == self.leader_epoch()
+    }
+
+    /// Passes if the follower's log is a prefix of this one, and can be continued from it.
+    fn check_position(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
+        let position = message.position;
+        if !self.is_current_follower(message) || position.need == Need::Summary {
             return Err(FetchOutcome::Stale);
         }
         let (end, dropped_below) = (position.end, self.dropped_below());

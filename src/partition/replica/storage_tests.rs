@@ -121,7 +121,9 @@ impl Node {
                     ..setup(identity)
                 };
                 apply_flaw(flaw, &mut setup);
-                Ok(Managed(Rc::new(Part::open_replica(&core, setup).await?)))
+                Ok(Managed(Rc::new(
+                    Part::open_replica(&core, setup, ReplayBound::None).await?,
+                )))
             };
             let own = (shard.0 + 1 == shard_count).then(|| (KEY, "t-0".to_owned(), open));
             logs.open_all(own.into_iter(), &mut found).await;

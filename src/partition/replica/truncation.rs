@@ -86,6 +86,9 @@ impl<D: Disk> Partition<D> {
             end: self.log.log_end_offset(),
         };
         let mut replayed = self.replayed.borrow_mut();
+        replayed.finish_replay(range.end);
+        // The one that recovery has made may have expired producers.
+        self.log.renew_snapshot();
         replayed.epochs.truncate_from_end(range.end);
         replayed.producers.forget_aborted_below(range.start);
         let open = replayed.producers.transactions().open();

@@ -18,6 +18,7 @@ use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use crate::io::disk::Disk;
 use crate::io::local::{Gate, Notify, Semaphore};
 use crate::io::sim_disk::SimDisk;
+use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::repair::{Repairs, folders_of};
 use crate::partition::replayed::Replayed;
 use crate::partition::replication::ReplicaId;
@@ -301,7 +302,7 @@ impl Broker {
             {
                 this.lost.borrow_mut().push(key);
             }
-            let opened = Partition::open_replica(&owner.storage, setup)
+            let opened = Partition::open_replica(&owner.storage, setup, ReplayBound::None)
                 .await
                 .map(Rc::new);
             match &opened {

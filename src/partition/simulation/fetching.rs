@@ -171,7 +171,7 @@ impl Broker {
             .apply_fetched(response, batches, world.clock.timestamp())
             .await;
         match (&applied, outcome) {
-            (Ok(()), FetchOutcome::Diverged(_)) => {
+            (Ok(()), FetchOutcome::Diverged(_)) if !replica.is_diverged() => {
                 world.trace.count(self.node, "truncation");
                 world.check_truncation(self.node, replica, committed.flatten());
             }

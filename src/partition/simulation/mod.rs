@@ -7,7 +7,7 @@
 //! | [`broker`], [`control`], [`fetching`], [`requests`], [`upkeep`], [`repairing`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`faults`], [`damage`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`invariants`], [`audit`] | what was written and committed, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`] | the tests |
 //!
 //! Deliberately absent: `shard`, which is tied to real I/O, and the coordinators. The transaction coordinator here is
 //! a model that never loses its state. Tests with real processes cover both.
@@ -29,6 +29,7 @@ mod records;
 mod repair_scenarios;
 mod repairing;
 mod requests;
+mod restore_scenarios;
 mod scenarios;
 mod scheduler;
 mod script;

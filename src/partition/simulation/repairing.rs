@@ -52,6 +52,12 @@ impl Broker {
         let _lock = self.placement_lock.acquire(1).await;
         let (world, image, machine) = (&self.world, self.image(), self.world.machine(self.node));
         for key in core.repairs.due(&image, world.clock.now()) {
+            assert!(
+                self.replica(key).is_none_or(|it| !it.is_diverged())
+                    || world.trace.count_of("foreign disk") > 0,
+                "node {} takes its replica for one of another history",
+                self.node
+            );
             self.hosted.borrow_mut().remove(&key);
             assert!(
                 core.repairs

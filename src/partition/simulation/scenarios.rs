@@ -10,6 +10,7 @@ use super::script::{Script, assert_caught, plan};
 use super::world::CLIENTS;
 use crate::base::{NodeId, Offset};
 use crate::partition::flaws::Flaw;
+use crate::partition::replication::Need;
 use crate::partition::state::Isolation;
 use crate::protocol::marker::TransactionResult::{Abort, Commit};
 
@@ -70,6 +71,17 @@ fn a_follower_does_not_join_the_isr_below_the_start_of_the_epoch() {
     let script = new_leader_with_old_high_watermark();
     script.hold_responses(2, 4);
     script.start_node(NodeId(4));
+    script.run_until("it has the leader's summary, and no batch", || {
+        let replica = script
+            .broker(NodeId(4))
+            .and_then(|it| it.replica(script.key));
+        let need = replica.and_then(|it| it.position()).map(|it| it.need);
+        if need == Some(Need::Summary) {
+            script.release((NodeId(2), NodeId(4), Kind::Fetched));
+            script.hold_responses(2, 4);
+        }
+        need == Some(Need::Batches)
+    });
     script.run_for(4_000);
     assert_eq!(script.isr(), [2, 3]);
     script.finish();

@@ -17,7 +17,7 @@ use crate::cluster::reports::BrokerEpoch;
 use crate::cluster::store::sim::{Faults, SimFiles};
 use crate::cluster::{MetadataImage, PartitionImage};
 use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::storage::high_watermarks::SavedHighWatermark;
+use crate::storage::high_watermarks::SavedOffset;
 use crate::storage::log_manager::PartitionKey;
 
 /// The address of the clients and of their transaction coordinator.
@@ -44,7 +44,7 @@ pub struct Machine {
     pub disk: RefCell<SimDisk>,
     pub metadata: RefCell<SimFiles>,
     pub clean_stop: Cell<Option<BrokerEpoch>>,
-    pub high_watermarks: RefCell<BTreeMap<PartitionKey, SavedHighWatermark>>,
+    pub high_watermarks: RefCell<BTreeMap<PartitionKey, SavedOffset>>,
     /// Replicas of which a checkpoint has recorded flushed records.
     pub checkpointed: RefCell<BTreeSet<PartitionKey>>,
     /// With power and without a process, it refuses connections.

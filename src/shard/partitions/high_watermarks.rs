@@ -1,33 +1,14 @@
 //! Saves the high watermarks of replicated partitions, so that a restarted leader serves committed records
 //! before its followers are back.
 
-use std::cell::RefCell;
-
-use tracing::warn;
-
 use super::Partitions;
 use crate::io::executor;
-use crate::io::local::Semaphore;
-use crate::storage::high_watermarks::{self, HighWatermarks};
-
-pub(super) struct HighWatermarkFile {
-    written: RefCell<HighWatermarks>,
-    writing: Semaphore,
-}
-
-impl Default for HighWatermarkFile {
-    fn default() -> Self {
-        Self {
-            written: RefCell::default(),
-            writing: Semaphore::new(1),
-        }
-    }
-}
+use crate::storage::high_watermarks::SavedOffsets;
 
 impl Partitions {
     /// For startup, when the partitions are open and have no roles yet.
     pub(super) async fn restore_high_watermarks(&self) {
-        for (key, saved) in high_watermarks::read_all(self.disk(), &self.config().data_dir).await {
+        for (key, saved) in self.0.high_watermarks.read(self).await {
             if let Ok(partition) = self.get(key) {
                 partition.restore_high_watermark(saved);
             }
@@ -39,7 +20,7 @@ impl Partitions {
         let interval = self.config().cluster().high_watermark_checkpoint_interval;
         loop {
             executor::sleep(interval).await;
-            if self.0.high_watermarks.writing.free() == 0 {
+            if self.0.high_watermarks.is_busy() {
                 continue;
             }
             // Detached, so that a write in progress ends before the one at shutdown begins.
@@ -48,36 +29,19 @@ impl Partitions {
         }
     }
 
-    /// Writes the file if anything has changed.
     pub(super) async fn save_high_watermarks(&self) {
-        let file = &self.0.high_watermarks;
-        let _permit = file.writing.acquire(1).await;
-        let image = self.image();
-        let current: HighWatermarks = self
-            .online()
-            .into_iter()
-            .filter(|(key, _)| {
-                image
-                    .partition(*key)
-                    .is_some_and(|(_, it)| it.replicas.len() > 1)
-            })
-            .map(|(key, partition)| (key, partition.high_watermark_to_save()))
-            .collect();
-        if current.is_empty() || current == *file.written.borrow() {
-            return;
-        }
-        match high_watermarks::write(
-            self.disk(),
-            &self.config().data_dir,
-            self.0.router.shard(),
-            &current,
-        )
-        .await
-        {
-            Ok(()) => *file.written.borrow_mut() = current,
-            Err(error) => {
-                warn!(%error, "cannot save the high watermarks; a restart will begin with older ones")
-            }
-        }
+        let current = || -> SavedOffsets {
+            let image = self.image();
+            self.online()
+                .into_iter()
+                .filter(|(key, _)| {
+                    image
+                        .partition(*key)
+                        .is_some_and(|(_, it)| it.replicas.len() > 1)
+                })
+                .map(|(key, partition)| (key, partition.high_watermark_to_save()))
+                .collect()
+        };
+        self.0.high_watermarks.save(self, current).await;
     }
 }

@@ -63,7 +63,8 @@ impl Partitions {
             self.drop_slot(key, Slot::Online(partition)).await;
             return;
         }
-        self.0.logs.adopt(key, partition);
+        self.0.logs.adopt(key, Rc::clone(&partition));
+        self.producers_added(&partition, partition.producer_count());
         let router = &self.0.router;
         router.routes().release(key, router.shard());
         // This shard may have a newer image than the one that it came from.

@@ -1,50 +1,142 @@
-//! Keeps the producer state of a shard's partitions within `ringmain.producer.state.bytes`.
+//! Keeps the producer state of a shard's partitions within `ringmain.producer.state.bytes`, and expired producers
+//! expired.
 
 use std::cell::RefMut;
+use std::cmp::Reverse;
 
 use tracing::warn;
 
 use super::Partitions;
 use crate::base::TimestampMs;
-use crate::base::limits::PRODUCER_EVICTION_IDLE_MS_MIN;
+use crate::base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
+use crate::io::executor;
+use crate::partition::Partition;
+use crate::partition::producers::expiry::ProducerBudget;
 use crate::shard::admission::Admission;
+use crate::shard::messages::ShardDisk;
+
+/// Evicting recovered producers frees the budget divided by this, so that not every newcomer has to.
+const HEADROOM_DIVISOR: usize = 8;
 
 impl Partitions {
     pub(in crate::shard) fn admission(&self) -> RefMut<'_, Admission> {
         self.0.admission.borrow_mut()
     }
 
-    /// Recounts the producers, evicts long-idle ones if newcomers were refused, and reports both.
+    pub(super) fn producer_budget(&self) -> ProducerBudget {
+        let config = self.config();
+        ProducerBudget {
+            count_max: config.producer_state_bytes() / PRODUCER_STATE_BYTES,
+            idle_ms: config
+                .producer_id_expiration_ms
+                .min(PRODUCER_EVICTION_IDLE_MS_MIN),
+        }
+    }
+
+    /// Counts the producers that a replay, a copy or a migration has added to a partition.
+    pub(in crate::shard) fn producers_added(&self, partition: &Partition<ShardDisk>, count: usize) {
+        if count == 0 {
+            return;
+        }
+        let now = TimestampMs::now();
+        let is_evictable = partition.has_evictable_producer(now, self.producer_budget().idle_ms);
+        self.admission().added(count, is_evictable);
+        self.make_room_for_producers(now);
+    }
+
+    /// If the budget is full, evicts replayed and copied producers that are idle by their timestamps.
+    pub(in crate::shard) fn make_room_for_producers(&self, now: TimestampMs) {
+        if !self.admission().should_evict_recovered() {
+            return;
+        }
+        let ProducerBudget { count_max, idle_ms } = self.producer_budget();
+        let mut online = self.online();
+        let before: usize = online.iter().map(|(_, it)| it.producer_count()).sum();
+        let target = match before >= count_max {
+            true => count_max - count_max / HEADROOM_DIVISOR,
+            false => before,
+        };
+        let mut count = before;
+        while count > target {
+            online.retain(|(_, it)| it.has_evictable_producer(now, idle_ms));
+            if online.is_empty() {
+                break;
+            }
+            // Half of a partition's at a time, so that the newest of each go last.
+            online.sort_by_cached_key(|(_, it)| Reverse(it.producer_count()));
+            for (_, partition) in &online {
+                let share = partition.producer_count().div_ceil(2).min(count - target);
+                count -= partition.evict_recovered_producers(share, now, idle_ms);
+            }
+        }
+        self.admission()
+            .evicted(before - count, count, count > target);
+    }
+
+    /// Recounts the producers, evicts long-idle ones if there are too many or newcomers were refused, and reports both.
     pub(super) fn check_producer_budget(&self, now: TimestampMs) {
-        let (config, online) = (self.config(), self.online());
+        let (budget_bytes, online) = (self.config().producer_state_bytes(), self.online());
         let partitions = || online.iter().map(|(_, partition)| partition);
+        let count = || -> usize { partitions().map(|it| it.producer_count()).sum() };
+        self.admission().update(count(), budget_bytes, now);
+        self.make_room_for_producers(now);
         let mut admission = self.admission();
         let refused = admission.take_refused_count();
-        let budget_bytes = config.producer_state_bytes();
-        let mut evicted = 0;
-        if refused > 0 && admission.is_full() {
-            let idle_ms = config
-                .producer_id_expiration_ms
-                .min(PRODUCER_EVICTION_IDLE_MS_MIN);
-            evicted = partitions()
-                .map(|it| it.expire_producers(now, idle_ms) as u64)
+        let is_refusing = refused > 0 && admission.is_full();
+        if is_refusing || admission.used_bytes() > budget_bytes {
+            let idle_ms = self.producer_budget().idle_ms;
+            let evicted: usize = partitions()
+                .map(|it| it.expire_producers(now, idle_ms))
                 .sum();
-            warn!(
-                budget_bytes,
-                refused,
-                evicted,
-                idle_ms,
-                "producer state is at its limit: new producers are refused until idle ones can be evicted; reuse producers, or raise ringmain.producer.state.bytes"
-            );
+            admission.evicted(evicted, count(), true);
+            if is_refusing {
+                warn!(
+                    budget_bytes,
+                    refused,
+                    evicted,
+                    idle_ms,
+                    "producer state is at its limit: new producers are refused until idle ones can be evicted; reuse producers, or raise ringmain.producer.state.bytes"
+                );
+            }
         }
-        admission.update(
-            partitions().map(|it| it.producer_count()).sum(),
-            budget_bytes,
-            now,
+        let (used_bytes, evicted) = (
+            admission.used_bytes() as u64,
+            admission.take_evicted_count(),
         );
-        let used_bytes = admission.used_bytes() as u64;
         self.0
             .metrics
             .report_producer_state(used_bytes, refused, evicted);
+    }
+
+    /// For startup, before the partitions are opened.
+    pub(in crate::shard) async fn read_producer_expiry(&self) {
+        let saved = self.0.expired_producers.read(self).await;
+        self.0.saved_expiry.replace(saved);
+    }
+
+    /// For a partition whose log was just replayed.
+    pub(super) fn producers_recovered(&self, partition: &Partition<ShardDisk>) {
+        if let Some(saved) = self.0.saved_expiry.borrow_mut().remove(&partition.key()) {
+            partition.restore_producer_expiry(saved);
+        }
+        self.producers_added(partition, partition.producer_count());
+    }
+
+    /// Detached, so that a write in progress ends before the one at shutdown begins.
+    pub(super) fn start_saving_producer_expiry(&self) {
+        if !self.0.expired_producers.is_busy() {
+            let this = self.clone();
+            executor::spawn_local(async move { this.save_producer_expiry().await }).detach();
+        }
+    }
+
+    pub(super) async fn save_producer_expiry(&self) {
+        let current = || {
+            let online = self.online().into_iter();
+            online
+                .filter_map(|(key, it)| Some((key, it.producer_expiry_to_save()?)))
+                .collect()
+        };
+        self.0.expired_producers.save(self, current).await;
     }
 }

@@ -10,6 +10,7 @@ use crate::cluster::MetadataImage;
 use crate::cluster::reports::Incarnation;
 
 use crate::io::executor;
+use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
 use crate::shard::messages::{PartitionKey, ShardDisk};
@@ -79,7 +80,8 @@ impl Partitions {
                 self.0.lost.borrow_mut().push(key);
             }
         }
-        Partition::open_replica(&self.0.storage, setup).await
+        let bound = ReplayBound::Budget(self.producer_budget());
+        Partition::open_replica(&self.0.storage, setup, bound).await
     }
 
     /// The registration has told the controller.

@@ -23,7 +23,7 @@ use crate::io::local::{Gate, Semaphore};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::partition::replica::follower::FetchError;
-use crate::partition::replication::{FetchOutcome, Position};
+use crate::partition::replication::{FetchOutcome, Position, SUMMARY_VERSION};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::timers::Timers;
@@ -135,12 +135,12 @@ impl Fetcher {
             partition_bytes_max: self.config.replica_fetch_bytes_max,
             response_bytes_max: self.config.replica_fetch_response_bytes_max,
         };
-        let (transport, _) = self
+        let (transport, version) = self
             .unless_stopped(handshake::connect(&self.shard, self.leader, purpose))
             .await?;
         let (this, sending) = (Rc::clone(self), transport.clone());
         let sending = executor::spawn_local(async move {
-            let Err(_) = or(this.send(&sending), this.throttle.run()).await;
+            let Err(_) = or(this.send(&sending, version), this.throttle.run()).await;
             sending.shutdown();
         });
         let ended = self.receive(&transport).await;
@@ -163,7 +163,7 @@ impl Fetcher {
         .await
     }
 
-    async fn send(&self, transport: &Transport) -> Result<Infallible, PeerError> {
+    async fn send(&self, transport: &Transport, version: u16) -> Result<Infallible, PeerError> {
         let mut ping_at = Instant::now() + PING_INTERVAL;
         loop {
             let wake_at = self
@@ -177,7 +177,7 @@ impl Fetcher {
                 .unwrap_or_default();
             let updates: Vec<PositionUpdate> = keys
                 .into_iter()
-                .filter_map(|key| self.update_of(key))
+                .filter_map(|key| self.update_of(key, version))
                 .collect();
             if !updates.is_empty() {
                 peer::send(transport, &updates).await?;
@@ -197,7 +197,7 @@ impl Fetcher {
     }
 
     /// What the leader has yet to hear about the partition.
-    fn update_of(&self, key: PartitionKey) -> Option<PositionUpdate> {
+    fn update_of(&self, key: PartitionKey, version: u16) -> Option<PositionUpdate> {
         let mut all = self.followed.borrow_mut();
         let Some(partition) = self
             .shard
@@ -211,6 +211,9 @@ impl Fetcher {
         };
         let followed = all.get_mut(&key)?;
         partition.watch(&followed.waker);
+        if version < SUMMARY_VERSION {
+            partition.skip_summary();
+        }
         let position = partition.position()?;
         let is_fetch = followed.fetching != Some(position.leader_epoch)
             && !self.retries.borrow().runs(&key)
@@ -249,12 +252,14 @@ impl Fetcher {
                     partitions
                         .count_traffic(fetched.key, |it| it.replication_in_bytes += length as u64);
                 }
-                let cuts = matches!(
+                let is_slow = matches!(
                     fetched.response.outcome,
-                    FetchOutcome::Diverged(_) | FetchOutcome::Reset { .. }
+                    FetchOutcome::Diverged(_)
+                        | FetchOutcome::Reset { .. }
+                        | FetchOutcome::Summary(_)
                 );
-                if cuts {
-                    // It takes several fsyncs, for which the other partitions need not wait.
+                if is_slow {
+                    // It takes several fsyncs or reads, for which the other partitions need not wait.
                     let (this, permit) = (Rc::clone(self), self.truncations.acquire(1).await);
                     executor::spawn_local(async move {
                         this.apply(fetched, batches).await;
@@ -282,9 +287,13 @@ impl Fetcher {
         let is_small = (1..PIPELINED_BYTES_MIN).contains(&batches.len());
         let applied = match self.shard.partitions().get(key) {
             Ok(partition) if partition.leader() == Some(self.leader) => {
-                partition
+                let known = partition.producer_count();
+                let applied = partition
                     .apply_fetched(response, batches, TimestampMs::now())
-                    .await
+                    .await;
+                let added = partition.producer_count().saturating_sub(known);
+                self.shard.partitions().producers_added(&partition, added);
+                applied
             }
             _ => Err(FetchError::Stale),
         };

@@ -12,6 +12,7 @@ use futures_lite::future::or;
 use super::key_queue::KeyQueue;
 use super::messages::{Fetched, MESSAGE_BYTES_MAX, PositionUpdate};
 use super::throttle::{self, Throttle};
+use crate::base::TimestampMs;
 use crate::base::limits::FETCH_RESPONSE_BYTES_MAX;
 use crate::base::time::monotonic_now;
 use crate::io::disk::{Disk, Extent};
@@ -20,7 +21,7 @@ use crate::io::local::Gate;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::partition::replica::serving::{FollowerMessage, Served};
-use crate::partition::replication::{FetchOutcome, Position, ReplicaId};
+use crate::partition::replication::{FetchOutcome, Need, Position, ReplicaId};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::core::Shard;
 use crate::shard::messages::{PartitionKey, ShardDisk};
@@ -268,6 +269,12 @@ impl PartitionCall for Serve {
                         None
                     }
                     Ok(partition) => {
+                        if position.need == Need::Summary {
+                            // The follower would give overdue producers a whole idle time more.
+                            let expiration_ms =
+                                shard.partitions().config().producer_id_expiration_ms;
+                            partition.expire_producers(TimestampMs::now(), expiration_ms);
+                        }
                         let message = FollowerMessage {
                             from: self.from,
                             position,

@@ -75,13 +75,20 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         inner.tagged(self.untagged_checkpoint().await)
     }
 
+    /// Has the next checkpoint save the derived state, even if nothing is appended until then.
+    pub(crate) fn renew_snapshot(&self) {
+        self.inner.state.borrow_mut().is_snapshot_stale = true;
+    }
+
     async fn untagged_checkpoint(&self) -> PartitionCheckpoint {
         let inner = &self.inner;
         let known = {
             let state = &mut *inner.state.borrow_mut();
             state.trim_tail();
+            let is_stale = std::mem::take(&mut state.is_snapshot_stale);
             let known = &state.last_checkpoint;
-            let says_all = known.durable_offset == state.log_end
+            let says_all = !is_stale
+                && known.durable_offset == state.log_end
                 && known.log_start == state.log_start
                 && known.flushed_offset == state.written.offset;
             says_all.then(|| known.clone())

@@ -13,6 +13,7 @@ use super::{Condition, Log, LogInner, LogState};
 use crate::base::Offset;
 use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::io::disk::{Disk, DiskFile, Extent, OpenMode};
+use crate::protocol::batch::BatchHeader;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
 use crate::storage::index::SegmentIndex;
@@ -112,6 +113,34 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             skips_empty: true,
         };
         self.read_within(offset, limits).await
+    }
+
+    /// The header of the batch that contains `offset`, or of the next one in its segment. `None` without one that
+    /// can be read and has the right CRC.
+    pub(crate) async fn checked_header(&self, offset: Offset) -> Option<BatchHeader> {
+        let inner = &self.inner;
+        let segment = {
+            let state = inner.state.borrow();
+            state.check_readable(offset).ok()?;
+            let first = state.tail.partition_point(|it| it.last_offset < offset);
+            let cached = collect::<()>(state.tail.range(first..), offset, 0, state.log_end, true);
+            if let Some(Extent::Memory(bytes)) = cached.as_ref().and_then(|it| it.extents.first()) {
+                return BatchHeader::parse(bytes).ok();
+            }
+            Rc::clone(state.segments.iter().rfind(|it| it.base <= offset)?)
+        };
+        inner.load_index(&segment).await.ok()?;
+        let open = inner.open_for_reading(&segment).await.ok()?;
+        let mut scanner = Scanner::look(&open.file, segment.written_bytes.get());
+        let from = inner.ask_index(&segment, |index| index.position_at_or_before(offset));
+        let found = inner.find_batch(&segment, &mut scanner, from, offset).await;
+        let (position, ..) = found.ok()??;
+        let found = inner.looked_at(&segment, scanner.batch_at(position, None).await);
+        if let Found::Batch(batch) = found.ok()? {
+            return BatchHeader::parse(batch.bytes()).ok();
+        }
+        inner.suspect(segment.base);
+        None
     }
 
     async fn read_within(

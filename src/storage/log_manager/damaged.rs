@@ -28,8 +28,14 @@ pub(crate) fn key_of_copy(name: &str) -> Option<PartitionKey> {
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Takes a log offline and frees its folder's name, so that the next [`prepare_assigned`](Self::prepare_assigned)
-    /// creates an empty one. Nobody may append to it. Returns the path of the damaged copy.
-    pub async fn set_aside(&self, key: PartitionKey, topic: &str) -> io::Result<PathBuf> {
+    /// creates an empty one. Nobody may append to it. Returns the path of the damaged copy. A folder that `is_stray` is
+    /// left to the operator instead.
+    pub async fn set_aside(
+        &self,
+        key: PartitionKey,
+        topic: &str,
+        is_stray: bool,
+    ) -> io::Result<Option<PathBuf>> {
         let folder = format!("{topic}-{}", key.partition);
         let (disk, dir) = (&self.storage.disk, self.setup.data_dir.join(&folder));
         let slot = self.get(key).ok_or(io::ErrorKind::NotFound)?;
@@ -58,8 +64,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             }
             read => read?,
         };
-        let freed = if decode_partition_metadata(&String::from_utf8_lossy(&metadata))
-            .is_ok_and(|id| id != key.topic_id)
+        let freed = if is_stray
+            || decode_partition_metadata(&String::from_utf8_lossy(&metadata))
+                .is_ok_and(|id| id != key.topic_id)
         {
             self.keep_as_stray(&dir).await
         } else if disk.list_dir(&copy).await.is_ok() {
@@ -70,7 +77,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         };
         match freed {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(copy),
+            _ => Ok((!is_stray).then_some(copy)),
         }
     }
 

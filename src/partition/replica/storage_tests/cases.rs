@@ -116,6 +116,63 @@ fn a_truncation_on_a_full_disk_fails_and_succeeds_later() {
     });
 }
 
+#[test]
+fn expired_producers_stay_expired_after_a_truncation_and_a_checkpoint() {
+    let ids =
+        |partition: &Part| Vec::from_iter(partition.active_producers().iter().map(|it| it.id.0));
+    let write = async |partition: &Part, id| {
+        push(partition, 0, records(0..1, Some(1), Some(id))).await?;
+        push(partition, 0, marker(id, TransactionResult::Commit)).await
+    };
+    for truncates in [true, false] {
+        let disk = SimDisk::new(1);
+        live(&disk, async |node, _| {
+            let partition = &node.partition;
+            write(partition, 1).await?;
+            push(partition, 0, records(0..1, Some(1), Some(2))).await?;
+            node.core().logs.write_checkpoint().await?;
+            assert_eq!(partition.expire_producers(NOW, 0), 1);
+            if truncates {
+                write(partition, 3).await?;
+                partition.truncate_to(Offset(3), NOW).await?;
+                assert_eq!(ids(partition), [2]);
+            }
+            Ok(node.core().logs.write_checkpoint().await?)
+        });
+        let known = live(&disk.crash(1), async |node, _| Ok(ids(&node.partition)));
+        assert_eq!(known, Some(vec![2]), "truncates: {truncates}");
+    }
+}
+
+#[test]
+fn no_damage_to_an_old_batch_makes_a_truncation_panic_or_lose_records_unnoticed() {
+    let length = records(0..1, Some(1), Some(1)).len();
+    for (nth, byte) in (0..3).flat_map(|nth| (0..length).map(move |byte| (nth, byte))) {
+        let disk = SimDisk::new(1);
+        live(&disk, async |Node { partition, .. }, _| {
+            for id in 0..5 {
+                push(partition, 0, records(0..1, Some(1), Some(id))).await?;
+            }
+            fill(partition, 0).await?;
+            let file = Path::new(DIR).join("00000000000000000000.log");
+            let position = nth * length + byte;
+            let flipped = !disk.read_file(&file).await?[position];
+            disk.damage(&file, position, &[flipped])?;
+            let row = format!("byte {byte} of batch {nth}");
+            if partition.truncate_to(Offset(3), NOW).await.is_ok() {
+                // Damage may have moved the cut down; the rest is fetched again.
+                let (end, open) = (partition.log_end(), partition.producer_count());
+                assert_eq!(end.0, open as i64, "{row}");
+                push(partition, 1, records(0..1, Some(1), Some(9))).await?;
+            } else {
+                let log = &partition.log;
+                assert!(log.is_broken() || log.take_suspect().is_some(), "{row}");
+            }
+            Ok(())
+        });
+    }
+}
+
 /// An aborted record, its marker at 1, a record, and its tombstone at 3; both deletions are about to expire.
 async fn fill_with_deletions(partition: &Part) -> Outcome {
     push(partition, 0, records(7..8, Some(1), Some(1))).await?;
@@ -224,6 +281,7 @@ fn a_saved_high_watermark_counts_unless_it_was_cut_or_damaged() {
                 &disk,
                 data,
                 ShardId(0),
+                high_watermarks::HIGH_WATERMARKS,
                 &[(KEY, partition.high_watermark_to_save())].into(),
             )
             .await?;
@@ -236,7 +294,10 @@ fn a_saved_high_watermark_counts_unless_it_was_cut_or_damaged() {
                 .unwrap();
         }
         live(&disk, async |Node { partition, .. }, _| {
-            for saved in high_watermarks::read_all(&disk, data).await.into_values() {
+            for saved in high_watermarks::read_all(&disk, data, high_watermarks::HIGH_WATERMARKS)
+                .await
+                .into_values()
+            {
                 partition.restore_high_watermark(saved);
             }
             assert_eq!(partition.high_watermark().0, expected);
@@ -258,6 +319,7 @@ fn the_files_have_their_golden_bytes() {
             &disk,
             data,
             ShardId(0),
+            high_watermarks::HIGH_WATERMARKS,
             &[(KEY, partition.high_watermark_to_save())].into(),
         )
         .await?;

@@ -1,0 +1,130 @@
+//! Replicas from another history of the cluster, as a restore can leave them. Leader epochs cannot reconcile such a log
+//! with the leader's. The replica gives up its role and is [rebuilt](crate::partition::repair), and its files are kept.
+//!
+//! Only a follower outside the ISR compares its log. Every start of a node leaves all ISRs, so that covers whatever
+//! was put on its disk, and costs an election nothing.
+
+use std::fmt;
+use std::path::Path;
+
+use tracing::error;
+
+use super::Partition;
+use crate::base::{LeaderEpoch, Offset};
+use crate::cluster::reports::LogEnd;
+use crate::io::disk::Disk;
+use crate::partition::replication::LogSummary;
+use crate::partition::samples::{BatchSample, COMPACTED_SAMPLES_MAX, SAMPLES_MAX, sampled_offsets};
+use crate::storage::log::unopened::last_headers;
+
+/// Why a log cannot be of the cluster's history.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Divergence {
+    OtherRecords {
+        epoch: LeaderEpoch,
+        offset: Offset,
+    },
+    FutureEpoch {
+        last: LeaderEpoch,
+        current: LeaderEpoch,
+    },
+    CommittedRecords {
+        from: Offset,
+        until: Offset,
+    },
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OtherRecords { epoch, offset } => write!(
+                f,
+                "the leader has other records at offset {offset} in leader epoch {epoch}"
+            ),
+            Self::FutureEpoch { last, current } => write!(
+                f,
+                "it has records of leader epoch {last}, and the metadata is at epoch {current}"
+            ),
+            Self::CommittedRecords { from, until } => write!(
+                f,
+                "the leader lacks its committed records from offset {from} to {until}"
+            ),
+        }
+    }
+}
+
+impl<D: Disk> Partition<D> {
+    /// Kept in memory only: the next start finds it again.
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.replication.state.borrow().is_diverged
+    }
+
+    pub(super) fn mark_diverged(&self, cause: Divergence) {
+        error!(dir = %self.log.dir().display(), %cause,
+            "a replica is from another history of the cluster, as after a restore; it is offline until another replica leads, and is then set aside and copied again");
+        self.replication.state.borrow_mut().is_diverged = true;
+        self.resign();
+    }
+
+    /// For a replica that is about to get its first role, when the partition is in epoch `current`.
+    pub(super) fn future_epoch(&self, current: LeaderEpoch) -> Option<Divergence> {
+        let last = self.end().epoch;
+        (last > current).then_some(Divergence::FutureEpoch { last, current })
+    }
+
+    /// On the leader, for a follower whose log ends at `end`.
+    pub(super) async fn summarize(&self, end: LogEnd) -> LogSummary {
+        let (start, log_end) = (self.log_start(), self.log_end());
+        let common = self
+            .replayed
+            .borrow()
+            .epochs
+            .end_offset_for(end.epoch, log_end);
+        let until = match common.end_offset {
+            Offset::UNKNOWN => log_end,
+            offset => offset,
+        };
+        let (mut samples, mut sampled_from) = (Vec::new(), until.min(end.offset));
+        for offset in sampled_offsets(start, sampled_from, self.log.gaps_below() > start) {
+            if offset < sampled_from {
+                let sample = self.sample_at(offset).await;
+                let sample = sample.filter(|it| it.base_offset < sampled_from);
+                sampled_from = sample.map_or(offset, |it| it.base_offset.min(offset));
+                samples.extend(sample);
+            }
+        }
+        LogSummary {
+            samples,
+            producers_expired_below: self.replayed.borrow().producers.expired_below(),
+        }
+    }
+
+    /// With the samples of another replica's log.
+    pub(super) async fn compare(&self, samples: &[BatchSample]) -> Option<Divergence> {
+        for theirs in samples.iter().take(COMPACTED_SAMPLES_MAX) {
+            let offset = theirs.last_offset.min(self.log_end().plus(-1));
+            let own = self.sample_at(offset).await;
+            if own.is_some_and(|own| own.contradicts(theirs)) && !flaw!(NoBatchComparison) {
+                let epoch = theirs.leader_epoch;
+                return Some(Divergence::OtherRecords { epoch, offset });
+            }
+        }
+        None
+    }
+
+    /// Whether the damaged copy in `dir` is from another history than this log. A restored folder that does not fit its
+    /// core's checkpoint cannot be opened, so it was not compared before its rebuild.
+    pub(crate) async fn is_contradicted_by(&self, disk: &D, dir: &Path) -> bool {
+        let headers = last_headers(disk, dir, SAMPLES_MAX)
+            .await
+            .unwrap_or_default();
+        let samples: Vec<_> = headers.iter().filter_map(BatchSample::of).collect();
+        self.compare(&samples).await.is_some()
+    }
+
+    /// A damaged batch gives none. The CRC does not cover its epoch, so that is checked against the log's.
+    async fn sample_at(&self, offset: Offset) -> Option<BatchSample> {
+        let sample = BatchSample::of(&self.log.checked_header(offset).await?)?;
+        (self.epoch_before(sample.last_offset.next()) == sample.leader_epoch).then_some(sample)
+    }
+}

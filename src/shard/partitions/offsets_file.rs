@@ -1,0 +1,56 @@
+//! A shard's [file of offsets](crate::storage::high_watermarks), written only when they have changed.
+
+use std::cell::RefCell;
+
+use tracing::warn;
+
+use super::Partitions;
+use crate::io::local::Semaphore;
+use crate::storage::high_watermarks::{self, SavedOffsets};
+
+pub(super) struct OffsetsFile {
+    name: &'static str,
+    /// `None` while the file may still have an earlier run's offsets.
+    written: RefCell<Option<SavedOffsets>>,
+    writing: Semaphore,
+}
+
+impl OffsetsFile {
+    pub fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            written: RefCell::new(Some(SavedOffsets::new())),
+            writing: Semaphore::new(1),
+        }
+    }
+
+    /// What all cores of the last run have saved.
+    pub async fn read(&self, partitions: &Partitions) -> SavedOffsets {
+        let data_dir = &partitions.config().data_dir;
+        let saved = high_watermarks::read_all(partitions.disk(), data_dir, self.name).await;
+        if !saved.is_empty() {
+            self.written.take();
+        }
+        saved
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.writing.free() == 0
+    }
+
+    pub async fn save(&self, partitions: &Partitions, current: impl FnOnce() -> SavedOffsets) {
+        let _permit = self.writing.acquire(1).await;
+        let current = current();
+        if self.written.borrow().as_ref() == Some(&current) {
+            return;
+        }
+        let (data_dir, shard) = (&partitions.config().data_dir, partitions.0.router.shard());
+        match high_watermarks::write(partitions.disk(), data_dir, shard, self.name, &current).await
+        {
+            Ok(()) => *self.written.borrow_mut() = Some(current),
+            Err(error) => {
+                warn!(file = self.name, %error, "cannot save offsets; a restart will begin with older ones")
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Expired producers stay expired when a log is copied or replayed.
+
+use std::fs;
+
+use kafka_protocol::messages::DescribeProducersRequest;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use rdkafka::producer::{BaseRecord, Producer};
+
+use crate::clients::{self, Deliveries};
+use crate::harness::node::Node;
+use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::support::batch::{Batch, now_ms};
+use crate::support::calls;
+
+const BUDGET: &str = "ringmain.producer.state.bytes";
+const EXPIRATION: &str = "producer.id.expiration.ms";
+/// 200 producers.
+const BUDGET_BYTES: u32 = 76_800;
+
+fn batch(producer: i64, timestamp_ms: i64) -> Batch {
+    Batch::of(&["a"])
+        .producer(producer, 0, 0)
+        .timestamp(timestamp_ms)
+}
+
+fn set(cluster: &Cluster, key: &str, value: &str) {
+    for node in cluster.up() {
+        assert_eq!(
+            calls::alter_brokers(&mut node.wire(), &[""], key, value),
+            [0]
+        );
+    }
+}
+
+fn known_producers(cluster: &Cluster) -> Vec<i64> {
+    let topic = TopicRequest::default()
+        .with_name(calls::name("t"))
+        .with_partition_indexes(vec![0]);
+    let request = DescribeProducersRequest::default().with_topics(vec![topic]);
+    let response = cluster.leader("t").wire().call(0, &request);
+    let producers = &response.topics[0].partitions[0].active_producers;
+    producers.iter().map(|it| it.producer_id.0).collect()
+}
+
+/// With librdkafka, on another topic of the node's only core.
+fn assert_admits_new_producers(cluster: &Cluster, node: &Node) {
+    let mut config = clients::config(&cluster.bootstrap());
+    let deliveries = Deliveries::default();
+    let producer = clients::producer(config.set("enable.idempotence", "true"), &deliveries);
+    let record = BaseRecord::with_opaque_to("other", Box::new(0));
+    clients::send(&producer, record.payload(&b"new"[..]));
+    producer.flush(PATIENCE).unwrap();
+    assert_eq!(deliveries.acknowledged_count(), 1);
+    wait_until("the producers are counted", || {
+        node.metric("producer_state_bytes") > 0.0
+    });
+    assert!(node.metric("producer_state_bytes") <= f64::from(BUDGET_BYTES));
+    assert_eq!(node.metric("producers_refused_total"), 0.0);
+}
+
+/// Node 2 leads `t`, which has one batch of each of 500 producers.
+fn start(timestamp_ms: i64) -> Cluster {
+    let cluster = Cluster::start(&[("min.insync.replicas", "1")]);
+    cluster.create("t", &[2, 3], &[]);
+    cluster.create("other", &[3, 1], &[]);
+    let mut wire = cluster[2].wire();
+    for id in 10_000..10_500 {
+        calls::produce_ok(&mut wire, "t", 0, batch(id, timestamp_ms).build());
+    }
+    cluster
+}
+
+/// Leaves node 3 the leader of both topics.
+fn rebuild_and_fail_over(cluster: &mut Cluster) {
+    cluster[3].kill();
+    cluster[3].wipe();
+    cluster.revive();
+    cluster.wait_healthy();
+    assert_eq!(cluster[1].reassign("other", 0, Some(&[3])), 0);
+    cluster.wait_healthy();
+    cluster[2].stop();
+    cluster.wait_state("t", 3, &[3]);
+}
+
+#[test]
+fn expired_producers_stay_expired_on_a_rebuilt_node_and_after_its_crash() {
+    // Their timestamps tell nothing.
+    let mut cluster = start(now_ms() + 1_800_000);
+    set(&cluster, EXPIRATION, "1");
+    set(&cluster, BUDGET, &BUDGET_BYTES.to_string());
+    wait_equal("the producers", 0, || known_producers(&cluster).len());
+    set(&cluster, EXPIRATION, "86400000");
+    let live = batch(7_777, 1_000);
+    let offset = cluster.append("t", &live);
+
+    rebuild_and_fail_over(&mut cluster);
+    assert_eq!(known_producers(&cluster), [7_777]);
+    assert_eq!(cluster.append("t", &live), offset);
+    assert_admits_new_producers(&cluster, &cluster[3]);
+
+    let core = cluster[3].data_dir.join("core-000");
+    wait_until("the expiry is saved", || {
+        core.join("expired-producers").exists()
+    });
+    cluster[3].kill();
+    // Without its snapshot, the whole log is replayed.
+    fs::remove_file(core.join("checkpoint")).unwrap();
+    cluster[3].start();
+    assert_eq!(known_producers(&cluster), [7_777]);
+    assert_eq!(cluster.append("t", &live), offset);
+    assert_admits_new_producers(&cluster, &cluster[3]);
+}
+
+#[test]
+fn a_smaller_budget_than_the_leaders_holds_during_a_copy_and_keeps_the_newest_producers() {
+    let old_ms = now_ms() - 7_200_000;
+    let mut cluster = start(old_ms);
+    cluster[3].set(BUDGET, &BUDGET_BYTES.to_string());
+    rebuild_and_fail_over(&mut cluster);
+    assert_admits_new_producers(&cluster, &cluster[3]);
+    assert_eq!(cluster.append("t", &batch(10_499, old_ms)), 499);
+}
