@@ -22,3 +22,10 @@ pub mod sim_executor;
 pub mod socket;
 pub mod splice;
 pub(crate) mod workers;
+
+/// A directory beside the test's executable, since the system's temporary one may lack direct I/O.
+#[cfg(test)]
+pub(crate) fn test_dir() -> tempfile::TempDir {
+    let executable = std::env::current_exe().unwrap();
+    tempfile::tempdir_in(executable.parent().unwrap()).unwrap()
+}

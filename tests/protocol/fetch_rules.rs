@@ -22,7 +22,7 @@ use crate::support::calls::{
     produce_ok,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, lacks_own_process, unique_topic};
+use crate::support::{Broker, eventually, lacks_own_process, unique_topic};
 
 /// A topic of one partition with three batches: offsets 0–2, 3–5, 6–8.
 fn three_batches(wire: &mut Wire, prefix: &str) -> String {
@@ -241,6 +241,16 @@ fn a_fetch_that_its_limit_keeps_below_min_bytes_does_not_wait() {
     assert!(!batches(&response.responses[0].partitions[0]).is_empty());
 }
 
+/// Apache Kafka has no such metric, and gets a moment instead.
+fn wait_parked(broker: &Broker, fetches: u64) {
+    if broker.is_foreign() {
+        return std::thread::sleep(Duration::from_millis(300));
+    }
+    eventually("the fetches are parked", Duration::from_secs(10), || {
+        broker.metric("parked_fetches") >= fetches
+    });
+}
+
 #[test]
 fn many_parked_fetches_wake_by_one_produce() {
     let broker = Broker::start();
@@ -256,7 +266,7 @@ fn many_parked_fetches_wake_by_one_produce() {
             (wire, id)
         })
         .collect();
-    std::thread::sleep(Duration::from_millis(300));
+    wait_parked(&broker, 50);
     let started = Instant::now();
     produce_ok(&mut producer, &topic, 0, Batch::of(&["wake"]).build());
     for (wire, id) in &mut parked {

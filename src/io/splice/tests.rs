@@ -26,8 +26,7 @@ where
     T: Send + 'static,
     P: Send + 'static,
 {
-    let dir = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/target"))
-        .expect("a directory on a real device");
+    let dir = crate::io::test_dir();
     let path = dir.path().to_owned();
     std::fs::write(path.join("first"), [1; 4096]).expect("the directory is writable");
     let core = core_affinity::get_core_ids().expect("the affinity mask is readable")[0].id;

@@ -9,7 +9,7 @@ use crate::io::real_disk::RealDisk;
 fn on_an_executor<F: Future<Output = ()> + 'static>(
     test: impl FnOnce(PathBuf) -> F + Send + 'static,
 ) {
-    let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR").to_owned() + "/target").unwrap();
+    let dir = crate::io::test_dir();
     let path = dir.path().to_owned();
     std::fs::write(path.join("probe"), [1u8; 4096]).unwrap();
     run(move || test(path));
