@@ -106,7 +106,7 @@ impl Lifecycle {
                 })
                 .await;
             self.spawn_tasks(&shards, &moving);
-            epoch = self.serve(&mut signals).await.or(previous_epoch);
+            epoch = self.serve(&mut signals).await;
             info!("stopping: flushing and closing all partitions");
         }
         // A partition between two cores would not be closed.

@@ -94,13 +94,16 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     if !args.dry_run {
         ask(args, &report)?;
         let backup = survivor.backup_path();
+        let registration = survivor.image().registration(report.node);
+        let address = registration.and_then(|it| it.controller.as_ref());
+        let entry = address.map_or(String::new(), |it| format!(" ({}@{it})", report.node));
         survivor
             .recover(&RealFiles, &plan, rand::random())
             .map_err(Failure::run)?;
         report.is_recovered = true;
         tell(&format!(
             "node {} is now the only voter; start it, then start the lost nodes with empty directories. \
-             Its former metadata is in {}",
+             Their voters or bootstrap servers must include it{entry}, or they form a new cluster. Its former metadata is in {}",
             report.node,
             backup.display()
         ));
@@ -242,6 +245,9 @@ impl Report {
             summary.row([label, &value]);
         }
         let mut text = summary.text();
+        if !self.other_nodes.is_empty() {
+            text += "\n\nCompare the other nodes' dry runs first. One with a higher term or index cannot rejoin with its data.";
+        }
         for (partitions, heading) in [
             (
                 &self.out_of_sync_partitions,

@@ -51,7 +51,7 @@ pub(crate) struct Controller {
     pending: Vec<PendingRegistration>,
     isr_changes: BTreeMap<PartitionKey, IsrChange>,
     deadlines: Deadlines,
-    /// The nodes that have registered in this term with what may be a restored copy of their directory.
+    /// The nodes that have registered in this term with a restored copy of their directory.
     restored: BTreeSet<NodeId>,
     /// The image in which no partition needed a failover, and until when that holds without news.
     settled: Option<(MetadataImage, Duration)>,

@@ -251,12 +251,12 @@ impl Failover<'_> {
             clean
         } else if !eligible.is_empty() {
             let may_time_out = allows_unclean || !self.image.has_relaxed_flushing(topic);
-            // After a restore, a replica outside the ELR may be the newer copy. If its log ends later than an eligible
-            // one, it has all committed records of that one.
+            // After a restore, a replica outside the ELR may be the newer copy.
             let is_restored = eligible.iter().any(|node| self.restored.contains(node));
             let is_expected = |node: &&NodeId| {
                 !state.offline.contains(node)
-                    && (state.eligible.contains(node) || (is_restored && self.is_running(**node)))
+                    && (state.eligible.contains(node)
+                        || (is_restored && self.is_running(**node) && !state.is_new(**node)))
             };
             let expected = partition.replicas.iter().filter(is_expected).count();
             let has_reported = |node: &NodeId| {
@@ -267,7 +267,11 @@ impl Failover<'_> {
                 true => available,
                 false => eligible,
             };
-            self.longest_logs(election, nodes, expected, may_time_out)
+            let mut longest = self.longest_logs(election, nodes, expected, may_time_out);
+            if longest.iter().any(|node| state.eligible.contains(node)) {
+                longest.retain(|node| state.eligible.contains(node));
+            }
+            longest
         } else if allows_unclean {
             let expected = partition
                 .replicas

@@ -67,7 +67,7 @@ impl RegistrationRequest {
             .is_some_and(|it| it.directory_id != self.identity.directory_id)
     }
 
-    /// Whether another process has registered since this directory's clean stop, so that it may be a restored copy.
+    /// Whether another process has registered since this directory's clean stop, which makes it a restored copy.
     pub(super) fn has_older_copy(&self) -> bool {
         let stopped = self.identity.previous_epoch;
         stopped.is_some() && stopped < self.replaces

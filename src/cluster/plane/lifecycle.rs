@@ -24,6 +24,7 @@ pub(super) struct Lifecycle {
     heartbeat_interval: Option<Duration>,
     /// `None` until the image has this process's registration.
     epoch: Option<BrokerEpoch>,
+    has_asked: bool,
     alive_at: Duration,
     sequence: u64,
     /// The last message. `None` makes the next one due at once.
@@ -64,6 +65,7 @@ impl Lifecycle {
             },
             heartbeat_interval: cluster.is_clustered().then_some(cluster.heartbeat_interval),
             epoch: None,
+            has_asked: false,
             alive_at: now,
             sequence: 0,
             sent: None,
@@ -138,9 +140,11 @@ impl Lifecycle {
                 .is_some_and(|it| it.incarnation == self.request.incarnation)
     }
 
-    /// What a clean stop records. A process that never registered has not written to its logs.
+    /// What a clean stop records. A process that never registered has not written to its logs. One that has asked may
+    /// be registered unawares, and the former epoch would then make its directory look like a restored copy.
     pub fn clean_stop_epoch(&self) -> Option<BrokerEpoch> {
-        self.epoch.or(self.request.identity.previous_epoch)
+        let previous = self.request.identity.previous_epoch;
+        self.epoch.or(previous.filter(|_| !self.has_asked))
     }
 
     /// The message that is due for the controller, if any.
@@ -174,6 +178,7 @@ impl Lifecycle {
         }
         self.sent = Some((now, situation));
         let Some(epoch) = self.epoch else {
+            self.has_asked |= !wants_shutdown;
             return (!wants_shutdown)
                 .then(|| BrokerMessage::Register(Box::new(self.request.clone())));
         };

@@ -15,12 +15,14 @@ use super::messages::{Body, Message, Refusal, Sender};
 use super::state::{RaftId, proposal_id};
 use super::{MEMBERS_MAX, Quorum, QuorumError};
 use crate::base::NodeId;
+use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
 
 /// A conflict further back is found by the node that is ahead, which has its whole history to compare with.
 const TERMS_PER_MESSAGE: usize = 3;
 /// What a peer has reported counts for so many election timeouts.
 const REPORT_TIMEOUTS: u32 = 4;
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Position {
@@ -30,11 +32,16 @@ pub(super) struct Position {
     has_quorum: bool,
     /// Empty if the sender has no metadata.
     history: History,
+    /// Of the image at the end of the history. It shows a conflict within a term whose first proposal is unknown.
+    fingerprint: u64,
 }
 
-/// The last report of each peer.
 #[derive(Default)]
-pub(super) struct Reports(BTreeMap<RaftId, Report>);
+pub(super) struct Reports {
+    /// The last one of each peer.
+    by_peer: BTreeMap<RaftId, Report>,
+    next_warning: Duration,
+}
 
 struct Report {
     node: NodeId,
@@ -50,6 +57,7 @@ impl<F: MetadataFiles> Quorum<F> {
             recoveries: self.state().recovery.count,
             has_quorum: self.has_quorum(),
             history: self.state().history.last_terms(TERMS_PER_MESSAGE),
+            fingerprint: fingerprint(self.image()),
         }
     }
 
@@ -68,6 +76,17 @@ impl<F: MetadataFiles> Quorum<F> {
         let Some((applied, _)) = position.history.end() else {
             return Ok(true);
         };
+        // A recovered copy that calls here, as in a trial of a backup, must not disturb this cluster.
+        let is_call = matches!(body, Body::Join { .. } | Body::Discover { .. } | Body::Echo);
+        let own = &self.state().recovery;
+        let is_recovered_later = position.recoveries > own.count;
+        if is_call && is_recovered_later {
+            return Ok(false);
+        }
+        let is_second_recovery = matches!(body, Body::Diverged { .. })
+            && position.recoveries == own.count
+            && !own.former_voters.is_empty()
+            && self.is_sole_voter();
         let has_diverged = match body {
             Body::Diverged { to } => *to == self.id(),
             _ if self.conflicts_with(position) => {
@@ -76,7 +95,7 @@ impl<F: MetadataFiles> Quorum<F> {
             }
             _ => false,
         };
-        let earlier = self.reports.0.get(&from.id);
+        let earlier = self.reports.by_peer.get(&from.id);
         let was_known = earlier.is_some_and(|it| it.has_diverged && self.is_recent_report(it));
         // A sender that is far ahead shows no conflict by itself.
         if was_known && !has_diverged {
@@ -93,13 +112,14 @@ impl<F: MetadataFiles> Quorum<F> {
         if !has_diverged {
             return Ok(true);
         }
-        if self.raft.raft.leader_id == from.id {
+        if self.raft.raft.leader_id == from.id && !self.is_leader() {
             self.raft.raft.leader_id = raft::INVALID_ID;
         }
-        // A recovered copy that merely calls here, as from a trial of a backup, must not end this cluster.
-        let is_unasked = matches!(body, Body::Join { .. } | Body::Discover { .. });
-        if position.recoveries > self.state().recovery.count && !is_unasked {
+        if is_recovered_later {
             return Err(QuorumError::LeftOutOfRecovery(from.node));
+        }
+        if is_second_recovery {
+            return Err(QuorumError::RecoveredTwice(from.node));
         }
         if self.is_outvoted() {
             return Err(QuorumError::Diverged);
@@ -146,7 +166,10 @@ impl<F: MetadataFiles> Quorum<F> {
         let exceeds_own_term = theirs.history.end().is_some_and(|(index, term)| {
             self.is_leader() && term == self.raft.raft.term && index > log.last()
         });
+        let has_other_image = theirs.history.end() == state.history.end()
+            && theirs.fingerprint != fingerprint(&state.image);
         state.history.conflicts_with(&theirs.history)
+            || has_other_image
             || with_unapplied.has_other_leader_than(&theirs.history)
             || exceeds_own_term
             || (theirs.has_quorum && theirs.recoveries < state.recovery.count)
@@ -167,6 +190,10 @@ impl<F: MetadataFiles> Quorum<F> {
     fn admits_earlier_release(&mut self, from: &Sender, body: &Body) -> bool {
         if self.state().recovery.count == 0 {
             return true;
+        }
+        if self.now >= self.reports.next_warning {
+            self.reports.next_warning = self.now + WARNING_INTERVAL;
+            error!(node = %from.node, "a node of an earlier release cannot join a recovered quorum, and may form one of its own; stop and upgrade it");
         }
         if let Body::Join { to: asked, .. } = *body {
             let reason = format!(
@@ -192,15 +219,23 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     fn recent_reports(&self) -> impl Iterator<Item = &Report> {
-        let reports = self.reports.0.values();
+        let reports = self.reports.by_peer.values();
         reports.filter(|it| self.is_recent_report(it))
     }
 
     fn record_report(&mut self, id: RaftId, report: Report) {
-        if self.reports.0.len() >= 2 * MEMBERS_MAX {
+        if self.reports.by_peer.len() >= 2 * MEMBERS_MAX {
             let members = &self.raft.store().state.membership.nodes;
-            self.reports.0.retain(|id, _| members.contains_key(id));
+            self.reports
+                .by_peer
+                .retain(|id, _| members.contains_key(id));
         }
-        self.reports.0.insert(id, report);
+        self.reports.by_peer.insert(id, report);
     }
+}
+
+/// Each start of a node registers a random incarnation, and a restore starts nodes.
+fn fingerprint(image: &MetadataImage) -> u64 {
+    let registrations = image.brokers().filter_map(|it| image.registration(it.id));
+    registrations.fold(image.version() as u64, |sum, it| sum ^ it.incarnation.0)
 }

@@ -102,9 +102,13 @@ pub(crate) enum QuorumError {
     )]
     Diverged,
     #[error(
-        "node {0} belongs to a quorum that `ringmain cluster recover` has started without this node's latest metadata. Move this node's data directory away and start it empty, and it copies everything from the others"
+        "node {0} belongs to a quorum that `ringmain cluster recover` has started without this node's latest metadata. Move this node's data directory away and start it empty, and it copies everything from the others. Keep the old directory: partitions that only this node held are not in the new cluster"
     )]
     LeftOutOfRecovery(NodeId),
+    #[error(
+        "node {0} belongs to another recovery of this cluster, and only one can go on. Stop that one, or move this node's data directory away and start it empty"
+    )]
+    RecoveredTwice(NodeId),
     #[error(
         "a committed metadata entry cannot be applied ({0:?}); run the release of the other nodes, or a later one"
     )]

@@ -30,7 +30,7 @@ fn recover(cluster: &mut Cluster, lost: &[i32]) -> Option<Risk> {
 
 #[test]
 fn the_newest_copy_leads_even_if_the_metadata_lists_only_older_ones_as_complete() {
-    for (offset, leader) in [(300, 3), (150, 2)] {
+    for (offset, leader) in [(300, 3), (200, 2), (150, 2)] {
         let mut cluster = Cluster::leaderless();
         cluster.start_with_log(3, 0, offset);
         start_restored(&mut cluster, 1, 100);

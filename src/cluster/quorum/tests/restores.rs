@@ -221,18 +221,46 @@ fn former_voters_without_later_entries_keep_their_directories() {
 
 #[test]
 fn a_recovered_copy_that_calls_the_running_cluster_does_not_end_it() {
+    for (steps_since_copy, advertised) in [(0, 9), (30, 9), (0, 1), (30, 1)] {
+        let mut network = Network::with_registrations(1, 3);
+        let copy = copy_of(&network.nodes[0].files);
+        network.work(steps_since_copy);
+        let mut trial = settings(1, advertised, 3);
+        trial.cluster.voters[0].1 = address(advertised);
+        trial.cluster.controller_listener.as_mut().unwrap().bind = address(9);
+        network.add(trial, copy);
+        network.stop(3);
+        network.recover(3);
+        network.restart_together(&[3]);
+        assert!(network.nodes.pop().unwrap().quorum.is_ok());
+        network.settle();
+    }
+}
+
+#[test]
+fn the_second_of_two_recovered_nodes_ends() {
     let mut network = Network::with_registrations(1, 3);
-    let copy = copy_of(&network.nodes[0].files);
-    network.work(30);
-    let mut trial = settings(1, 9, 3);
-    trial.cluster.voters[0].1 = address(9);
-    network.add(trial, copy);
-    network.stop(3);
-    network.in_flight.clear();
-    network.recover(3);
-    network.restart_together(&[3]);
-    assert!(network.nodes.pop().unwrap().quorum.is_ok());
+    network.stop_all();
+    network.wipe(2);
+    for index in [0, 1] {
+        network.recover(index);
+        network.restart_together(&[index]);
+    }
+    network.assert_ended(1, "another recovery");
+    network.wipe(1);
     network.settle();
+}
+
+#[test]
+fn a_copy_without_a_history_is_recognized_by_its_image() {
+    let mut network = Network::formed(1, 3);
+    let follower = (0..3).find(|it| !network.quorum(*it).is_leader()).unwrap();
+    let quorum = network.nodes[follower].quorum.as_mut().unwrap();
+    let state = &mut quorum.raft.mut_store().state;
+    state.history = history::History::starting_at(state.index, state.term);
+    state.image = Arc::new(state.image.with(&[set_count(5)]).unwrap());
+    network.run(100);
+    network.assert_ended(follower, DIVERGED);
 }
 
 #[test]
