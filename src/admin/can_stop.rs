@@ -4,20 +4,22 @@
 //! check probes the brokers and then has the quorum confirm the image.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
 
 use super::cluster::QuorumSummary;
 use super::state::AdminState;
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::config::Endpoint;
+use crate::net::dialing::first_success;
 use crate::net::duplex;
 use crate::net::peer_login::PeerLoginError;
 use crate::security::node::NodeSecurity;
@@ -83,19 +85,32 @@ async fn responsive_brokers(
                 PROBE_TIMEOUT,
                 probe(registration.inter_broker.clone(), Arc::clone(&security)),
             );
-            probes.spawn(async move { matches!(probe.await, Ok(Ok(()))).then_some(node) });
+            probes.spawn(async move { matches!(probe.await, Ok(true)).then_some(node) });
         }
     }
     probes.join_all().await.into_iter().flatten().collect()
 }
 
+/// Whether a broker responds at any address of the name.
+async fn probe(endpoint: Endpoint, security: Arc<NodeSecurity>) -> bool {
+    let name = endpoint.clone();
+    let Ok(Ok(addresses)) = spawn_blocking(move || name.resolve_all()).await else {
+        return false;
+    };
+    let attempt = |address| probe_at(address, &endpoint.host, &security);
+    first_success(addresses, attempt, sleep).await.is_ok()
+}
+
 /// The kernel accepts connections for a paused process too, so only a response counts.
-async fn probe(address: Endpoint, security: Arc<NodeSecurity>) -> Result<(), PeerLoginError> {
+async fn probe_at(
+    address: SocketAddr,
+    host: &str,
+    security: &NodeSecurity,
+) -> Result<(), PeerLoginError> {
     /// Length, API key 18, version 0, correlation id, empty client id.
     const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 0, 0];
-    let socket = TcpStream::connect((&*address.host, address.port)).await?;
-    let mut stream =
-        duplex::dial(socket, &address.host, &security, security.inter_broker()).await?;
+    let socket = TcpStream::connect(address).await?;
+    let mut stream = duplex::dial(socket, host, security, security.inter_broker()).await?;
     stream.write_all(&API_VERSIONS).await?;
     stream.flush().await?;
     let length = stream.read_u32().await?;

@@ -20,6 +20,7 @@ pub mod identity;
 pub(crate) mod quorum;
 pub mod store;
 
+pub(crate) mod addressing;
 pub mod control;
 mod events;
 pub(crate) mod plane;

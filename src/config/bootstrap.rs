@@ -6,7 +6,9 @@
 
 use std::net::IpAddr;
 
-use super::cluster::{ControllerListener, VOTERS, inter_broker_listener, parse_voter};
+use super::cluster::{
+    ControllerListener, VOTERS, has_controller_role, inter_broker_listener, parse_voter,
+};
 use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
@@ -66,9 +68,11 @@ pub(super) fn listener(
     })
 }
 
-/// Whether the list has one entry, and that is not this node's.
-pub(super) fn names_one_other_node(settings: &BrokerSettings) -> bool {
-    list(settings, SERVERS).len() == 1 && !lists_only_itself(settings)
+/// Whether the list has one entry, and that is not this node's or this node is no controller.
+pub(super) fn leads_to_one_other_node(settings: &BrokerSettings) -> bool {
+    list(settings, SERVERS).len() == 1
+        && !has_voters(settings)
+        && !(lists_only_itself(settings) && has_controller_role(settings))
 }
 
 /// Also true if the list is empty or unused.

@@ -1,6 +1,6 @@
 //! The settings of the metadata quorum and of replication.
 //!
-//! A node is clustered if `controller.quorum.voters` names two or more nodes, or if it has another node among its
+//! A node is clustered if `controller.quorum.voters` names another node, or if it has
 //! [bootstrap servers](super::bootstrap). Otherwise it opens no controller listener and is not held to the rules for
 //! peers, so Kafka's single-node files work as they are.
 
@@ -11,7 +11,8 @@ use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
 use super::listeners::{
-    PROTOCOL_MAP, client_listener_index, client_listeners, controller_listener, security_protocol,
+    PROTOCOL_MAP, client_listener_index, client_listeners, controller_listener,
+    implicit_controller_listener, security_protocol,
 };
 use super::security::SecurityProtocol;
 use crate::base::NodeId;
@@ -94,6 +95,17 @@ impl ClusterConfig {
         own.is_some_and(|own| self.bootstrap_servers == std::slice::from_ref(&own.advertised))
     }
 
+    /// Fills in the port of a controller listener that `listeners` leaves out.
+    pub(crate) fn set_bound_controller_port(&mut self, port: u16) {
+        if let Some(own) = self
+            .controller_listener
+            .as_mut()
+            .filter(|it| it.bind.port == 0)
+        {
+            (own.bind.port, own.advertised.port) = (port, port);
+        }
+    }
+
     /// The setting that leads this node to the quorum, for messages.
     pub(crate) fn quorum_setting(&self) -> &'static str {
         match self.bootstrap_servers.is_empty() {
@@ -119,9 +131,13 @@ impl ClusterConfig {
                 "is kept in the cluster's metadata; remove the key and use `ringmain cluster decommission`",
             ));
         }
+        let joins_one_voter = joins_one_voter(settings, node);
         let config = Self {
-            voters: voters(settings)?,
-            bootstrap_servers: bootstrap::servers(settings)?,
+            voters: voters(settings, joins_one_voter)?,
+            bootstrap_servers: match joins_one_voter {
+                true => Vec::new(),
+                false => bootstrap::servers(settings)?,
+            },
             controller_listener: None,
             inter_broker_listener: 0,
             metadata_levels: METADATA_LEVELS,
@@ -154,7 +170,11 @@ impl ClusterConfig {
                 },
             ) => Err(problem),
             // Such a file has always run as a single node, whatever else it says of clusters.
-            Err(_) if bootstrap::lists_only_itself(settings) && config.voters.is_empty() => {
+            Err(_)
+                if bootstrap::lists_only_itself(settings)
+                    && config.voters.is_empty()
+                    && has_controller_role(settings) =>
+            {
                 Ok(Self {
                     bootstrap_servers: Vec::new(),
                     ..config
@@ -168,7 +188,11 @@ impl ClusterConfig {
         let listener = if !self.voters.is_empty() {
             let own = self.voters.iter().find(|(id, _)| *id == node);
             check_role(settings, VOTERS, node, own.is_some())?;
-            controller_listener(settings, own.map(|(_, address)| address))
+            let may_be_implicit = self.voters.len() == 1 && !has_controller_role(settings);
+            match implicit_controller_listener(settings).filter(|_| may_be_implicit) {
+                Some(listener) => listener,
+                None => controller_listener(settings, own.map(|(_, address)| address)),
+            }
         } else if !self.bootstrap_servers.is_empty() {
             let own = bootstrap::own_entry(settings, &self.bootstrap_servers);
             check_role(settings, bootstrap::SERVERS, node, own.is_some())?;
@@ -183,24 +207,25 @@ impl ClusterConfig {
     }
 }
 
-/// For a file whose only voter is another node: its author probably expects this node to join that one.
-pub(super) fn single_voter_warning(settings: &BrokerSettings, node: NodeId) -> Option<String> {
+/// Whether the list has one voter, which cannot be this node, and no bootstrap server leads to another node instead.
+pub(super) fn joins_one_voter(settings: &BrokerSettings, node: NodeId) -> bool {
     let [entry] = &Reader(|name: &str| settings.value(name)).list(VOTERS)[..] else {
-        return None;
+        return false;
     };
-    let (id, _) = parse_voter(entry)?;
-    (id != node).then(|| {
-        format!(
-            "`{VOTERS}` names only node {id}, so node {node} runs alone and does not join it; \
-         a cluster needs at least two voters, and three to survive a failure"
-        )
-    })
+    let id = entry
+        .split_once('@')
+        .and_then(|(id, _)| id.trim().parse().ok());
+    let is_other = id.is_some_and(|id| NodeId(id) != node) || !has_controller_role(settings);
+    is_other && !entry.is_empty() && bootstrap::lists_only_itself(settings)
 }
 
-fn voters(settings: &BrokerSettings) -> Result<Vec<(NodeId, Endpoint)>, Problem> {
+fn voters(
+    settings: &BrokerSettings,
+    joins_one_voter: bool,
+) -> Result<Vec<(NodeId, Endpoint)>, Problem> {
     let reader = Reader(|name: &str| settings.value(name));
     let entries = reader.list(VOTERS);
-    if entries.len() < 2 {
+    if entries.len() < 2 && !joins_one_voter {
         return Ok(Vec::new());
     }
     let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
@@ -241,14 +266,18 @@ pub(super) fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
     Some((NodeId(id), address.parse().ok()?))
 }
 
+pub(super) fn has_controller_role(settings: &BrokerSettings) -> bool {
+    let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
+    roles.is_empty() || roles.iter().any(|role| role == "controller")
+}
+
 fn check_role(
     settings: &BrokerSettings,
     list: &'static str,
     node: NodeId,
     is_listed: bool,
 ) -> Result<(), Problem> {
-    let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
-    if !is_listed || roles.iter().any(|role| role == "controller") {
+    if !is_listed || has_controller_role(settings) {
         return Ok(());
     }
     let remedy = match list {

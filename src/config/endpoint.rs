@@ -23,7 +23,7 @@ impl Endpoint {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }
 
-    /// The address of the host to bind to. Blocks while a name is looked up.
+    /// The address of the host to bind to: the first that this machine has, if any. Blocks while a name is looked up.
     ///
     /// # Errors
     /// The host has no address.
@@ -31,8 +31,18 @@ impl Endpoint {
         if self.host.is_empty() {
             return Ok(SocketAddr::new(every_interface(), self.port));
         }
-        let addresses = (self.host.as_str(), self.port).to_socket_addrs()?;
-        preferred(addresses).ok_or_else(|| io::Error::other("the host has no address"))
+        let addresses = self.resolve_all()?;
+        let is_local = |it: &&SocketAddr| UdpSocket::bind((it.ip(), 0)).is_ok();
+        Ok(*addresses.iter().find(is_local).unwrap_or(&addresses[0]))
+    }
+
+    /// The addresses to connect to, in the order to try them; at least one. Blocks while a name is looked up.
+    pub(crate) fn resolve_all(&self) -> io::Result<Vec<SocketAddr>> {
+        let addresses = ipv4_first((self.host.as_str(), self.port).to_socket_addrs()?);
+        match addresses.is_empty() {
+            true => Err(io::Error::other("the host has no address")),
+            false => Ok(addresses),
+        }
     }
 }
 
@@ -46,9 +56,11 @@ fn every_interface() -> IpAddr {
     }
 }
 
-/// The first address, of IPv4 if there is one: where a name has both kinds, Java's clients try only that.
-fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
-    addresses.min_by_key(SocketAddr::is_ipv6)
+/// Where a name has both kinds, Java's clients try only IPv4.
+fn ipv4_first(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let mut addresses: Vec<_> = addresses.collect();
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses
 }
 
 impl fmt::Display for Endpoint {
@@ -149,7 +161,7 @@ mod tests {
         ];
         for (addresses, expected) in rows {
             let addresses = addresses.iter().map(|address| address.parse().unwrap());
-            assert_eq!(preferred(addresses), expected.parse().ok());
+            assert_eq!(ipv4_first(addresses)[0].to_string(), expected);
         }
     }
 

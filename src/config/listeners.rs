@@ -1,6 +1,6 @@
 //! Named listeners: `listeners`, matched with `advertised.listeners` and `listener.security.protocol.map`.
 
-use super::cluster::ControllerListener;
+use super::cluster::{ControllerListener, inter_broker_listener};
 use super::endpoint::{Endpoint, Listener, parse_listeners};
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
@@ -149,6 +149,24 @@ pub(super) fn controller_listener(
         ));
     }
     Ok(ControllerListener { bind, advertised })
+}
+
+/// For a file that names the controller listener but does not bind it, as those of Kafka's brokers do: the host of the
+/// inter-broker listener, with port 0. A node receives its metadata there.
+pub(super) fn implicit_controller_listener(
+    settings: &BrokerSettings,
+) -> Option<Result<ControllerListener, Problem>> {
+    let name = controller_listener_name(settings)?;
+    let listener = || -> Result<_, Problem> {
+        check_controller_protocol(settings, &name)?;
+        let peers = client_listeners(settings)?.swap_remove(inter_broker_listener(settings)?);
+        let on_any_port = |host| Endpoint { host, port: 0 };
+        Ok(ControllerListener {
+            advertised: on_any_port(peers.advertised_at(0).host),
+            bind: on_any_port(peers.bind.host),
+        })
+    };
+    (controller_addresses(settings) == (None, None)).then(listener)
 }
 
 /// The value of `listeners` under `--listen`, which moves the first client listener to `endpoint`. A list that

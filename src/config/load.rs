@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::broker::{BrokerConfig, data_dir};
+use super::broker::{BrokerConfig, data_dir, node_id};
 use super::error::{ConfigError, Located, Problem};
 use super::layers::{BrokerSettings, Entries};
 use super::table::{self, Setting};
@@ -298,28 +298,42 @@ impl Loading {
             ..BrokerSettings::default()
         };
         let directory = overrides.data_dir.clone().or(data_dir(&settings).ok());
-        if bootstrap::names_one_other_node(&settings)
-            && directory.is_some_and(|it| is_single_node(&it))
-        {
+        let mut alone = settings.clone();
+        let mut ignored = Vec::new();
+        if bootstrap::leads_to_one_other_node(&settings) {
+            alone.static_entries.remove(bootstrap::SERVERS);
+            ignored.push(bootstrap::SERVERS);
+        }
+        if node_id(&alone).is_ok_and(|node| cluster::joins_one_voter(&alone, node)) {
+            ignored.push(cluster::VOTERS);
+        }
+        if ignored.is_empty() || !directory.is_some_and(|it| is_single_node(&it)) {
+            return;
+        }
+        for key in ignored {
             let warning = format!(
-                "`{}` is ignored, because the data directory holds a cluster of one node; to join \
-                 another cluster, start with an empty directory; to grow this one, list all of its nodes",
-                bootstrap::SERVERS
+                "`{key}` is ignored, because the data directory holds a cluster of one node; to join \
+                 another cluster, start with an empty directory; to grow this one, list all of its nodes"
             );
-            self.warn_of(bootstrap::SERVERS, Some(warning));
-            self.entries.remove(bootstrap::SERVERS);
+            self.warn_of(key, Some(warning));
+            self.entries.remove(key);
         }
     }
 
     fn warn_of_cluster_settings(&mut self, config: &BrokerConfig) {
         let settings = &config.settings;
         self.warn_of(bootstrap::SERVERS, bootstrap::unused_warning(settings));
-        // A node of a cluster learns the number of brokers when it has joined.
-        if config.cluster().is_clustered() {
+        if let Some(own) = config.cluster().controller_listener {
+            let warning = "`listeners` has no controller listener, on which a node receives its metadata, so this \
+                           node opens one on a free port; add one with a fixed port if a firewall or a container is \
+                           between the nodes";
+            self.warn_of(
+                "listeners",
+                (own.bind.port == 0).then(|| warning.to_owned()),
+            );
+            // A node of a cluster learns the number of brokers when it has joined.
             return;
         }
-        let warning = cluster::single_voter_warning(settings, config.node_id);
-        self.warn_of(cluster::VOTERS, warning);
         for (key, warning) in replicas::unsatisfied(settings, 1) {
             self.warn_of(key, Some(warning));
         }

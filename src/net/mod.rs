@@ -3,7 +3,7 @@
 //! Reading order: `transport` and `tls` (the bytes), [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
 //! [`frame_reader`] (what comes in), [`connection`]
 //! (the two tasks of one connection, and the [`Service`](connection::Service) they serve),
-//! `admission` (connections before their log-in), `connection_quotas` and `request_quotas` (the node's limits), `peer`, `console_link` and `peer_login` (connections between
+//! `admission` (connections before their log-in), `connection_quotas` and `request_quotas` (the node's limits), `dialing`, `peer`, `console_link` and `peer_login` (connections between
 //! nodes), `incoming`, `duplex` and `handshake_thread` (accepting and TLS for the threads that run tokio).
 //!
 //! Deliberately absent: anything of Kafka beyond the four bytes of a frame's length. The broker
@@ -13,6 +13,7 @@ pub(crate) mod admission;
 pub mod connection;
 pub(crate) mod connection_quotas;
 pub(crate) mod console_link;
+pub(crate) mod dialing;
 pub(crate) mod duplex;
 pub mod frame_reader;
 pub(crate) mod handshake_thread;

@@ -9,6 +9,7 @@
 //! Big-endian. Batches have checksums of their own, and are sent as they are to consumers: by reference or spliced.
 
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -64,18 +65,22 @@ impl From<FrameError> for PeerError {
     }
 }
 
-/// Connects, negotiates the protocol version and logs in. Returns the version too. The caller bounds the time.
+/// All addresses of the host.
+pub(crate) async fn look_up(endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(ip) = endpoint.host.parse() {
+        return Ok(vec![SocketAddr::new(ip, endpoint.port)]);
+    }
+    let endpoint = endpoint.clone();
+    on_own_thread("resolver", move || endpoint.resolve_all()).await?
+}
+
+/// Connects to one address of `endpoint`, negotiates the protocol version and logs in. Returns the version too. The
+/// caller bounds the time.
 pub(crate) async fn connect(
     endpoint: &Endpoint,
+    address: SocketAddr,
     node: &NodeSecurity,
 ) -> Result<(Transport, u16), PeerError> {
-    let address = match endpoint.host.parse() {
-        Ok(ip) => std::net::SocketAddr::new(ip, endpoint.port),
-        Err(_) => {
-            let endpoint = endpoint.clone();
-            on_own_thread("resolver", move || endpoint.resolve()).await??
-        }
-    };
     let socket = Rc::new(Socket::connect(address).await?);
     socket.detect_dead_peer(UNACKNOWLEDGED_MAX)?;
     let security = node.inter_broker();

@@ -23,6 +23,8 @@ const MECHANISM: u8 = b'M';
 const TOKEN: u8 = b'T';
 const ACCEPTED: u8 = b'A';
 pub(crate) const REFUSED: u8 = b'R';
+/// For a refusal on a PLAINTEXT listener whose reason cannot be read. Nothing else is refused there.
+pub(crate) const PLAINTEXT_REFUSAL: &str = "this node lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`";
 
 /// A connection of a shard or of tokio.
 pub(crate) trait LoginStream {
@@ -163,7 +165,7 @@ async fn authenticate(
     }
 }
 
-async fn send(stream: &mut impl LoginStream, kind: u8, bytes: &[u8]) -> io::Result<()> {
+pub(crate) async fn send(stream: &mut impl LoginStream, kind: u8, bytes: &[u8]) -> io::Result<()> {
     let length =
         u16::try_from(bytes.len()).map_err(|_| io::Error::other("a SASL token exceeds 64 KiB"))?;
     stream
@@ -171,7 +173,11 @@ async fn send(stream: &mut impl LoginStream, kind: u8, bytes: &[u8]) -> io::Resu
         .await
 }
 
-async fn receive(stream: &mut impl LoginStream, expected: u8) -> Result<BytesMut, PeerLoginError> {
+/// A refusal may come in place of any message.
+pub(crate) async fn receive(
+    stream: &mut impl LoginStream,
+    expected: u8,
+) -> Result<BytesMut, PeerLoginError> {
     let head = stream.receive(3).await?;
     if head[0] != expected && head[0] != REFUSED {
         return Err(PeerLoginError::OtherProtocol);

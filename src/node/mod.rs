@@ -34,6 +34,7 @@ use crate::cluster::quorum::{Quorum, QuorumSettings};
 use crate::cluster::reports::Incarnation;
 use crate::cluster::store::{RealFiles, SnapshotPolicy, read_image};
 use crate::config::BrokerConfig;
+use crate::config::cluster::ClusterConfig;
 use crate::console::Console;
 use crate::io::open_files::OpenFiles;
 use crate::observability::MetricsRegistry;
@@ -63,6 +64,8 @@ pub(crate) struct Node {
     config: Arc<BrokerConfig>,
     /// Ascending.
     cores: Vec<usize>,
+    /// With the port that the controller listener has got.
+    cluster: ClusterConfig,
     quorum: Quorum<RealFiles>,
     listeners: Listeners,
     controller: Option<TcpListener>,
@@ -105,14 +108,23 @@ impl Node {
         let bind = |address, option| {
             TcpListener::bind(address).map_err(|error| cannot_listen(address, option, error))
         };
+        let listeners = Listeners::bind(&config, clients, cores.len())?;
+        let admin = admin_socket.map_or_else(|| bind(admin, "--admin"), Ok)?;
+        let controller = controller
+            .map(|address| bind(address, "`listeners`"))
+            .transpose()?;
+        let mut cluster = config.cluster();
+        if let Some(listener) = &controller {
+            let bound = listener.local_addr().map_err(NodeError::run)?;
+            cluster.set_bound_controller_port(bound.port());
+        }
         Ok(Some(Self {
-            listeners: Listeners::bind(&config, clients, cores.len())?,
-            controller: controller
-                .map(|address| bind(address, "`listeners`"))
-                .transpose()?,
-            admin: admin_socket.map_or_else(|| bind(admin, "--admin"), Ok)?,
+            listeners,
+            controller,
+            admin,
             // Last, because it may migrate the directory, which cannot be undone.
-            quorum: open_quorum(&config)?,
+            quorum: open_quorum(&config, cluster.clone())?,
+            cluster,
             config: Arc::new(config),
             cores,
             security,
@@ -129,7 +141,7 @@ impl Node {
             segments_max = open_files.segments_max,
             "sharing out the files that may be open (ulimit -n)"
         );
-        let (config, cluster) = (Arc::clone(&self.config), self.config.cluster());
+        let (config, cluster) = (Arc::clone(&self.config), self.cluster);
         let admin_address = self.admin.local_addr().map_err(NodeError::run)?;
         self.listeners.log();
         if let Some(own) = &cluster.controller_listener {
@@ -199,7 +211,10 @@ impl Node {
     }
 }
 
-fn open_quorum(config: &BrokerConfig) -> Result<Quorum<RealFiles>, NodeError> {
+fn open_quorum(
+    config: &BrokerConfig,
+    cluster: ClusterConfig,
+) -> Result<Quorum<RealFiles>, NodeError> {
     let mut policy = SnapshotPolicy::default();
     policy.log_bytes_max = policy
         .log_bytes_max
@@ -207,7 +222,7 @@ fn open_quorum(config: &BrokerConfig) -> Result<Quorum<RealFiles>, NodeError> {
     let settings = QuorumSettings {
         node: config.node_id,
         data_dir: config.data_dir.clone(),
-        cluster: config.cluster(),
+        cluster,
         policy,
         seed: rand::random(),
     };

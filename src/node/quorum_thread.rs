@@ -137,17 +137,19 @@ impl QuorumThread {
 
     async fn run(mut self, mut inputs: Inputs, progress: watch::Sender<Progress>) {
         let (peer_sender, mut peers) = mpsc::channel(QUEUED_EVENTS_MAX);
+        let (greeting, own) = watch::channel(self.plane.greeting());
         if let Some(listener) = inputs.listener {
             let state = self.state.clone();
             tokio::spawn(transport::accept(
                 listener,
                 peer_sender.clone(),
+                own.clone(),
                 Arc::clone(&self.security),
                 inputs.handshakes,
                 move || state.count_failed_authentication(),
             ));
         }
-        let mut outbound = Outbound::new(peer_sender, Arc::clone(&self.security));
+        let mut outbound = Outbound::new(peer_sender, own, Arc::clone(&self.security));
         let mut ticks = tokio::time::interval(if self.is_clustered {
             TICK_INTERVAL
         } else {
@@ -167,6 +169,7 @@ impl QuorumThread {
                 self.perform(action, &mut outbound, &progress);
             }
             if is_tick {
+                greeting.send_replace(self.plane.greeting());
                 self.report_status();
             }
             // Lets the connections send before the next event blocks on a flush.
@@ -176,6 +179,7 @@ impl QuorumThread {
                 Some(event) = peers.recv() => match event {
                     PeerEvent::Message(message) => Event::Message(message),
                     PeerEvent::Refused(address) => Event::ConnectionRefused(address),
+                    PeerEvent::Reachability(to, failure) => Event::Reachability(to, failure),
                 },
                 Ok(changes) = inputs.isr_changes.recv_async() => Event::IsrChanges(changes),
                 Ok(request) = inputs.requests.requests().recv_async(), if self.plane.accepts_requests() => {
@@ -251,7 +255,15 @@ impl QuorumThread {
         }
         let status = self.plane.status();
         match &status.not_ready {
-            Some(reason) => self.state.health().set(HEALTH_PART, reason),
+            Some(reason) => {
+                // The control plane knows only of the connections that this node has dialed.
+                let denial = self.security.recent_peer_denial();
+                let reason = match denial.filter(|it| !reason.contains(it.as_str())) {
+                    Some(denial) => format!("{reason}; this node refuses another: {denial}"),
+                    None => reason.clone(),
+                };
+                self.state.health().set(HEALTH_PART, &reason)
+            }
             None => self.state.health().clear(HEALTH_PART),
         }
         let quorum = status.quorum;

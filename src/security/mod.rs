@@ -10,6 +10,7 @@ pub(crate) mod audit;
 pub(crate) mod image;
 pub(crate) mod listener;
 pub(crate) mod node;
+mod peer_denials;
 pub(crate) mod quota;
 pub(crate) mod sasl;
 mod shared_map;

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Instant;
 
 use rustls::CommonState;
 use tracing::warn;
@@ -10,6 +11,7 @@ use tracing::warn;
 use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType};
 use super::image::SecurityImage;
 use super::listener::ListenerSecurity;
+use super::peer_denials::PeerDenials;
 use super::quota::buckets::QuotaBuckets;
 use super::sasl::CredentialLookup;
 use super::sasl::credential::{
@@ -35,6 +37,7 @@ pub(crate) struct NodeSecurity {
     image: Arc<RwLock<SecurityImage>>,
     /// Set when the image has caught up with the cluster. Until then it may lack any ACL.
     is_current: AtomicBool,
+    peer_denials: Mutex<PeerDenials>,
     quota_buckets: QuotaBuckets,
 }
 
@@ -51,6 +54,7 @@ impl Default for NodeSecurity {
             initial_users: Arc::default(),
             image: Arc::default(),
             is_current: AtomicBool::new(false),
+            peer_denials: Mutex::default(),
             quota_buckets: QuotaBuckets::new(&BrokerSettings::default()),
         }
     }
@@ -277,27 +281,46 @@ impl NodeSecurity {
         via: &str,
         operation: Operation,
     ) -> bool {
+        let is_allowed = self.allows_on_cluster(caller, operation);
+        if !is_allowed {
+            audit::denied(caller, via, operation, ResourceType::Cluster, CLUSTER);
+        }
+        is_allowed
+    }
+
+    fn allows_on_cluster(&self, caller: Caller<'_>, operation: Operation) -> bool {
         let resource = ResourceType::Cluster;
         let allows = |it: &Authorizer| match self.is_current() {
             true => it.allows(&self.image().acls, caller, operation, resource, CLUSTER),
             false => it.is_super_user(caller.principal),
         };
-        let is_allowed = self.authorizer.as_ref().is_none_or(allows);
-        if !is_allowed {
-            audit::denied(caller, via, operation, resource, CLUSTER);
-        }
-        is_allowed
+        self.authorizer.as_ref().is_none_or(allows)
     }
 
     /// Whether the caller may act as a replica, a coordinator or a voter. The error is for both nodes' logs.
     pub fn authorize_peer(&self, caller: Caller<'_>, listener: &str) -> Result<(), String> {
-        if self.authorize_on_cluster(caller, listener, Operation::ClusterAction) {
+        let operation = Operation::ClusterAction;
+        if self.allows_on_cluster(caller, operation) {
             return Ok(());
         }
-        Err(format!(
-            "{} lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`",
-            caller.principal
-        ))
+        let is_new = self.peer_denials().record(caller, listener, Instant::now());
+        if is_new {
+            audit::denied(caller, listener, operation, ResourceType::Cluster, CLUSTER);
+        }
+        Err(lacks_cluster_action(caller.principal))
+    }
+
+    /// The error of [`Self::authorize_peer`], if it has denied anybody in the last seconds.
+    pub fn recent_peer_denial(&self) -> Option<String> {
+        let denials = self.peer_denials();
+        let principal = denials.recent_principal(Instant::now())?;
+        Some(lacks_cluster_action(&audit::shorten(principal)))
+    }
+
+    fn peer_denials(&self) -> MutexGuard<'_, PeerDenials> {
+        self.peer_denials
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where nodes are known by their certificates, the one that was dialed must be a node too: it is sent metadata, and
@@ -361,4 +384,10 @@ impl NodeSecurity {
     fn all_listeners(&self) -> impl Iterator<Item = &Arc<ListenerSecurity>> {
         self.listeners.iter().chain([&self.controller])
     }
+}
+
+fn lacks_cluster_action(principal: &str) -> String {
+    format!(
+        "{principal} lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`"
+    )
 }

@@ -227,7 +227,9 @@ fn with_other_nodes(
 /// A failure of TLS itself has the kind `InvalidData`.
 fn dial(tls: &ClientTls, address: &Endpoint) -> io::Result<()> {
     let mut connection = tls.connect(&address.host).map_err(io::Error::other)?;
-    let mut socket = TcpStream::connect_timeout(&address.resolve()?, PEER_TIMEOUT)?;
+    let mut candidates = address.resolve_all()?.into_iter();
+    let socket = candidates.find_map(|it| TcpStream::connect_timeout(&it, PEER_TIMEOUT).ok());
+    let mut socket = socket.ok_or(ErrorKind::NotConnected)?;
     socket.set_read_timeout(Some(PEER_TIMEOUT))?;
     socket.set_write_timeout(Some(PEER_TIMEOUT))?;
     while connection.is_handshaking() {

@@ -9,6 +9,7 @@ mod power;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod addresses;
 mod admin;
 mod bad_input;
 mod bootstrap_servers;

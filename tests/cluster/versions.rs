@@ -14,7 +14,7 @@ fn offer(stream: &mut TcpStream, magic: &[u8], min: u8, max: u8) -> std::io::Res
     stream.write_all(&[magic, &[0, min, 0, max]].concat())?;
     let mut theirs = vec![0; magic.len() + 4];
     stream.read_exact(&mut theirs)?;
-    assert_eq!(theirs, [magic, &[0, 1, 0, 2]].concat());
+    assert_eq!(theirs, [magic, &[0, 1, 0, 3]].concat());
     Ok(())
 }
 
@@ -56,6 +56,10 @@ fn act_as_later_releases(cluster: &Cluster, listener: &TcpListener, magic: &[u8]
     let gets_a_frame = |min| -> std::io::Result<bool> {
         let (mut stream, _) = listener.accept()?;
         offer(&mut stream, magic, min, 5)?;
+        if magic == CONTROLLER_MAGIC && min <= 3 {
+            // The greeting of node 3, without a cluster id or an address.
+            stream.write_all(b"G\0\x03\x06\0\0")?;
+        }
         Ok(stream.read(&mut [0])? > 0)
     };
     wait_for("a complaint", || {

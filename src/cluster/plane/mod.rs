@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
+use super::addressing::{Destination, Greeting};
 use super::control::Request;
 use super::controller::active::{Changes, Controller, ControllerSettings};
 use super::controller::{ControllerContext, ControllerError, ControllerErrorKind};
@@ -63,6 +64,8 @@ pub(crate) enum Event {
     Message(Message),
     /// An attempt to connect to this controller listener was refused. Timeouts do not count.
     ConnectionRefused(Endpoint),
+    /// Why connections to a controller listener now fail, or `None` when they no longer do.
+    Reachability(Destination, Option<String>),
     /// Only while [`ControlPlane::accepts_requests`]. The answer goes to the request's own channel.
     Request(Request),
     /// Once. Nothing is published or registered before it.
@@ -83,7 +86,7 @@ pub(crate) enum Event {
 #[derive(Debug)]
 pub(crate) enum Action {
     /// To a controller listener. The message may be lost.
-    Send { to: Endpoint, message: Message },
+    Send { to: Destination, message: Message },
     /// An empty node has joined a cluster; its shards can start with [`ControlPlane::image`].
     ClusterIdAdopted,
     /// The next one comes only after [`Event::Published`].
@@ -175,6 +178,10 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.quorum.identity()
     }
 
+    pub fn greeting(&self) -> Greeting {
+        self.quorum.greeting()
+    }
+
     /// Like [`Event::Request`], but decided with the next event, so that several requests can share one flush.
     pub fn queue_request(&mut self, request: Request) {
         match request {
@@ -240,6 +247,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
                     self.stopped_peers.insert(address);
                 }
             }
+            Event::Reachability(to, failure) => self.quorum.set_reachability(to, failure),
             Event::Request(request) => self.queue_request(request),
             Event::ShardsStarted {
                 image,
@@ -302,7 +310,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             BrokerMessage::IsrChanges(changes) => state.handle_isr_changes(image, changes),
 
             BrokerMessage::Register(request) => {
-                let incarnation = request.incarnation;
+                let (node, incarnation) = (request.node, request.incarnation);
                 if let Some((to, reply)) = state.handle_registration(image, *request) {
                     let message = Message::RegistrationReply {
                         to: incarnation,
@@ -317,6 +325,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
                     {
                         return self.handle_message(message);
                     }
+                    let to = Destination::of(node, to);
                     self.actions.push(Action::Send { to, message });
                 }
             }
@@ -329,7 +338,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
             return self.handle_broker_message(message);
         }
         let image = self.quorum.image();
-        if let Some(to) = self.quorum.leader_address().cloned() {
+        if let Some((node, address)) = self.quorum.leader_node().zip(self.quorum.leader_address()) {
+            let to = Destination::of(node, address.clone());
             let message = Message::ToController {
                 cluster_id: image.cluster_id().to_string(),
                 message,

@@ -47,7 +47,10 @@ impl<F: MetadataFiles> ControlPlane<F> {
                 Some(_) if is_registered => "this broker is fenced",
                 Some(_) => "waiting for the controller to register this broker",
             };
-            Some(reason.to_owned())
+            Some(match self.quorum.failure_at_leader() {
+                Some(failure) => format!("{reason}: {failure}"),
+                None => reason.to_owned(),
+            })
         })
     }
 

@@ -14,6 +14,7 @@ use super::Quorum;
 use super::joining::{REPLY_AGE_MAX, printable};
 use super::messages::{Body, Sender};
 use crate::base::NodeId;
+use crate::cluster::addressing::Destination;
 use crate::cluster::store::MetadataFiles;
 use crate::config::Endpoint;
 
@@ -71,7 +72,7 @@ impl<F: MetadataFiles> Quorum<F> {
             address,
             is_formed: self.is_formed(),
         };
-        self.send_to(from.address.clone(), reply);
+        self.send_to(Destination::of(from.node, from.address.clone()), reply);
     }
 
     pub(super) fn handle_discover_reply(
@@ -106,10 +107,7 @@ impl<F: MetadataFiles> Quorum<F> {
         let Some(own) = &self.settings.cluster.controller_listener else {
             return Vec::new();
         };
-        if self.is_formed()
-            || !self.discovery.first_voters.is_empty()
-            || self.discovered_members().next().is_some()
-        {
+        if !self.discovery.first_voters.is_empty() || self.discovered_members().next().is_some() {
             return Vec::new();
         }
         let has_replied = |address| {
@@ -117,7 +115,9 @@ impl<F: MetadataFiles> Quorum<F> {
             server.is_some_and(|it| self.is_recent(it))
         };
         let silent = self.other_servers().filter(|it| !has_replied(*it));
-        let silent: Vec<String> = silent.map(ToString::to_string).collect();
+        let silent: Vec<String> = silent
+            .map(|it| format!("{it}{}", self.dial_failure(it.clone().into())))
+            .collect();
         let silence = (!silent.is_empty()).then(|| {
             format!(
                 "no answer from {} in controller.quorum.bootstrap.servers; each must be running, have a list of bootstrap servers or of several voters, and reach this node at {}",
@@ -125,7 +125,8 @@ impl<F: MetadataFiles> Quorum<F> {
                 own.advertised
             )
         });
-        let obstacle = self.obstacle_to_forming().map(|it| printable(&it));
+        let obstacle = self.obstacle_to_forming().filter(|_| !self.is_formed());
+        let obstacle = obstacle.map(|it| printable(&it));
         silence.into_iter().chain(obstacle).collect()
     }
 

@@ -15,6 +15,7 @@ use super::messages::{Body, Message, Refusal, Sender};
 use super::state::{RaftId, proposal_id};
 use super::{MEMBERS_MAX, Quorum, QuorumError};
 use crate::base::NodeId;
+use crate::cluster::addressing::Destination;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
 
@@ -90,7 +91,10 @@ impl<F: MetadataFiles> Quorum<F> {
         let has_diverged = match body {
             Body::Diverged { to } => *to == self.id(),
             _ if self.conflicts_with(position) => {
-                self.send_to(from.address.clone(), Body::Diverged { to: from.id });
+                self.send_to(
+                    Destination::of(from.node, from.address.clone()),
+                    Body::Diverged { to: from.id },
+                );
                 true
             }
             _ => false,
@@ -209,7 +213,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 }),
                 leader: None,
             };
-            self.send_to(from.address.clone(), reply);
+            self.send_to(Destination::of(from.node, from.address.clone()), reply);
         }
         false
     }

@@ -3,9 +3,10 @@
 //! A node without a leader asks all listed voters to let it join. If all of them answer that they are empty too, the one
 //! with the lowest id founds a quorum of one. Everybody else writes nothing until a leader sends a snapshot.
 //!
-//! Once the quorum has formed, the list is only a way to find it: any member that is asked names the leader.
+//! Once the quorum has formed, the list is only a way to find it: any member that is asked names the leader. Nodes
+//! move, so each is asked where it is listed, where it was discovered, and where it was last heard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -14,11 +15,12 @@ use tracing::{info, warn};
 use super::levels::level_problem;
 use super::log::RaftLog;
 use super::messages::{Body, Refusal, Sender};
-use super::peers::Peer;
+use super::peers::Moves;
 use super::state::{RaftId, State};
 use super::{Quorum, QuorumError, raw_node};
 use crate::base::versions::VersionRange;
 use crate::base::{NodeId, TopicId};
+use crate::cluster::addressing::Destination;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
 use crate::config::Endpoint;
@@ -27,6 +29,10 @@ use crate::config::cluster::format_voters;
 const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 /// A voter that has not replied for longer counts as unreachable.
 pub(super) const REPLY_AGE_MAX: Duration = Duration::from_secs(2);
+/// Longer than two attempts to connect take to fail.
+const ECHO_WAIT: Duration = Duration::from_secs(5);
+/// How long a node that has moved tries only its list.
+const LIST_WAIT: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -34,6 +40,11 @@ pub(super) struct Joining {
     next_request: Duration,
     next_warning: Duration,
     pub hears_itself: bool,
+    /// `None` while this node has a leader.
+    asking_since: Option<Duration>,
+    /// Why connections fail. The transport takes back each entry.
+    dial_failures: BTreeMap<Destination, String>,
+    pub moves: Moves,
     /// The leader that a reply has named.
     leader: Option<(NodeId, Endpoint)>,
     /// From the nodes that were asked.
@@ -45,6 +56,8 @@ pub(super) struct Joining {
 struct Reply {
     at: Duration,
     is_empty: bool,
+    /// From another node than was asked, or from another cluster.
+    is_from_stranger: bool,
     refusal: Option<Refusal>,
 }
 
@@ -68,6 +81,8 @@ impl<F: MetadataFiles> Quorum<F> {
             && !self.joining.hears_itself
             && self.joining.replies.is_empty()
             && self.peers.is_empty()
+            && self.has_asked_for(ECHO_WAIT)
+            && self.failure_at_own_address().is_none()
         {
             return Some(format!(
                 "waiting for a quorum: messages for node {} at {} do not reach this process; that is a duplicate node id, or a wrong address in {}",
@@ -77,7 +92,10 @@ impl<F: MetadataFiles> Quorum<F> {
             ));
         }
         let problem = |(node, address): (NodeId, Endpoint)| match self.reply_of(node) {
-            None => Some(format!("node {node} at {address} does not answer")),
+            None => Some(format!(
+                "node {node} at {address} does not answer{}",
+                self.dial_failure(Destination::of(node, address.clone()))
+            )),
             Some(Reply {
                 refusal: Some(refusal),
                 ..
@@ -103,10 +121,55 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter_map(problem)
             .collect();
         problems.extend(self.discovery_problems());
+        problems.extend(self.failure_at_own_address());
+        if let [(voter, _)] = self.settings.cluster.voters[..]
+            && self.known_identity().is_none()
+            && self.reply_of(voter).is_none()
+        {
+            problems.push(format!(
+                "if node {voter} runs alone, restart it with its own controller listener in controller.quorum.bootstrap.servers, so that it lets others join"
+            ));
+        }
         Some(match problems.is_empty() {
             true => "waiting for a quorum: the voters have not elected a controller".to_owned(),
             false => format!("waiting for a quorum: {}", problems.join("; ")),
         })
+    }
+
+    pub fn set_reachability(&mut self, to: Destination, failure: Option<String>) {
+        match failure {
+            Some(cause) => self.joining.dial_failures.insert(to, cause),
+            None => self.joining.dial_failures.remove(&to),
+        };
+    }
+
+    /// The cause in parentheses after a space, or nothing.
+    pub(super) fn dial_failure(&self, to: Destination) -> String {
+        let cause = self.joining.dial_failures.get(&to);
+        cause.map(|it| format!(" ({it})")).unwrap_or_default()
+    }
+
+    /// A node may hear the leader and still be unable to send to it.
+    pub fn failure_at_leader(&self) -> Option<String> {
+        let (node, address) = self.leader_node().zip(self.leader_address())?;
+        let to = Destination::of(node, address.clone());
+        let cause = self.joining.dial_failures.get(&to)?;
+        Some(format!(
+            "the controller, node {node} at {address}, cannot be reached ({cause})"
+        ))
+    }
+
+    fn failure_at_own_address(&self) -> Option<String> {
+        let own = &self
+            .settings
+            .cluster
+            .controller_listener
+            .as_ref()?
+            .advertised;
+        let to = Destination::of(self.settings.node, own.clone());
+        let cause = self.joining.dial_failures.get(&to)?;
+        (!self.joining.hears_itself)
+            .then(|| format!("this node cannot reach itself at {own} ({cause})"))
     }
 
     /// The setting to check if this node is not reached at its own address.
@@ -136,18 +199,51 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    fn nodes_to_ask(&self) -> BTreeMap<NodeId, Endpoint> {
+    /// Where the configuration says that nodes are.
+    fn configured_nodes(&self) -> impl Iterator<Item = (NodeId, Endpoint)> {
         let listed = self.listed_voters().iter().cloned();
-        let mut nodes: BTreeMap<_, _> = listed
-            .chain(self.discovered_members())
-            .chain(self.voters())
+        listed.chain(self.discovered_members())
+    }
+
+    /// Whether this node has moved and its list has led nowhere, as when that has addresses that the others take later.
+    ///
+    /// Otherwise the list wins over the registrations. They lead back to the cluster that a directory was copied or
+    /// taken from, where the node would pass for one that has moved.
+    fn may_be_ahead_of_others(&self) -> bool {
+        let own = self.settings.cluster.controller_listener.as_ref();
+        let mut replies = self
+            .joining
+            .replies
+            .keys()
+            .filter_map(|it| self.reply_of(*it));
+        self.registered_address(self.settings.node) != own.map(|it| &it.advertised)
+            && self.has_asked_for(LIST_WAIT)
+            && !replies.any(|it| it.is_from_stranger)
+    }
+
+    fn has_asked_for(&self, time: Duration) -> bool {
+        let since = self.joining.asking_since;
+        since.is_some_and(|since| self.now > since + time)
+    }
+
+    fn nodes_to_ask(&self) -> BTreeSet<(NodeId, Endpoint)> {
+        let voters = self.voters();
+        let registered: Vec<_> = voters
+            .iter()
+            .filter(|_| self.may_be_ahead_of_others())
+            .filter_map(|(node, _)| Some((*node, self.registered_address(*node)?.clone())))
+            .collect();
+        let mut nodes: BTreeSet<_> = self
+            .configured_nodes()
+            .chain(voters)
+            .chain(registered)
             .chain(self.joining.leader.clone())
+            .filter(|(node, _)| *node != self.settings.node)
             .collect();
         // A member with this node's id is asked too, so that it refuses the duplicate.
         let twin = self
             .discovered_members()
             .find(|(node, _)| *node == self.settings.node);
-        nodes.remove(&self.settings.node);
         nodes.extend(twin.filter(|_| self.known_identity().is_none()));
         nodes
     }
@@ -167,9 +263,10 @@ impl<F: MetadataFiles> Quorum<F> {
 
     pub(super) fn ask_to_join(&mut self) {
         if self.is_settled() {
-            self.joining.leader = None;
+            (self.joining.leader, self.joining.asking_since) = (None, None);
             return;
         }
+        self.joining.asking_since.get_or_insert(self.now);
         if self.now < self.joining.next_request {
             return;
         }
@@ -177,12 +274,13 @@ impl<F: MetadataFiles> Quorum<F> {
         if let Some(own) = &self.settings.cluster.controller_listener
             && !self.joining.hears_itself
         {
-            self.send_to(own.advertised.clone(), Body::Echo);
+            let to = Destination::of(self.settings.node, own.advertised.clone());
+            self.send_to(to, Body::Echo);
         }
         self.discover();
         for (to, address) in self.nodes_to_ask() {
             self.send_to(
-                address,
+                Destination::of(to, address),
                 Body::Join {
                     voters: self.sorted_voters(),
                     levels: self.settings.cluster.metadata_levels,
@@ -193,32 +291,33 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Why nothing from this sender counts.
-    pub(super) fn objection_to(&self, from: &Sender) -> Option<String> {
-        let (node, address) = (from.node, &from.address);
-        if let (Some(theirs), Some(ours)) = (&from.cluster_id, self.known_identity())
-            && *theirs != ours.cluster_id
-        {
-            return Some(format!(
+    pub(super) fn objection_to(&mut self, from: &Sender) -> Option<Refusal> {
+        let node = from.node;
+        let reason = match (&from.cluster_id, self.known_identity()) {
+            (Some(theirs), Some(ours)) if *theirs != ours.cluster_id => format!(
                 "the data directory of node {node} has cluster id {theirs}, but node {} has cluster id {}; check log.dirs and {}",
                 self.settings.node,
                 ours.cluster_id,
                 self.settings.cluster.quorum_setting()
-            ));
-        }
+            ),
+            _ if self.is_member(from) => return self.objection_to_move(from),
+            // This node may be behind the leader that has admitted the sender.
+            (Some(_), _) => return None,
+            (None, _) => self.objection_to_empty_node(node, &from.address)?,
+        };
+        Some(Refusal {
+            reason,
+            is_final: true,
+        })
+    }
+
+    fn is_member(&self, sender: &Sender) -> bool {
+        self.state().membership.nodes.contains_key(&sender.id)
+    }
+
+    /// An empty node has only its address to show that a node id is its own.
+    fn objection_to_empty_node(&self, node: NodeId, address: &Endpoint) -> Option<String> {
         let membership = &self.state().membership;
-        let is_member = membership.nodes.contains_key(&from.id);
-        if is_member {
-            let is_live = |peer: &&Peer| {
-                peer.address != *address
-                    && self.now <= peer.heard_at + 2 * self.settings.cluster.election_timeout
-            };
-            if let Some(peer) = self.peers.get(&from.id).filter(is_live) {
-                return Some(format!(
-                    "duplicate node id: the processes at {address} and {} run on copies of the data directory of node {node}; give each node its own node.id and an empty directory",
-                    peer.address
-                ));
-            }
-        }
         // A mistake in this node's list must not cut off a broker.
         if self.is_registered_at(node, address) {
             return None;
@@ -227,14 +326,13 @@ impl<F: MetadataFiles> Quorum<F> {
         let is_free = self.is_formed()
             && membership.voter_of(node).is_none()
             && self.image().registration(node).is_none();
-        // This node may be behind the leader that has admitted the sender.
-        if is_free || (!is_member && from.cluster_id.is_some()) {
+        if is_free {
             return None;
         }
         // A bootstrap server belongs to the voter that has its address, also while that is stopped.
         let servers = &self.settings.cluster.bootstrap_servers;
         let is_its_server =
-            |(voter, at): &(NodeId, Endpoint)| *voter == node && !is_member && servers.contains(at);
+            |(voter, at): &(NodeId, Endpoint)| *voter == node && servers.contains(at);
         let listed = self.listed_address(node).cloned();
         let listed = listed.or_else(|| Some(self.voters().into_iter().find(is_its_server)?.1));
         let listed = listed.filter(|listed| listed != address)?;
@@ -245,19 +343,18 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     fn is_registered_at(&self, node: NodeId, address: &Endpoint) -> bool {
-        self.image()
-            .registration(node)
-            .is_some_and(|it| it.controller.as_ref() == Some(address))
+        self.registered_address(node) == Some(address)
     }
 
     /// The first voters need equal lists. Later, a list may be older or newer, but must give no voter a wrong address.
-    fn accepts_list(&self, listed: &[(NodeId, Endpoint)]) -> bool {
+    fn accepts_list(&self, from: &Sender, listed: &[(NodeId, Endpoint)]) -> bool {
         if !self.is_formed() {
             return listed == self.sorted_voters();
         }
         let voters = self.voters();
         listed.iter().all(|it| {
             voters.contains(it)
+                || (self.is_member(from) && (it.0, &it.1) == (from.node, &from.address))
                 || self.settings.cluster.voters.contains(it)
                 || self.is_registered_at(it.0, &it.1)
                 || voters.iter().all(|(node, _)| *node != it.0)
@@ -272,16 +369,25 @@ impl<F: MetadataFiles> Quorum<F> {
         levels: VersionRange,
     ) -> Result<(), QuorumError> {
         let node = self.settings.node;
-        let mut reason = self.objection_to(from);
+        let mut reason = match self.objection_to(from) {
+            // Nobody is at fault, so nothing is logged.
+            Some(refusal) if !refusal.is_final => {
+                self.reply_to_join(from, asked, Some(refusal.reason), false);
+                return Ok(());
+            }
+            refusal => refusal.map(|it| it.reason),
+        };
+        if reason.is_none() && from.id == self.id() {
+            // This node has taken over the address of the one that it has asked.
+            return Ok(());
+        }
         // A follower's level may be out of date.
         if self.is_leader() {
             reason =
                 reason.or_else(|| level_problem(from.node, levels, self.image().metadata_level()));
         }
         // Once a node is a member, the log decides who votes.
-        let is_member = reason.is_none()
-            && self.is_formed()
-            && self.state().membership.nodes.contains_key(&from.id);
+        let is_member = reason.is_none() && self.is_formed() && self.is_member(from);
         if reason.is_none() && asked != node {
             reason = Some(format!(
                 "controller.quorum.voters of node {} lists the address of node {node} for node {asked}; correct it",
@@ -298,7 +404,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
         // A sender with a cluster id founds nothing, so a missing list does no harm.
         let lacks_list = from.cluster_id.is_some() && (is_discovering || voters.is_empty());
-        if reason.is_none() && !lacks_list && !self.accepts_list(voters) {
+        if reason.is_none() && !lacks_list && !self.accepts_list(from, voters) {
             reason = Some(format!(
                 "{} disagree: node {} has {}, but node {node} has {}; use the same list on all nodes",
                 self.settings.cluster.quorum_setting(),
@@ -339,7 +445,7 @@ impl<F: MetadataFiles> Quorum<F> {
     ) {
         let refusal = reason.map(|reason| Refusal { reason, is_final });
         self.send_to(
-            from.address.clone(),
+            Destination::of(from.node, from.address.clone()),
             Body::JoinReply {
                 to: from.id,
                 asked,
@@ -357,25 +463,44 @@ impl<F: MetadataFiles> Quorum<F> {
         leader: Option<(NodeId, Endpoint)>,
     ) -> Result<(), QuorumError> {
         let nodes = self.nodes_to_ask();
-        if self.is_settled() || !nodes.contains_key(&asked) {
+        let is_asked = |node: NodeId| nodes.iter().any(|(it, _)| *it == node);
+        if self.is_settled() || !is_asked(asked) {
             return Ok(());
         }
-        self.joining
-            .replies
-            .retain(|node, _| nodes.contains_key(node));
-        if refusal.is_none() && leader.is_some() {
+        self.joining.replies.retain(|node, _| is_asked(*node));
+        let is_ours = self
+            .known_identity()
+            .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
+        let is_from_stranger = from.node != asked || (!is_ours && from.cluster_id.is_some());
+        if is_from_stranger && self.reply_of(asked).is_some_and(|it| !it.is_from_stranger) {
+            return Ok(());
+        }
+        // If both nodes have moved, this may be all that tells where the other is.
+        if is_ours && self.is_formed() && self.is_member(from) && self.objection_to(from).is_none()
+        {
+            self.heard(from);
+        }
+        // Whoever has inherited an old address, or answers for a name before DNS has followed, must not stop this node.
+        let sender = (from.node, from.address.clone());
+        let may_be_final = from.node == asked
+            && match is_ours {
+                true => nodes.contains(&sender),
+                false => self.configured_nodes().any(|it| it == sender),
+            };
+        if leader.is_some() && (refusal.is_none() || (is_ours && self.is_member(from))) {
             self.joining.leader = leader;
         }
 
         let refusal = refusal.map(|it| Refusal {
             reason: printable(&it.reason),
-            ..it
+            is_final: it.is_final && may_be_final,
         });
         self.joining.replies.insert(
             asked,
             Reply {
                 at: self.now,
                 is_empty: from.cluster_id.is_none(),
+                is_from_stranger,
                 refusal,
             },
         );
@@ -387,9 +512,6 @@ impl<F: MetadataFiles> Quorum<F> {
         };
         if let Some(refusal) = final_refusal(asked) {
             // One stranger at a voter's address must not stop a node that has data.
-            let is_ours = self
-                .known_identity()
-                .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
             let expected = self.expected_nodes();
             let refusals = expected.iter().filter_map(|(node, _)| final_refusal(*node));
             if is_ours || refusals.count() > expected.len().max(self.other_server_count()) / 2 {

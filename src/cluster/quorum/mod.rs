@@ -42,6 +42,7 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::addressing::Destination;
 use super::identity::{DataDirectoryError, Identity};
 use super::image::MetadataImage;
 use super::store::{MetadataFiles, SnapshotPolicy, StoreError};
@@ -154,7 +155,7 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     /// The membership has not changed after this index.
     membership_index: u64,
     responses: Vec<(u64, QuorumResponse)>,
-    outbox: Vec<(Endpoint, Message)>,
+    outbox: Vec<(Destination, Message)>,
 }
 
 impl<F: MetadataFiles + Clone> Quorum<F> {
@@ -373,7 +374,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Flushes and applies what the calls before have led to, and returns the messages to send.
-    pub fn poll(&mut self) -> Result<Vec<(Endpoint, Message)>, QuorumError> {
+    pub fn poll(&mut self) -> Result<Vec<(Destination, Message)>, QuorumError> {
         loop {
             self.process_ready()?;
             self.send_proposal();

@@ -1,11 +1,17 @@
 //! Where the other nodes are, and sending to them.
+//!
+//! A member is known by its Raft id, which is stored with its data, and its messages say where it is now. So it may move.
+//! A copy of its directory has the same id, and differs from a move only in that the first process is still heard.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::messages::{Body, Message, Sender};
+use super::joining::REPLY_AGE_MAX;
+use super::messages::{Body, Message, Refusal, Sender};
 use super::state::RaftId;
 use super::{MEMBERS_MAX, Quorum};
 use crate::base::NodeId;
+use crate::cluster::addressing::{Destination, Greeting};
 use crate::cluster::store::MetadataFiles;
 use crate::config::Endpoint;
 
@@ -18,7 +24,19 @@ pub(super) struct Peer {
     pub refused_at: Option<Duration>,
 }
 
+/// Members that speak from a new address: when they were first heard there, and when last.
+pub(super) type Moves = BTreeMap<(RaftId, Endpoint), (Duration, Duration)>;
+
 impl<F: MetadataFiles> Quorum<F> {
+    pub fn greeting(&self) -> Greeting {
+        let own = self.settings.cluster.controller_listener.as_ref();
+        Greeting {
+            node: self.settings.node,
+            cluster_id: self.known_identity().map(|it| it.cluster_id.clone()),
+            address: own.map(|it| it.advertised.clone()),
+        }
+    }
+
     /// With their controller listeners. Until the quorum has formed, these are the listed voters.
     pub fn voters(&self) -> Vec<(NodeId, Endpoint)> {
         if !self.is_formed() {
@@ -58,10 +76,73 @@ impl<F: MetadataFiles> Quorum<F> {
             .get(&id)
             .map(|peer| &peer.address)
             .or_else(|| self.listed_address(node))
-            .or_else(|| self.image().registration(node)?.controller.as_ref())
+            .or_else(|| self.registered_address(node))
+    }
+
+    pub(super) fn registered_address(&self, node: NodeId) -> Option<&Endpoint> {
+        self.image().registration(node)?.controller.as_ref()
+    }
+
+    /// Whether the configuration or the metadata has the node at this address.
+    fn is_expected_at(&self, node: NodeId, address: &Endpoint) -> bool {
+        self.listed_address(node) == Some(address)
+            || self.registered_address(node) == Some(address)
+            || self.settings.cluster.bootstrap_servers.contains(address)
+    }
+
+    /// Why a member is not, or not yet, believed to be at the address that it gives.
+    ///
+    /// Two processes with one Raft id could vote twice. So an unexpected address counts only after the former one has been
+    /// silent for two election timeouts, and one that is still heard after that time proves a copy.
+    pub(super) fn objection_to_move(&mut self, from: &Sender) -> Option<Refusal> {
+        let (node, address, now) = (from.node, &from.address, self.now);
+        let own = self.settings.cluster.controller_listener.as_ref();
+        let former = match own.filter(|_| from.id == self.id()) {
+            Some(own) => Some((own.advertised.clone(), now)),
+            None => (self.peers.get(&from.id)).map(|it| (it.address.clone(), it.heard_at)),
+        };
+        if former.as_ref().is_some_and(|(at, _)| at == address) {
+            return None;
+        }
+        let patience = 2 * self.settings.cluster.election_timeout;
+        let live = former.filter(|(_, heard_at)| now <= *heard_at + patience);
+        let is_contested = live
+            .as_ref()
+            .is_some_and(|(at, _)| from.id == self.id() || self.is_expected_at(node, at));
+        if self.is_expected_at(node, address) && !is_contested {
+            return None;
+        }
+        let moves = &mut self.joining.moves;
+        moves.retain(|_, (_, last)| now <= *last + patience.max(REPLY_AGE_MAX));
+        if moves.len() >= 2 * MEMBERS_MAX {
+            moves.pop_first();
+        }
+        let heard = moves
+            .entry((from.id, address.clone()))
+            .or_insert((now, now));
+        heard.1 = now;
+        let decided_at = heard.0 + patience;
+        match live {
+            None if now > decided_at => None,
+            Some((other, heard_at)) if heard_at > decided_at => Some(Refusal {
+                reason: format!(
+                    "duplicate node id: the processes at {address} and {other} run on copies of the data directory of node {node}; give each node its own node.id and an empty directory"
+                ),
+                is_final: true,
+            }),
+            _ => Some(Refusal {
+                reason: format!(
+                    "node {node} has moved to {address}, which counts once its former address has been silent for {patience:?}"
+                ),
+                is_final: false,
+            }),
+        }
     }
 
     pub(super) fn heard(&mut self, from: &Sender) {
+        // It would make a later move to this address look old.
+        let moves = &mut self.joining.moves;
+        moves.retain(|(id, at), _| *id != from.id || *at != from.address);
         if self.peers.len() >= 2 * MEMBERS_MAX {
             let members = &self.raft.store().state.membership.nodes;
             self.peers.retain(|id, _| members.contains_key(id));
@@ -78,12 +159,12 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     pub(super) fn send(&mut self, to: RaftId, body: Body) {
-        if let Some(address) = self.address_of(to).cloned() {
-            self.send_to(address, body);
+        if let Some((node, address)) = self.node_of(to).zip(self.address_of(to).cloned()) {
+            self.send_to(Destination::of(node, address), body);
         }
     }
 
-    pub(super) fn send_to(&mut self, address: Endpoint, body: Body) {
+    pub(super) fn send_to(&mut self, to: impl Into<Destination>, body: Body) {
         let Some(own) = &self.settings.cluster.controller_listener else {
             return;
         };
@@ -96,7 +177,7 @@ impl<F: MetadataFiles> Quorum<F> {
         };
         let position = Some(self.position());
         self.outbox.push((
-            address,
+            to.into(),
             Message {
                 from,
                 body,

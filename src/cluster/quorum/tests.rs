@@ -1,3 +1,4 @@
+mod addresses;
 mod discovery;
 mod restores;
 mod security;
@@ -206,7 +207,7 @@ impl Network {
         }
         self.in_flight.extend(
             sent.into_iter()
-                .map(|(to, message)| (to, state::encode(&message))),
+                .map(|(to, message)| (to.address, state::encode(&message))),
         );
         Ok(())
     }

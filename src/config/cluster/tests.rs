@@ -35,13 +35,35 @@ fn a_broker_without_a_vote_is_reached_at_its_advertised_address() {
 }
 
 #[test]
-fn one_voter_is_a_single_node_whatever_the_other_cluster_settings_say() {
-    for (voters, warning_count) in [("", 0), ("1@a:2", 0), ("nonsense", 0), ("2@b:2", 1)] {
+fn its_own_only_voter_is_a_single_node_whatever_the_other_cluster_settings_say() {
+    for voters in ["", "1@a:2", "nonsense"] {
         let text =
             format!("{VOTERS} = '{voters}'\n{SESSION} = -1\ninter.broker.listener.name = 'X'");
         let (config, warnings) = load(&text).unwrap();
         assert!(!config.cluster().is_clustered(), "{voters}");
-        assert_eq!(warnings.len(), warning_count, "{voters}");
+        assert_eq!(warnings, [], "{voters}");
+    }
+}
+
+#[test]
+fn a_node_whose_only_voter_is_another_joins_it() {
+    for (changes, expected) in [
+        ("advertised.listeners = 'CONTROLLER://a:2'", "a:2"),
+        (
+            "advertised.listeners = 'CONTROLLER://a:2'\ncontroller.quorum.bootstrap.servers = 'a:2'",
+            "a:2",
+        ),
+        (
+            "process.roles = 'broker'\nlisteners = 'INTERNAL://i:3'",
+            "i:0",
+        ),
+    ] {
+        let (config, _) = load(&format!("{VOTERS} = '2@b:2'\n{changes}")).unwrap();
+        let cluster = config.cluster();
+        assert_eq!(format_voters(&cluster.voters), "2@b:2");
+        assert!(!cluster.is_standalone(), "{changes}");
+        let listener = cluster.controller_listener.unwrap();
+        assert_eq!(listener.advertised.to_string(), expected);
     }
 }
 
@@ -51,6 +73,15 @@ fn each_mistake_is_named() {
     for (changes, expected) in [
         (&*voters("1@a:2,b:2"), "expects ID@HOST:PORT"),
         (&voters("1@a:2,-2@b:2"), "found `-2@b:2`"),
+        (&voters("2@b"), "found `2@b`"),
+        (
+            &(voters("b:2") + "\nprocess.roles = 'broker'"),
+            "found `b:2`",
+        ),
+        (
+            &(voters("1@b:2") + "\nprocess.roles = 'broker'"),
+            "has no `controller`",
+        ),
         (&voters("1@a:2,1@b:2"), "names node 1 twice"),
         (&voters("1@a:2,2@a:2"), "names a:2 twice"),
         (&voters("1@a:2,2@0.0.0.0:2"), "no node can connect"),

@@ -328,8 +328,6 @@ fn a_node_with_bootstrap_servers_finds_its_own_address() {
         assert_eq!(address.as_deref(), expected, "{servers} at {bind}");
         assert_eq!(warnings, [""; 0]);
     }
-    let (config, _) = with_servers("localhost:2\nprocess.roles=broker", ":2", "").unwrap();
-    assert!(!config.cluster().is_clustered());
     // Another container of the same host.
     let (config, _) = with_servers("a:2", ":2", "C://a:3").unwrap();
     assert!(config.cluster().is_clustered() && !config.cluster().is_standalone());
@@ -337,6 +335,7 @@ fn a_node_with_bootstrap_servers_finds_its_own_address() {
         ("b:2", "add C://HOST:PORT to `advertised.listeners`"),
         ("b:2,0.0.0.0:2", "no node can connect"),
         ("b", "expects HOST:PORT"),
+        ("localhost:2\nprocess.roles=broker", "has no `controller`"),
     ] {
         let error = with_servers(servers, ":2", "").unwrap_err();
         assert!(error.contains(expected), "{error}");

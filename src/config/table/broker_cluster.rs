@@ -41,7 +41,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How long a voter waits before it asks again, in milliseconds."],
     ["controller.quorum.voters", List, "", Any, High, ReadOnly, Effective,
       "The first voters as `id@host:port`, the same on each of them. Later, a node finds the \
-       quorum through any listed node. With fewer than two, and no \
+       quorum through any listed node. If it names no other node, and there are no \
        `controller.quorum.bootstrap.servers`, the node runs alone."],
     ["controller.socket.timeout.ms", Int, "30000", Any, Medium, ReadOnly, Inert(PEER_TIMEOUTS),
       "How long the controller's connections wait, in milliseconds."],

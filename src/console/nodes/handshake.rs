@@ -1,7 +1,7 @@
 //! The dialing side of [`crate::net::console_link`], on a blocking socket.
 
 use std::io::{self, Read, Write};
-use std::net::ToSocketAddrs;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -25,8 +25,42 @@ const FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// Connects, and exchanges preambles.
 pub(super) fn greet(endpoint: &Endpoint, security: &NodeSecurity) -> Result<Stream, PeerError> {
-    let addresses = (endpoint.host.as_str(), endpoint.port).to_socket_addrs()?;
-    let mut socket = connect_to_any(addresses, GREETING_TIMEOUT)?;
+    at_any_address(endpoint, |address| greet_at(endpoint, address, security))
+}
+
+/// Connects and logs in, at the address where the node of `hello` answers.
+pub(super) fn connect(
+    endpoint: &Endpoint,
+    security: &NodeSecurity,
+    hello: &Hello,
+) -> Result<Stream, PeerError> {
+    at_any_address(endpoint, |address| {
+        let mut stream = greet_at(endpoint, address, security)?;
+        log_in(&mut stream, security, hello)?;
+        Ok(stream)
+    })
+}
+
+fn at_any_address(
+    endpoint: &Endpoint,
+    attempt: impl Fn(SocketAddr) -> Result<Stream, PeerError>,
+) -> Result<Stream, PeerError> {
+    let mut first_error = None;
+    for address in endpoint.resolve_all()? {
+        match attempt(address) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    Err(first_error.unwrap_or(PeerError::Closed))
+}
+
+fn greet_at(
+    endpoint: &Endpoint,
+    address: SocketAddr,
+    security: &NodeSecurity,
+) -> Result<Stream, PeerError> {
+    let mut socket = connect_to_any([address], GREETING_TIMEOUT)?;
     let (listener, address) = (security.inter_broker(), socket.peer_addr()?.ip());
     let mut stream = match listener.current().peer_tls.clone() {
         Some(tls) => {
@@ -58,11 +92,7 @@ pub(super) fn greet(endpoint: &Endpoint, security: &NodeSecurity) -> Result<Stre
 }
 
 /// Logs in as this node, and says what the connection is for.
-pub(super) fn log_in(
-    stream: &mut Stream,
-    security: &NodeSecurity,
-    hello: &Hello,
-) -> Result<(), PeerError> {
+fn log_in(stream: &mut Stream, security: &NodeSecurity, hello: &Hello) -> Result<(), PeerError> {
     let listener = security.inter_broker();
     let sasl = listener.current().peer_sasl.clone();
     let started = sasl.as_deref().map(peer_login::start).transpose()?;
@@ -80,8 +110,7 @@ pub(super) fn receive<T: DeserializeOwned>(stream: &mut Stream) -> Result<T, Pee
     stream.read_exact(&mut length)?;
     // A PLAINTEXT listener sends its verdict on the log-in only if it refuses.
     if length[0] == peer_login::REFUSED {
-        let reason = "this node lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`";
-        return Err(PeerError::Refused(reason.to_owned()));
+        return Err(PeerError::Refused(peer_login::PLAINTEXT_REFUSAL.to_owned()));
     }
     let length = u32::from_be_bytes(length) as usize;
     if length > FRAME_BYTES_MAX {

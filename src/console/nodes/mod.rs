@@ -115,12 +115,8 @@ impl Nodes {
             to: node,
             purpose,
         };
-        let connect = || {
-            let mut stream = handshake::greet(&endpoint, &self.security)?;
-            handshake::log_in(&mut stream, &self.security, &hello)?;
-            Ok(stream)
-        };
-        connect().map_err(|error| self.failed(node, &error))
+        handshake::connect(&endpoint, &self.security, &hello)
+            .map_err(|error| self.failed(node, &error))
     }
 
     /// Waits for input for `limit` at most, and no longer than the node passes probes.

@@ -3,6 +3,7 @@
 //! ```text
 //!   preamble, once in each direction:   "RMQUORUM" | lowest and highest protocol version: u16 each
 //!   log-in, on a secured listener:      see `net::peer_login`
+//!   greeting, from version 3:           a log-in message of kind `G` from the side that was dialed (postcard)
 //!   frames, from the side that dialed:  length: u32 | CRC-32C of the body: u32 | body (postcard)
 //! ```
 
@@ -41,6 +42,8 @@ pub(super) enum FrameError {
         "TLS has failed ({0}); check the certificates and trust stores of both nodes, and that both use TLS"
     )]
     Tls(io::Error),
+    #[error("{0}")]
+    WrongNode(String),
     #[error(transparent)]
     Login(PeerLoginError),
     #[error(transparent)]

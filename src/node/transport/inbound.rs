@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -19,6 +19,7 @@ use tracing::{debug, warn};
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
 use super::secure::{self, Stream};
 use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PeerEvent, configure};
+use crate::cluster::addressing::Greeting;
 use crate::net::admission::Ticket;
 use crate::net::handshake_thread::HandshakeThread;
 use crate::net::incoming::{self, Incoming};
@@ -34,6 +35,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     listener: TcpListener,
     events: mpsc::Sender<PeerEvent<M>>,
+    own: watch::Receiver<Greeting>,
     security: Arc<NodeSecurity>,
     thread: Option<HandshakeThread>,
     count_failed_login: impl Fn(),
@@ -52,9 +54,9 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
             accepted = incoming.accept() => {
                 match accepted {
                     Ok((socket, peer, ticket)) => {
-                        let security = Arc::clone(&security);
+                        let (own, security) = (own.borrow().clone(), Arc::clone(&security));
                         let admitted = async move {
-                            let stream = unless_evicted(&ticket, admit(socket, peer, &ticket, security)).await;
+                            let stream = unless_evicted(&ticket, admit(socket, peer, &ticket, own, security)).await;
                             (peer, stream.map(|stream| (stream, ticket)))
                         };
                         handshakes.spawn_on(admitted, &runtime);
@@ -108,6 +110,7 @@ async fn admit(
     socket: TcpStream,
     peer: SocketAddr,
     ticket: &Ticket,
+    own: Greeting,
     security: Arc<NodeSecurity>,
 ) -> Result<Stream, FrameError> {
     configure(&socket)?;
@@ -115,7 +118,7 @@ async fn admit(
         if security.controller().protocol().has_tls() {
             incoming::wait_for_handshake(&socket, ticket).await;
         }
-        secure::admit(socket, peer.ip().to_canonical(), &security).await
+        secure::admit(socket, peer.ip().to_canonical(), &own, &security).await
     };
     let (stream, version) = timeout(HANDSHAKE_TIMEOUT, admitted)
         .await

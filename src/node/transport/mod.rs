@@ -1,8 +1,10 @@
-//! Carries the control plane's messages between nodes: [`frame`], [`secure`], [`inbound`], [`outbound`].
+//! Carries the control plane's messages between nodes: [`frame`], [`secure`], [`inbound`], [`dialer`],
+//! [`outbound`].
 //!
 //! A connection carries messages one way, from the node that dialed. Delivery is best effort: the control plane
 //! repeats what matters, so messages for a slow or unreachable peer are dropped.
 
+mod dialer;
 mod frame;
 mod inbound;
 mod outbound;
@@ -17,6 +19,7 @@ use std::time::{Duration, Instant};
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
+use crate::cluster::addressing::Destination;
 use crate::config::Endpoint;
 pub(super) use inbound::accept;
 pub(super) use outbound::Outbound;
@@ -34,6 +37,8 @@ pub(super) enum PeerEvent<M> {
     Message(M),
     /// Nothing listens at this address.
     Refused(Endpoint),
+    /// Why connections to a node now fail, or `None` when they no longer do.
+    Reachability(Destination, Option<String>),
 }
 
 fn configure(stream: &TcpStream) -> io::Result<()> {

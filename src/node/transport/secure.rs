@@ -1,4 +1,4 @@
-//! TLS and log-in on a controller connection.
+//! TLS, log-in and greeting on a controller connection.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,12 +7,20 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::frame::{self, FrameError};
+use crate::cluster::addressing::Greeting;
+use crate::config::security::SecurityProtocol;
 use crate::net::duplex::{self, Duplex};
-use crate::net::peer_login::{self, LoginStream};
+use crate::net::peer_login::{self, LoginStream, PeerLoginError};
 use crate::security::acl::Caller;
 use crate::security::node::NodeSecurity;
+
+const GREETING: u8 = b'G';
+const GREETING_VERSION: u16 = 3;
+/// Longer than the default `connection.failed.authentication.delay.ms`.
+const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 
 /// What is written must be flushed.
 pub(super) type Stream = Box<dyn Duplex>;
@@ -34,18 +42,18 @@ impl LoginStream for Box<dyn Duplex + '_> {
     }
 }
 
-/// The side that has dialed `host`. The caller bounds the time.
+/// The side that has dialed `host`; also returns who has answered, if its release says so. The caller bounds the time.
 pub(super) async fn open(
     socket: TcpStream,
     host: &str,
     security: &NodeSecurity,
-) -> Result<Stream, FrameError> {
+) -> Result<(Stream, Option<Greeting>), FrameError> {
     let listener = security.controller();
     let dialed = duplex::dial(socket, host, security, listener).await;
     let mut stream = dialed.map_err(tls_failure)?;
     frame::write_preamble(&mut stream).await?;
     // In TLS 1.3, a refusal of this node's certificate comes only now.
-    frame::read_preamble(&mut stream)
+    let version = frame::read_preamble(&mut stream)
         .await
         .map_err(tls_failure)?;
     let client = listener.current().peer_sasl.clone();
@@ -57,13 +65,28 @@ pub(super) async fn open(
         }
     };
     peer_login::log_in(&mut stream, listener.protocol(), sasl).await?;
-    Ok(stream)
+    if version >= GREETING_VERSION {
+        let greeting = peer_login::receive(&mut stream, GREETING).await?;
+        return Ok((stream, Some(postcard::from_bytes(&greeting)?)));
+    }
+    // Without a greeting, a PLAINTEXT listener accepts by saying nothing.
+    if listener.protocol() == SecurityProtocol::Plaintext && security.authorizer().is_some() {
+        let verdict = peer_login::receive(&mut stream, peer_login::REFUSED);
+        if let Ok(verdict) = timeout(REFUSAL_WAIT, verdict).await {
+            return Err(verdict
+                .err()
+                .unwrap_or(PeerLoginError::OtherProtocol)
+                .into());
+        }
+    }
+    Ok((stream, None))
 }
 
 /// The side that was dialed; also returns the protocol version. The caller bounds the time.
 pub(super) async fn admit(
     socket: TcpStream,
     address: IpAddr,
+    own: &Greeting,
     security: &NodeSecurity,
 ) -> Result<(Stream, u16), FrameError> {
     let listener = security.controller();
@@ -82,6 +105,10 @@ pub(super) async fn admit(
         Caller { principal, address },
     )
     .await?;
+    if version >= GREETING_VERSION {
+        let greeting = postcard::to_stdvec(own)?;
+        peer_login::send(&mut stream, GREETING, &greeting).await?;
+    }
     Ok((stream, version))
 }
 

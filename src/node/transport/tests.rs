@@ -1,12 +1,23 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::frame::FrameError;
 use super::*;
+use crate::base::NodeId;
+use crate::cluster::addressing::Greeting;
 use crate::security::node::NodeSecurity;
 
 const PREAMBLE: &[u8] = b"RMQUORUM\0\x01\0\x01";
+
+fn greeting(node: i32) -> watch::Receiver<Greeting> {
+    let greeting = Greeting {
+        node: NodeId(node),
+        cluster_id: None,
+        address: None,
+    };
+    watch::channel(greeting).1
+}
 
 async fn parse(mut bytes: &[u8]) -> Result<String, FrameError> {
     frame::read_preamble(&mut bytes).await?;
@@ -52,9 +63,14 @@ async fn a_node_without_cluster_action_is_refused_and_counted() {
     let (sender, _events) = mpsc::channel::<PeerEvent<String>>(1);
     let (counter, mut failures) = mpsc::unbounded_channel();
     let security = std::sync::Arc::new(NodeSecurity::without_super_users());
-    tokio::spawn(accept(listener, sender, security, None, move || {
-        counter.send(()).unwrap()
-    }));
+    tokio::spawn(accept(
+        listener,
+        sender,
+        greeting(2),
+        security,
+        None,
+        move || counter.send(()).unwrap(),
+    ));
 
     let mut node = TcpStream::connect(bound).await.unwrap();
     frame::write_preamble(&mut node).await.unwrap();
@@ -74,6 +90,7 @@ async fn messages_arrive_in_order_after_garbage_and_a_closed_port_is_reported() 
     let server = tokio::spawn(accept(
         listener,
         sender.clone(),
+        greeting(2),
         Default::default(),
         None,
         || (),
@@ -83,14 +100,45 @@ async fn messages_arrive_in_order_after_garbage_and_a_closed_port_is_reported() 
     stranger.write_all(b"not a node").await.unwrap();
     assert!(stranger.read_u8().await.is_err());
 
-    let mut outbound = Outbound::new(sender, Default::default());
+    let mut outbound = Outbound::new(sender, greeting(1), Default::default());
     let messages = ["a".to_owned(), "b".repeat(1 << 20), "c".to_owned()];
     for message in &messages {
-        outbound.send(&address, message);
+        outbound.send(&Destination::of(NodeId(2), address.clone()), message);
     }
     for message in messages {
         assert!(events.recv().await == Some(PeerEvent::Message(message)));
     }
     server.abort();
     assert_eq!(events.recv().await, Some(PeerEvent::Refused(address)));
+}
+
+#[tokio::test]
+async fn a_message_for_another_node_is_not_delivered_and_the_cause_is_reported() {
+    for (security, node, expected) in [
+        (NodeSecurity::default(), 3, "node 2 answers there"),
+        (
+            NodeSecurity::without_super_users(),
+            2,
+            "lacks ClusterAction",
+        ),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let (sender, mut events) = mpsc::channel(1);
+        let server = accept(
+            listener,
+            sender.clone(),
+            greeting(2),
+            security.into(),
+            None,
+            || (),
+        );
+        tokio::spawn(server);
+        let mut outbound = Outbound::new(sender, greeting(1), Default::default());
+        outbound.send(&Destination::of(NodeId(node), address), &"vote".to_owned());
+        match events.recv().await {
+            Some(PeerEvent::Reachability(_, Some(cause))) if cause.contains(expected) => {}
+            other => panic!("{other:?}"),
+        }
+    }
 }

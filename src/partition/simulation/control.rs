@@ -178,9 +178,11 @@ impl Broker {
         }
         for action in actions {
             match action {
-                Action::Send { to, message } => {
-                    world.send(self.node, NodeId(to.port.into()), Message::Control(message))
-                }
+                Action::Send { to, message } => world.send(
+                    self.node,
+                    NodeId(to.address.port.into()),
+                    Message::Control(message),
+                ),
                 Action::ClusterIdAdopted => self.start_shards(),
                 Action::Publish(image) => self.spawn(async move |this| {
                     this.control.publishing.pass().await;

@@ -135,12 +135,17 @@ impl Fetcher {
             partition_bytes_max: self.config.replica_fetch_bytes_max,
             response_bytes_max: self.config.replica_fetch_response_bytes_max,
         };
+        let restarted = handshake::restarted(&self.shard, self.leader);
         let (transport, version) = self
             .unless_stopped(handshake::connect(&self.shard, self.leader, purpose))
             .await?;
         let (this, sending) = (Rc::clone(self), transport.clone());
         let sending = executor::spawn_local(async move {
-            let Err(_) = or(this.send(&sending, version), this.throttle.run()).await;
+            let Err(_) = or(
+                or(this.send(&sending, version), this.throttle.run()),
+                restarted,
+            )
+            .await;
             sending.shutdown();
         });
         let ended = self.receive(&transport).await;

@@ -1,5 +1,6 @@
 //! How a connection between brokers begins: each side makes sure whom it has reached.
 
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::{PEER_CONNECTIONS_PER_CORE_MAX, requests, session};
 use crate::base::{NodeId, ShardId};
 use crate::io::executor;
 use crate::io::socket::Socket;
+use crate::net::dialing::first_success;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::peer_login::{self, PeerLoginError};
 use crate::net::transport::{Detached, Transport};
@@ -40,17 +42,49 @@ pub(super) async fn connect(
         shard: shard.id().0,
         purpose,
     };
-    within_timeout(async {
-        let (transport, version) =
-            peer::connect(&registration.inter_broker, shard.security()).await?;
-        peer::send(&transport, &hello).await?;
+    let (endpoint, hello) = (&registration.inter_broker, &hello);
+    let attempt = |address| async move {
+        let (transport, version) = peer::connect(endpoint, address, shard.security()).await?;
+        peer::send(&transport, hello).await?;
+        // A PLAINTEXT listener sends its verdict on the log-in only if it refuses.
+        if transport.peek().await? == Some(peer_login::REFUSED) {
+            return Err(PeerError::Refused(peer_login::PLAINTEXT_REFUSAL.to_owned()));
+        }
         let (response, _) = PeerReader::new(&transport, HELLO_BYTES_MAX)
             .next::<Result<(), String>>()
             .await?;
         response.map_err(PeerError::Refused)?;
         Ok((transport, version))
+    };
+    within_timeout(async {
+        let addresses = peer::look_up(endpoint).await?;
+        let connected = first_success(addresses, attempt, executor::sleep).await;
+        connected.map_err(|errors| {
+            // What a server has said tells more than a closed port.
+            let said = |error: &PeerError| !matches!(error, PeerError::Io(_));
+            errors
+                .into_iter()
+                .max_by_key(said)
+                .unwrap_or(PeerError::Closed)
+        })
     })
     .await
+}
+
+/// Resolves when `node` has registered again since this call. A connection from before leads to its former process, which
+/// may hang at the former address with its sockets open.
+pub(super) fn restarted(
+    shard: &Rc<Shard>,
+    node: NodeId,
+) -> impl Future<Output = Result<Infallible, PeerError>> + use<> {
+    let epoch_on = move |shard: &Shard| shard.image().registration(node).map(|it| it.epoch);
+    let (shard, first) = (Rc::clone(shard), epoch_on(shard));
+    async move {
+        while epoch_on(&shard) == first {
+            shard.peers().image_changed.notified().await;
+        }
+        Err(PeerError::Closed)
+    }
 }
 
 /// A node's inter-broker address, for messages.

@@ -2,6 +2,7 @@
 
 pub mod background;
 pub mod disk;
+pub mod names;
 pub mod network;
 pub mod node;
 pub mod reassigning;

@@ -6,6 +6,7 @@ use crate::cluster::controller::{NewTopic, TopicSelector};
 use crate::cluster::{Command, Reply};
 use network::{Network, address};
 
+mod addresses;
 mod levels;
 mod network;
 mod scale;

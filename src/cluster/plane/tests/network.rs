@@ -40,6 +40,10 @@ pub struct Network {
     pub nodes: BTreeMap<i32, Node>,
     pub files: BTreeMap<i32, SimFiles>,
     pub clean_stops: BTreeMap<i32, BrokerEpoch>,
+    /// Which node listens where, if not node `n` at `address(n)`.
+    pub hosts: BTreeMap<Endpoint, Option<i32>>,
+    /// Counts the messages that found no node, or a wrong one.
+    pub undelivered: usize,
     /// Keeps no old images, to save memory.
     pub publishes_at_once: bool,
     /// The messages with which processes have ended, where a test expects that.
@@ -49,7 +53,7 @@ pub struct Network {
     voters: i32,
     pub now: Duration,
     starts: u64,
-    messages: Vec<(i32, Endpoint, Vec<u8>)>,
+    messages: Vec<(i32, Destination, Vec<u8>)>,
 }
 
 pub fn address(node: i32) -> Endpoint {
@@ -256,17 +260,31 @@ impl Network {
         }
     }
 
+    fn deliver(&mut self, from: i32, to: Destination, bytes: &[u8]) {
+        let host = self.hosts.get(&to.address).copied();
+        let host = host.unwrap_or(Some(to.address.port.into()));
+        let Some(id) = host.filter(|id| self.nodes.contains_key(id)) else {
+            self.undelivered += 1;
+            if host.is_none_or(|id| !self.paused.contains_key(&id)) {
+                self.handle(from, Event::ConnectionRefused(to.address));
+            }
+            return;
+        };
+        let answered = self.nodes[&id].plane.greeting();
+        let sender = self.nodes.get(&from).map(|it| it.plane.greeting());
+        match to.check(sender.as_ref().unwrap_or(&answered), &answered) {
+            Ok(()) => self.handle(id, Event::Message(postcard::from_bytes(bytes).unwrap())),
+            Err(cause) => {
+                self.undelivered += 1;
+                self.handle(from, Event::Reachability(to, Some(cause)));
+            }
+        }
+    }
+
     fn step(&mut self) {
         self.now += STEP;
         for (from, to, bytes) in std::mem::take(&mut self.messages) {
-            if self.nodes.contains_key(&to.port.into()) {
-                self.handle(
-                    to.port.into(),
-                    Event::Message(postcard::from_bytes(&bytes).unwrap()),
-                );
-            } else if !self.paused.contains_key(&to.port.into()) {
-                self.handle(from, Event::ConnectionRefused(to));
-            }
+            self.deliver(from, to, &bytes);
         }
         for id in Vec::from_iter(self.nodes.keys().copied()) {
             if !self.node(id).is_stuck {
