@@ -106,7 +106,7 @@ impl ClientError {
             rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
                 "use a host name that the broker's certificate has, also in advertised.listeners"
             }
-            rustls::Error::InvalidCertificate(_) => {
+            rustls::Error::InvalidCertificate(_) | rustls::Error::Other(_) => {
                 "check the broker's certificate, and ssl.truststore.* in --command-config"
             }
             rustls::Error::AlertReceived(_) => {

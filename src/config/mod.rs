@@ -23,6 +23,7 @@ mod error;
 mod file;
 pub(crate) mod group_overrides;
 mod groups;
+pub(crate) mod java_regex;
 pub mod layers;
 mod listener_keys;
 pub(crate) mod listeners;

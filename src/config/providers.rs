@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::ops::Range;
 use std::path::Path;
 
+use super::java_regex::JavaRegex;
 use super::layers::Entries;
 use super::value::Kind;
 use super::{encoding, load, properties, table::Setting};
@@ -62,7 +63,7 @@ pub(super) fn is_parameter(key: &str) -> bool {
 enum Provider {
     File { allowed: Option<String> },
     Directory { allowed: Option<String> },
-    Variables { allowed: Option<regex_lite::Regex> },
+    Variables { allowed: Option<Box<JavaRegex>> },
 }
 
 pub(super) struct Providers<'a> {
@@ -88,9 +89,9 @@ impl<'a> Providers<'a> {
                 Some("DirectoryConfigProvider") => Provider::Directory { allowed },
                 Some("EnvVarConfigProvider") => {
                     let pattern = parameter("param.allowlist.pattern");
-                    let allowed = pattern.map(|it| regex_lite::Regex::new(&format!("^(?:{it})$")));
+                    let allowed = pattern.map(|it| JavaRegex::new(it).map(Box::new));
                     let allowed = allowed.transpose().map_err(|error| {
-                        format!("names `{shown}`, whose allowlist.pattern is invalid: {error}")
+                        format!("names `{shown}`, whose allowlist.pattern {error}")
                     })?;
                     Provider::Variables { allowed }
                 }
@@ -153,7 +154,10 @@ impl<'a> Providers<'a> {
                 read_allowed(&Path::new(path).join(key), allowed.as_deref())
             }
             Provider::Variables { allowed } => {
-                if allowed.as_ref().is_some_and(|it| !it.is_match(key)) {
+                if allowed
+                    .as_ref()
+                    .is_some_and(|it| it.matches(key) != Ok(true))
+                {
                     return Err("the provider's allowlist.pattern excludes it".to_owned());
                 }
                 let found = self.environment.iter().find(|(name, _)| name == key);

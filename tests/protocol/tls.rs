@@ -1,6 +1,8 @@
 //! TLS on a client listener and on admin HTTP.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use kafka_protocol::messages::ApiVersionsRequest;
@@ -192,5 +194,74 @@ fn bad_settings_keep_the_broker_from_starting() {
         let ended = settings(&authority, &line).run_to_end(&temp_dir().path().join("data"));
         assert_eq!((ended.code, &*ended.stdout), (Some(2), ""), "{ended:?}");
         assert!(ended.stderr.contains(expected), "{ended:?}");
+    }
+}
+
+#[test]
+fn openssl_logs_in_with_ordinary_certificates_and_a_refusal_names_the_property() {
+    let chains = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/src/security/tls/fixtures/chains"
+    );
+    let broker = Settings::default()
+        .config(&format!(
+            "listeners = 'SSL://127.0.0.1:0'
+            ssl.keystore.location = '{chains}/accepted/p521-key.pem'
+            ssl.truststore.location = '{chains}/roots.pem'
+            ssl.client.auth = 'required'"
+        ))
+        .start();
+    let logs_in = |name: &str| {
+        let (store, roots) = (
+            format!("{chains}/{name}.pem"),
+            format!("{chains}/roots.pem"),
+        );
+        let mut client = Command::new("openssl")
+            .args([
+                "s_client",
+                "-quiet",
+                "-verify_return_error",
+                "-CAfile",
+                &roots,
+            ])
+            .args(["-cert", &store, "-cert_chain", &store])
+            .args(["-connect", &broker.address().to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("the openssl command is installed");
+        let request = encode_request(0, 1, &ApiVersionsRequest::default());
+        let frame = [&(request.len() as u32).to_be_bytes()[..], &request[..]].concat();
+        let is_answered = client.stdin.take().unwrap().write_all(&frame).is_ok()
+            && client
+                .stdout
+                .take()
+                .unwrap()
+                .read_exact(&mut [0; 8])
+                .is_ok();
+        client.kill().unwrap();
+        client.wait().unwrap();
+        is_answered
+    };
+    for name in [
+        "ecdsa-sha512",
+        "pss-default-salt",
+        "pss-key",
+        "critical-policies",
+        "any-usage",
+        "within-constraints",
+    ] {
+        assert!(logs_in(&format!("accepted/{name}")), "{name}");
+    }
+    for (name, reason) in [
+        ("encryption-only", "lacks the key usage digitalSignature"),
+        ("other-uri", "outside the name constraints"),
+        ("forged-pss", "BadSignature"),
+    ] {
+        assert!(!logs_in(&format!("refused/{name}")), "{name}");
+        eventually(reason, Duration::from_secs(20), || {
+            broker.stderr().contains(reason)
+        });
     }
 }

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use ureq::tls::TlsConfig;
-
 use super::cores::AdminStatus;
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
 use crate::client::connector::Connector;
-use crate::security::tls::http_client_config;
+use crate::security::tls::Https;
 
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
@@ -18,7 +16,7 @@ pub(super) struct AdminClient {
     /// Scheme, host and port.
     origin: String,
     /// `None` for plain HTTP.
-    tls: Option<TlsConfig>,
+    tls: Option<Https>,
     connector: Connector,
     may_send_credentials: bool,
 }
@@ -41,7 +39,7 @@ impl AdminClient {
             ));
         }
         let settings = connect.config.properties().security_settings();
-        let tls = has_tls.then(|| http_client_config(&settings));
+        let tls = has_tls.then(|| Https::load(&settings));
         Ok(Self {
             address: address.to_owned(),
             origin: format!("{}://{authority}", if has_tls { "https" } else { "http" }),
@@ -77,14 +75,15 @@ impl AdminClient {
         let mut config = ureq::Agent::config_builder()
             .timeout_global(Some(timeout))
             .max_redirects(0);
-        match &self.tls {
-            Some(tls) => config = config.tls_config(tls.clone()),
-            // A proxy would see the credentials.
-            None if sasl.is_some() => config = config.proxy(None),
-            None => {}
+        // A proxy would see the credentials.
+        if self.tls.is_none() && sasl.is_some() {
+            config = config.proxy(None);
         }
-        let url = format!("{}/v1/status{query}", self.origin);
-        let mut request = config.build().new_agent().get(url);
+        let agent = match &self.tls {
+            Some(tls) => tls.clone().agent(config.build()),
+            None => config.build().new_agent(),
+        };
+        let mut request = agent.get(format!("{}/v1/status{query}", self.origin));
         if let Some(sasl) = sasl {
             let authorization = sasl
                 .http_authorization()

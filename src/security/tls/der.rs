@@ -2,11 +2,9 @@
 
 use x509_parser::asn1_rs::{Any, FromDer};
 
-pub(super) const BIT_STRING: u8 = 0x03;
 pub(super) const OCTET_STRING: u8 = 0x04;
 pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) const EXPLICIT_0: u8 = 0xa0;
-pub(super) const EXPLICIT_1: u8 = 0xa1;
 
 pub(super) struct Element<'a> {
     /// With tag and length.
@@ -16,8 +14,15 @@ pub(super) struct Element<'a> {
 
 /// The first `N` fields of a sequence.
 pub(super) fn fields<const N: usize>(sequence: &[u8]) -> Option<[Element<'_>; N]> {
-    let mut rest = Any::from_der(sequence).ok()?.1.data;
-    let next = || {
+    let fields: Vec<_> = elements(elements(sequence).next()?.content)
+        .take(N)
+        .collect();
+    fields.try_into().ok()
+}
+
+/// Consecutive elements, up to the first that is malformed.
+pub(super) fn elements(mut rest: &[u8]) -> impl Iterator<Item = Element<'_>> {
+    std::iter::from_fn(move || {
         let (after, field) = Any::from_der(rest).ok()?;
         let encoded = &rest[..rest.len() - after.len()];
         rest = after;
@@ -25,9 +30,7 @@ pub(super) fn fields<const N: usize>(sequence: &[u8]) -> Option<[Element<'_>; N]
             encoded,
             content: field.data,
         })
-    };
-    let fields: Vec<_> = std::iter::from_fn(next).take(N).collect();
-    fields.try_into().ok()
+    })
 }
 
 pub(super) fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {

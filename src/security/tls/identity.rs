@@ -3,14 +3,16 @@
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
-use rustls::crypto::ring::sign::any_supported_type;
+use openssl::pkey::PKey;
+use openssl::x509::X509;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use x509_parser::certificate::X509Certificate;
 
-use super::certificate::{is_self_issued, parse};
+use super::certificate::parse;
+use super::signatures::PrivateKey;
 use super::store::{self, Content, Origin};
-use super::{der, pem, pkcs12};
+use super::{pem, pkcs12, usage};
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
 
@@ -28,8 +30,6 @@ pub(super) enum Role {
 
 pub(super) struct Identity {
     pub certified: Arc<CertifiedKey>,
-    pub key: PrivateKeyDer<'static>,
-    pub origin: Origin,
 }
 
 impl Identity {
@@ -42,7 +42,7 @@ impl Identity {
         let Some((origin, content)) = store::read(settings, "ssl.keystore", INLINE_KEY)? else {
             return Ok(None);
         };
-        let (key, certified) = read(settings, &content, &origin).map_err(|it| origin.error(it))?;
+        let certified = read(settings, &content, &origin).map_err(|it| origin.error(it))?;
         let now = UnixTime::now().as_secs() as i64;
         let leaf = certified.cert.first().and_then(|it| parse(it).ok());
         for warning in leaf.iter().flat_map(|it| warnings(it, role, now)) {
@@ -56,8 +56,6 @@ impl Identity {
         }
         Ok(Some(Self {
             certified: Arc::new(certified),
-            key,
-            origin,
         }))
     }
 
@@ -70,7 +68,7 @@ fn read(
     settings: &SecuritySettings,
     content: &Content,
     origin: &Origin,
-) -> Result<(PrivateKeyDer<'static>, CertifiedKey), String> {
+) -> Result<CertifiedKey, String> {
     let (key, certificates) = match content {
         Content::Pem(text) => (
             pem::private_key(
@@ -114,7 +112,7 @@ fn certify(
     key: &PrivateKeyDer<'static>,
     certificates: &[CertificateDer<'static>],
     is_one_chain: bool,
-) -> Result<(PrivateKeyDer<'static>, CertifiedKey), String> {
+) -> Result<CertifiedKey, String> {
     let parsed: Result<Vec<_>, _> = certificates.iter().map(|it| parse(it)).collect();
     let parsed = parsed.map_err(|_| "has a malformed certificate")?;
     if parsed.is_empty() {
@@ -122,23 +120,19 @@ fn certify(
             "has no certificate; a key store needs the key and its certificate chain".to_owned(),
         );
     }
-    let is_supported = any_supported_type(key).is_ok();
-    let matching = parsed.iter().enumerate().find_map(|(index, certificate)| {
-        let key = match is_supported {
-            true => key.clone_key(),
-            false => with_public_point(key, certificate)?,
-        };
-        let signer = any_supported_type(&key).ok()?;
-        let is_match = signer.public_key()?.as_ref() == certificate.public_key().raw;
-        is_match.then_some((index, key, signer))
-    });
-    let (leaf, key, signer) = matching.ok_or(match is_supported {
-        true => "has a private key that does not match its certificate; use the certificate that was issued for this key",
-        false => {
-            "has a private key that is not supported or does not match its certificate; \
-             use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519"
-        }
-    })?;
+    let key = PKey::private_key_from_der(key.secret_der())
+        .map_err(|_| "has a private key that is malformed or of an unknown type")?;
+    let is_for_key = |der: &CertificateDer<'_>| {
+        let public = X509::from_der(der).and_then(|it| it.public_key());
+        public.is_ok_and(|it| it.public_eq(&key))
+    };
+    let leaf = certificates.iter().position(is_for_key).ok_or(
+        "has a private key that does not match its certificate; use the certificate that was issued for this key",
+    )?;
+    let signer = PrivateKey::new(key).ok_or(
+        "has a private key of a type or size that is not supported; \
+         use RSA with at least 2048 bits, ECDSA with P-256, P-384 or P-521, Ed25519 or Ed448",
+    )?;
     let mut chain = vec![leaf];
     let mut next = 0;
     // A cross-signed authority has several certificates; the peer picks the one that it can verify.
@@ -154,32 +148,12 @@ fn certify(
         next += 1;
     }
     let chain = chain.into_iter().map(|it| certificates[it].clone());
-    Ok((key, CertifiedKey::new(chain.collect(), signer)))
-}
-
-/// Java writes EC keys without their public point, which ring requires. Ring checks that it belongs to the key.
-fn with_public_point(
-    key: &PrivateKeyDer<'_>,
-    certificate: &X509Certificate<'_>,
-) -> Option<PrivateKeyDer<'static>> {
-    let sec1 = match key {
-        PrivateKeyDer::Pkcs8(_) => der::fields::<3>(key.secret_der())?[2].content,
-        _ => key.secret_der(),
-    };
-    let [version, scalar] = der::fields(sec1)?;
-    let point: &[u8] = &certificate.public_key().subject_public_key.data;
-    let point = der::encode(
-        der::EXPLICIT_1,
-        &[&der::encode(der::BIT_STRING, &[&[0], point])],
-    );
-    let sec1 = der::encode(der::SEQUENCE, &[version.encoded, scalar.encoded, &point]);
-    Some(PrivateKeyDer::Sec1(sec1.into()))
+    Ok(CertifiedKey::new(chain.collect(), Arc::new(signer)))
 }
 
 /// Why peers may refuse the certificate. Each completes a sentence about the key store.
 pub(super) fn warnings(leaf: &X509Certificate<'_>, role: Role, now: i64) -> Vec<String> {
     let (from, until) = (leaf.validity().not_before, leaf.validity().not_after);
-    let usage = leaf.extended_key_usage().ok().flatten().map(|it| it.value);
     let mut reasons = Vec::new();
     if until.timestamp() < now {
         reasons.push(format!("expired on {until}; renew it"));
@@ -188,23 +162,17 @@ pub(super) fn warnings(leaf: &X509Certificate<'_>, role: Role, now: i64) -> Vec<
     } else if now < from.timestamp() {
         reasons.push(format!("is not valid before {from}; check the clock"));
     }
-    let mut note = |applies: bool, reason: &str| reasons.extend(applies.then(|| reason.to_owned()));
-    note(
-        role == Role::Server && usage.is_some_and(|it| !it.server_auth),
-        "lacks the extended key usage serverAuth, so clients will refuse it",
-    );
-    note(
-        role == Role::Client && usage.is_some_and(|it| !it.client_auth),
-        "lacks the extended key usage clientAuth, so a listener that asks for a certificate will refuse it",
-    );
-    note(
-        role == Role::Server && !matches!(leaf.subject_alternative_name(), Ok(Some(_))),
-        "has no subject alternative name, which some clients require",
-    );
-    note(
-        leaf.is_ca() && !is_self_issued(leaf),
-        "has CA:true, so Ringmain accepts it only if this very certificate is in the trust store",
-    );
+    if let Some(lack) = usage::of_leaf(leaf, role) {
+        reasons.push(match role {
+            Role::Server => format!("{lack}, so clients will refuse it"),
+            Role::Client => {
+                format!("{lack}, so a listener that asks for a certificate will refuse it")
+            }
+        });
+    }
+    if role == Role::Server && !matches!(leaf.subject_alternative_name(), Ok(Some(_))) {
+        reasons.push("has no subject alternative name, which some clients require".to_owned());
+    }
     reasons
         .iter()
         .map(|it| format!("has a certificate that {it}"))

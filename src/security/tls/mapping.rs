@@ -1,15 +1,13 @@
 //! `ssl.principal.mapping.rules` (KIP-371): a list of `DEFAULT` and `RULE:PATTERN/REPLACEMENT/[L|U]`.
 
-use regex_lite::Regex;
+use crate::config::java_regex::{JavaRegex, TooSlow};
 
 pub(super) struct MappingRules(Vec<Rule>);
 
 enum Rule {
     Default,
     Replace {
-        /// The pattern, anchored at both ends: it decides whether the rule applies.
-        whole: Regex,
-        pattern: Regex,
+        pattern: Box<JavaRegex>,
         replacement: Vec<Part>,
         change_case: fn(&str) -> String,
     },
@@ -38,18 +36,22 @@ impl MappingRules {
     }
 
     /// By the first rule that applies.
-    pub fn apply(&self, subject: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Replace {
-                whole,
-                pattern,
-                replacement,
-                change_case,
-            } => whole
-                .is_match(subject)
-                .then(|| change_case(&replace_all(pattern, subject, replacement))),
-        })
+    pub fn apply(&self, subject: &str) -> Result<Option<String>, TooSlow> {
+        for rule in &self.0 {
+            match rule {
+                Rule::Default => return Ok(Some(subject.to_owned())),
+                Rule::Replace {
+                    pattern,
+                    replacement,
+                    change_case,
+                } if pattern.matches(subject)? => {
+                    let replaced = replace_all(pattern, subject, replacement)?;
+                    return Ok(Some(change_case(&replaced)));
+                }
+                Rule::Replace { .. } => {}
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -68,16 +70,11 @@ impl Rule {
         let (replacement, rule) = split_at_slash(rule).ok_or(malformed)?;
         // Kafka ignores whatever else precedes the comma.
         let (flags, rest) = rule.split_once(',').unwrap_or((rule, ""));
-        let source = without_word_boundaries(pattern);
-        let compile = |source: &str| {
-            Regex::new(source).map_err(|error| format!("its pattern is not supported: {error}"))
-        };
-        let pattern = compile(&source)?;
+        let pattern = JavaRegex::new(pattern).map_err(|it| format!("its pattern {it}"))?;
         let rule = Self::Replace {
-            whole: compile(&format!(r"\A(?:{source})\z"))?,
             replacement: parts(replacement, &pattern)
                 .ok_or("its replacement has a `$` that names no group")?,
-            pattern,
+            pattern: Box::new(pattern),
             change_case: match flags.chars().next() {
                 Some('L') => str::to_lowercase,
                 Some('U') => str::to_uppercase,
@@ -100,16 +97,8 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// `\<` and `\>` are literal in Java, but word boundaries here.
-fn without_word_boundaries(pattern: &str) -> String {
-    let pieces = pattern
-        .split(r"\\")
-        .map(|it| it.replace(r"\<", "<").replace(r"\>", ">"));
-    pieces.collect::<Vec<_>>().join(r"\\")
-}
-
 /// Java's syntax. As in Kafka, a number that is no group stays literal.
-fn parts(replacement: &str, pattern: &Regex) -> Option<Vec<Part>> {
+fn parts(replacement: &str, pattern: &JavaRegex) -> Option<Vec<Part>> {
     let (mut parts, mut characters) = (Vec::new(), replacement.chars().peekable());
     let digit = |character: Option<&char>| Some(character?.to_digit(10)? as usize);
     while let Some(character) = characters.next() {
@@ -117,14 +106,14 @@ fn parts(replacement: &str, pattern: &Regex) -> Option<Vec<Part>> {
             '\\' => Part::Literal(characters.next()?),
             '$' if characters.next_if_eq(&'{').is_some() => {
                 let name: String = characters.by_ref().take_while(|it| *it != '}').collect();
-                Part::Group(pattern.capture_names().position(|it| it == Some(&name))?)
+                Part::Group(pattern.group_named(&name)?)
             }
-            '$' if digit(characters.peek())? >= pattern.captures_len() => Part::Literal('$'),
+            '$' if digit(characters.peek())? > pattern.group_count() => Part::Literal('$'),
             '$' => {
                 let mut group = 0;
                 while let Some(longer) = digit(characters.peek())
                     .map(|it| group * 10 + it)
-                    .filter(|it| *it < pattern.captures_len())
+                    .filter(|it| *it <= pattern.group_count())
                 {
                     group = longer;
                     characters.next();
@@ -138,26 +127,26 @@ fn parts(replacement: &str, pattern: &Regex) -> Option<Vec<Part>> {
 }
 
 /// Java's `replaceAll`, which unlike the library's also replaces an empty match right after another match.
-fn replace_all(pattern: &Regex, text: &str, replacement: &[Part]) -> String {
+fn replace_all(pattern: &JavaRegex, text: &str, replacement: &[Part]) -> Result<String, TooSlow> {
     let (mut replaced, mut copied, mut from) = (String::new(), 0, 0);
-    while let Some(groups) = pattern.captures_at(text, from)
-        && let Some(found) = groups.get(0)
+    while let Some(groups) = pattern.find(text, from)?
+        && let Some(found) = groups[0].clone()
     {
-        replaced += &text[copied..found.start()];
+        replaced += &text[copied..found.start];
         for part in replacement {
             match part {
                 Part::Literal(character) => replaced.push(*character),
-                Part::Group(index) => replaced += groups.get(*index).map_or("", |it| it.as_str()),
+                Part::Group(index) => replaced += groups[*index].clone().map_or("", |it| &text[it]),
             }
         }
-        copied = found.end();
+        copied = found.end;
         from = match text[copied..].chars().next() {
             _ if !found.is_empty() => copied,
             Some(next) => copied + next.len_utf8(),
             None => break,
         };
     }
-    replaced + &text[copied..]
+    Ok(replaced + &text[copied..])
 }
 
 #[cfg(test)]
@@ -182,10 +171,19 @@ mod tests {
             (r"RULE:^CN=\\\<(?<n>.*)$/${n}\$/", r"CN=\<é", Some("é$")),
             ("RULE:^CN=(.*)$/$12$2/", "CN=a", Some("a2$2")),
             ("RULE:(.*)/x$1/", "CN=a", Some("xCN=ax")),
+            (r"RULE:^CN=([\w-.]+)$/$1/", "CN=a-b.c", Some("a-b.c")),
+            (r"RULE:^CN=(.*)\Q.a+b\E$/$1/", "CN=x.a+b", Some("x")),
+            (r"RULE:^CN=(?!admin)(\p{Alpha}++)$/$1/", "CN=admin", None),
         ] {
-            let mapped = MappingRules::parse(rules).unwrap().apply(subject);
+            let mapped = MappingRules::parse(rules).unwrap().apply(subject).unwrap();
             assert_eq!(mapped.as_deref(), expected, "{rules}");
         }
+    }
+
+    #[test]
+    fn a_rule_that_takes_too_long_does_not_give_way_to_the_next() {
+        let rules = MappingRules::parse(r"RULE:(a|aa)+\1(?=b)./x/,DEFAULT").unwrap();
+        assert_eq!(rules.apply(&"a".repeat(64)), Err(TooSlow));
     }
 
     #[test]
@@ -195,7 +193,7 @@ mod tests {
             "DEFAULT x",
             "RULE:a/b",
             "RULE:(/b/",
-            "RULE:(?=a)/b/",
+            r"RULE:\X/b/",
             "RULE:a/$/",
             "RULE:a/${x}/",
         ] {

@@ -1,20 +1,25 @@
 //! TLS configurations from Kafka's `ssl.*` settings.
 //!
+//! rustls speaks the protocol. OpenSSL validates certificate paths, and makes and checks the handshake's signatures.
+//!
 //! Sessions are never resumed: a cache would be a lock that all cores share, and a resumed session would outlive a
 //! change of the trust store.
 
 mod certificate;
 mod der;
+mod https;
 mod identity;
 mod mapping;
 mod pem;
 mod pkcs12;
 mod protocols;
+mod signatures;
 mod store;
 mod subject;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod usage;
 mod verifier;
 
 use std::sync::Arc;
@@ -24,12 +29,13 @@ use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ClientConnection, CommonState, ServerConfig};
-use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use super::{ANONYMOUS, SecurityError};
 use crate::base::text::printable;
+use crate::config::java_regex::TooSlow;
 use crate::config::security::{LISTENER_PREFIX, SecuritySettings};
 use crate::config::table;
+pub(crate) use https::Https;
 use identity::{Identity, Role};
 use mapping::MappingRules;
 use protocols::Protocols;
@@ -74,7 +80,7 @@ impl ServerTls {
         let builder = match (client_auth, Trust::load(settings)?) {
             (ClientAuth::None, _) => builder.with_no_client_auth(),
             (_, Some(trust)) => {
-                let verifier = ClientVerifier::new(trust, protocols.provider, requires_certificate);
+                let verifier = ClientVerifier::new(trust, requires_certificate);
                 builder.with_client_cert_verifier(Arc::new(verifier))
             }
             // With the system's authorities, anyone who can buy a certificate could log in.
@@ -117,9 +123,13 @@ impl ServerTls {
         let leaf = certificate::parse(leaf).map_err(|_| "the client's certificate is malformed")?;
         let subject = subject::rfc_2253(leaf.subject());
         match self.rules.apply(&subject) {
-            Some(name) => Ok(format!("User:{name}")),
-            None => Err(format!(
+            Ok(Some(name)) => Ok(format!("User:{name}")),
+            Ok(None) => Err(format!(
                 "no rule of `{RULES}` applies to {}",
+                printable(&subject)
+            )),
+            Err(TooSlow) => Err(format!(
+                "a rule of `{RULES}` backtracks too much on {}; simplify its pattern",
                 printable(&subject)
             )),
         }
@@ -159,6 +169,10 @@ impl ClientTls {
                 return Err(Origin::of_setting(settings, key).error(predicate));
             }
         };
+        Self::load_with(settings, checks_name)
+    }
+
+    fn load_with(settings: &SecuritySettings, checks_name: bool) -> Result<Self, SecurityError> {
         let protocols = Protocols::load(settings, None)?;
         let trust = Trust::load_or_system(settings)?;
         let builder = ClientConfig::builder_with_provider(protocols.provider)
@@ -200,41 +214,6 @@ pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, SecurityErr
             printable(host)
         ))
     })
-}
-
-/// An HTTP client that trusts and presents what the `ssl.*` settings name; the system's authorities by default.
-///
-/// The HTTP library takes no verifier, so it always checks the host name, and makes none of the exceptions of [`Trust`].
-pub(crate) fn http_client_config(settings: &SecuritySettings) -> Result<TlsConfig, SecurityError> {
-    let convert = |der: &[u8]| Certificate::from_der(der).to_owned();
-    let trust = Trust::load_or_system(settings)?;
-    let roots: Vec<_> = trust
-        .parsed()
-        .filter(|it| trust::is_authority(it) || certificate::is_self_issued(it))
-        .map(|it| convert(it.as_raw()))
-        .collect();
-    let client_certificate = |identity: Identity| {
-        // The library panics on a certificate that webpki cannot read.
-        let key = PrivateKey::from_pem(pem::encode_key(&identity.key).as_bytes());
-        let (Ok(key), Ok(())) = (key, identity.certified.keys_match()) else {
-            let predicate =
-                "has a certificate that HTTPS cannot use; issue it again as X.509 version 3";
-            return Err(identity.origin.error(predicate));
-        };
-        let chain: Vec<_> = identity
-            .certified
-            .cert
-            .iter()
-            .map(|it| convert(it))
-            .collect();
-        Ok(ClientCert::new_with_certs(&chain, key))
-    };
-    let identity = Identity::load(settings, Role::Client)?;
-    Ok(TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Protocols::load(settings, None)?.provider)
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .client_cert(identity.map(client_certificate).transpose()?)
-        .build())
 }
 
 /// Changes when the `ssl.*` settings or the files that they name do. Blocks to read them.

@@ -52,16 +52,6 @@ pub(super) fn private_key(
     }))
 }
 
-pub(super) fn encode_key(key: &PrivateKeyDer<'_>) -> String {
-    let label = match key {
-        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
-        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
-        _ => "PRIVATE KEY",
-    };
-    let body = STANDARD.encode(key.secret_der());
-    format!("{BEGIN}{label}-----\n{body}\n-----END {label}-----\n")
-}
-
 fn decrypt(der: &[u8], password: &str) -> Option<Vec<u8>> {
     match EncryptedPrivateKeyInfoRef::try_from(der) {
         Ok(key) => Some(key.decrypt(password).ok()?.as_bytes().to_vec()),

@@ -1,8 +1,8 @@
 //! TLS versions and cipher suites, by Java's names.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SignatureAlgorithm, SupportedCipherSuite, SupportedProtocolVersion};
 
@@ -32,6 +32,10 @@ impl Protocols {
             versions.contains(&suite.version())
                 && server_key.is_none_or(|it| suite.usable_for_signature_algorithm(it))
         });
+        if provider.cipher_suites.is_empty() {
+            let predicate = "lacks TLSv1.3, which an RSA-PSS or Ed448 key needs; add it";
+            return Err(Origin::of_setting(settings, VERSIONS).error(predicate));
+        }
         provider.cipher_suites = suites(settings, provider.cipher_suites)?;
         versions.retain(|version| {
             provider
@@ -52,12 +56,6 @@ impl Protocols {
 )]
 fn ring_provider() -> CryptoProvider {
     ring::default_provider()
-}
-
-pub(super) fn signature_algorithms() -> &'static WebPkiSupportedAlgorithms {
-    static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-        LazyLock::new(|| ring_provider().signature_verification_algorithms);
-    &ALGORITHMS
 }
 
 fn versions(

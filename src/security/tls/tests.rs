@@ -1,5 +1,7 @@
 //! Handshakes in memory, with generated certificates and with the stores in `fixtures/`.
 
+mod chains;
+
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,
     Issuer, KeyPair, NameConstraints,
@@ -229,7 +231,10 @@ fn a_trusted_certificate_is_accepted_while_valid_and_issues_others_only_as_an_au
     let server_only = Party::new("app", Some(&node), |it| {
         it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
     });
-    assert_fails(connect(&server_only, &node), "InvalidPurpose");
+    assert_fails(
+        connect(&server_only, &node),
+        "lacks the extended key usage clientAuth",
+    );
     for (party, expected) in [(&expired, "expired on"), (&server_only, "clientAuth")] {
         let der = pem::certificates(&party.certificate).unwrap();
         let warnings = identity::warnings(
@@ -257,9 +262,10 @@ fn with_stores(key_store: &str, trust_store: &str, more: &[(&str, &str)]) -> Sec
 }
 
 #[test]
-fn the_stores_of_openssl_and_keytool_work() {
+fn the_stores_of_openssl_keytool_and_bouncy_castle_work() {
     for (key_store, trust_store, more) in [
         ("openssl.p12", "keytool-trust.p12", (VERSIONS, "TLSv1.3")),
+        ("bouncy-castle.p12", "bouncy-castle-trust.p12", REQUIRED),
         (
             "openssl-legacy.p12",
             "openssl-trust.p12",
@@ -291,11 +297,6 @@ fn the_stores_of_openssl_and_keytool_work() {
         handshake(&both, &both, "localhost").unwrap(),
         "User:CN=localhost"
     );
-    assert!(http_client_config(&both).unwrap().client_cert().is_some());
-    assert_fails(
-        http_client_config(&with_stores("encrypted.pem", "ca.pem", &[])),
-        "version 3",
-    );
 }
 
 #[test]
@@ -303,7 +304,7 @@ fn a_version_1_certificate_needs_its_issuers_signature_and_its_own_key() {
     let own = with_stores("encrypted.pem", "ca.pem", &[]);
     let namesake = Party::new("test-ca", None, as_authority);
     let client = settings(&[(TRUSTED, &namesake.certificate)]);
-    assert_fails(handshake(&own, &client, "localhost"), "UnknownIssuer");
+    assert_fails(handshake(&own, &client, "localhost"), "BadSignature");
     assert_fails(handshake(&own, &own, "other"), "NotValidForName");
 
     let certified = |settings| {
@@ -319,10 +320,12 @@ fn a_version_1_certificate_needs_its_issuers_signature_and_its_own_key() {
     let trust = Trust::load(&own).unwrap().unwrap();
     let far_future =
         rustls::pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(1 << 36));
-    assert_eq!(
-        trust.verify_exception(&chain[0], &[], far_future),
-        Some(Err(rustls::CertificateError::Expired))
-    );
+    let peer = trust::Peer {
+        role: Role::Client,
+        host: None,
+        now: far_future,
+    };
+    assert_fails(trust.verify(&chain[0], &[], peer), "Expired");
     let mut config = (*ClientTls::load(&own).unwrap().config()).clone();
     let mismatched = CertifiedKey::new(chain, Arc::clone(&certified(&other).key));
     config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(mismatched));
@@ -361,6 +364,12 @@ fn unusable_settings_name_the_key_and_what_to_do() {
         ("ca.pem", "ca.pem", REQUIRED, "has no private key"),
         (
             "openssl.p12",
+            "ca.pem",
+            ("ssl.keystore.password", "geheim"),
+            "does not open with `ssl.keystore.password`",
+        ),
+        (
+            "bouncy-castle.p12",
             "ca.pem",
             ("ssl.keystore.password", "geheim"),
             "does not open with `ssl.keystore.password`",

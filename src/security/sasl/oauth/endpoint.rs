@@ -1,24 +1,32 @@
 //! A file or an HTTP URL of an OAuth issuer. Errors name the setting and not the URL, which may hold a secret.
 
+#[cfg(test)]
+mod tests;
+
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ureq::http::uri::Scheme;
 use ureq::http::{Response, Uri};
 use ureq::{Agent, Body};
 
 use super::millis;
 use crate::base::text::printable;
 use crate::config::security::SecuritySettings;
+use crate::security::SecurityError;
 use crate::security::sasl::jaas;
-use crate::security::{SecurityError, tls};
+use crate::security::tls::Https;
 
 const MAX_DOCUMENT_BYTES: u64 = 1024 * 1024;
 
 /// For connecting, and again for the response, unless settings say otherwise.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// As in Java.
+const REDIRECTS_MAX: u32 = 20;
 
 pub(super) enum Endpoint {
     File(PathBuf),
@@ -44,8 +52,21 @@ impl FetchError {
     }
 
     fn of_request(error: ureq::Error) -> Self {
+        let problem = match &error {
+            ureq::Error::RequireHttpsOnly(_) => {
+                "it redirects from HTTPS to a URL without TLS, which is not followed".to_owned()
+            }
+            ureq::Error::TooManyRedirects => {
+                format!("it redirects more than {REDIRECTS_MAX} times")
+            }
+            // The library's text has the URL.
+            ureq::Error::BadUri(_) => {
+                "it is or redirects to a URL that is not valid for HTTP".to_owned()
+            }
+            _ => printable(&format!("the request failed: {error}")),
+        };
         Self {
-            problem: printable(&format!("the request failed: {error}")),
+            problem,
             is_transient: is_transient(&error),
         }
     }
@@ -53,20 +74,23 @@ impl FetchError {
 
 /// False where the URL names the wrong kind of server, or one that is not trusted.
 fn is_transient(error: &ureq::Error) -> bool {
-    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    use rustls::CertificateError::{Expired, NotValidYet};
     let tls = match error {
         ureq::Error::Io(error) if error.kind() == io::ErrorKind::FileTooLarge => return false,
         ureq::Error::Io(error) => error.get_ref().and_then(|it| it.downcast_ref()),
-        ureq::Error::Rustls(error) => Some(error),
         ureq::Error::Timeout(_) | ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => None,
         _ => return false,
     };
     match tls {
         // The issuer renews its certificate, or this machine's clock is set.
         Some(rustls::Error::InvalidCertificate(error)) => {
-            matches!(error, ExpiredContext { .. } | NotValidYetContext { .. })
+            matches!(error, Expired | NotValidYet)
         }
-        Some(rustls::Error::InvalidMessage(_) | rustls::Error::PeerIncompatible(_)) => false,
+        Some(
+            rustls::Error::InvalidMessage(_)
+            | rustls::Error::PeerIncompatible(_)
+            | rustls::Error::Other(_),
+        ) => false,
         _ => true,
     }
 }
@@ -89,26 +113,30 @@ impl Endpoint {
             ))
         };
         let (scheme, rest) = url.split_once(':').ok_or_else(invalid)?;
-        // Following a redirect could leave HTTPS. Java ignores the proxy variables too.
-        let config = Agent::config_builder().max_redirects(0).proxy(None);
-        let config = match scheme.to_ascii_lowercase().as_str() {
+        let https = match scheme.to_ascii_lowercase().as_str() {
             "file" => return Ok(Some(Self::File(file_path(rest).ok_or_else(invalid)?))),
-            "http" => config,
-            "https" => config.tls_config(tls_config(settings, entry)?),
+            // Only a redirect would need it, so a system without authorities is no error yet.
+            "http" => Https::or_refusal(load_https(settings, entry)),
+            "https" => load_https(settings, entry)?,
             _ => return Err(invalid()),
         };
         let uri = url.parse::<Uri>().ok().filter(|it| it.host().is_some());
+        let uri = uri.ok_or_else(invalid)?;
         let timeout =
             |key| millis(settings, key).map(|it| it.filter(|it| !it.is_zero()).unwrap_or(TIMEOUT));
         let connect = timeout("sasl.login.connect.timeout.ms")?;
-        let config = config
+        let config = Agent::config_builder()
+            // Java ignores the proxy variables too.
+            .proxy(None)
+            .max_redirects(REDIRECTS_MAX)
+            .https_only(uri.scheme() == Some(&Scheme::HTTPS))
             .http_status_as_error(false)
             .max_idle_connections(0)
             .timeout_connect(Some(connect))
             .timeout_global(Some(connect + timeout("sasl.login.read.timeout.ms")?));
         Ok(Some(Self::Http(HttpEndpoint {
-            agent: config.build().new_agent(),
-            uri: uri.ok_or_else(invalid)?,
+            agent: https.identifying_only_to(&uri).agent(config.build()),
+            uri,
         })))
     }
 
@@ -121,23 +149,56 @@ impl Endpoint {
 }
 
 impl HttpEndpoint {
+    /// The request carries the client's secret, so it follows a redirect only within the same server.
     pub fn post_form(&self, authorization: &str, form: &str) -> Result<Vec<u8>, FetchError> {
-        let request = self.agent.post(&self.uri);
-        let request = request
-            .header("Authorization", authorization)
-            .header("Accept", "application/json")
-            .content_type("application/x-www-form-urlencoded");
-        read_response(request.send(form))
+        let mut uri = self.uri.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            let request = self.agent.post(&uri).config().max_redirects(0).build();
+            let request = request
+                .header("Authorization", authorization)
+                .header("Accept", "application/json")
+                .content_type("application/x-www-form-urlencoded");
+            let response = request.send(form).map_err(FetchError::of_request)?;
+            let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 307 | 308);
+            let Some(location) = response.headers().get("Location").filter(|_| is_redirect) else {
+                return read_response(Ok(response));
+            };
+            let next = location
+                .to_str()
+                .ok()
+                .and_then(|it| on_same_server(&uri, it));
+            uri = next.ok_or_else(|| {
+                FetchError::permanent(
+                    "it redirects to another server, which is not sent the client's secret; name the final URL",
+                )
+            })?;
+        }
+        Err(FetchError::of_request(ureq::Error::TooManyRedirects))
     }
 }
 
-fn tls_config(
-    settings: &SecuritySettings,
-    entry: &jaas::Entry,
-) -> Result<ureq::tls::TlsConfig, SecurityError> {
+/// Where a redirect leads, if it keeps the scheme, host and port.
+fn on_same_server(from: &Uri, location: &str) -> Option<Uri> {
+    let (scheme, authority) = (from.scheme()?, from.authority()?);
+    let directory = from.path().rsplit_once('/')?.0;
+    let absolute = match location {
+        _ if location.starts_with("//") => format!("{scheme}:{location}"),
+        _ if location.starts_with('/') => format!("{scheme}://{authority}{location}"),
+        _ if location.contains("://") => location.to_owned(),
+        _ => format!("{scheme}://{authority}{directory}/{location}"),
+    };
+    let to: Uri = absolute.parse().ok()?;
+    let default_port = if *scheme == Scheme::HTTPS { 443 } else { 80 };
+    let is_same = to.scheme() == Some(scheme)
+        && to.host()?.eq_ignore_ascii_case(authority.host())
+        && to.port_u16().unwrap_or(default_port) == from.port_u16().unwrap_or(default_port);
+    is_same.then_some(to)
+}
+
+fn load_https(settings: &SecuritySettings, entry: &jaas::Entry) -> Result<Https, SecurityError> {
     let options = entry.options_under("ssl.");
     let options = options.map(|(name, value)| (format!("ssl.{name}"), value.to_owned()));
-    tls::http_client_config(&SecuritySettings::of_client(options.collect()))
+    Https::load(&SecuritySettings::of_client(options.collect()))
         .map_err(|error| SecurityError(format!("{}: {error}", settings.name_of(jaas::KEY))))
 }
 

@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
 pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
@@ -68,7 +69,7 @@ impl SigningKey {
 
 #[derive(Default)]
 struct State {
-    /// Used in order; the last one repeats.
+    /// Used in order; the last one repeats. The text of a redirect is its `Location`.
     responses: Vec<(u16, String)>,
     requests: Vec<String>,
     is_stopped: bool,
@@ -76,14 +77,20 @@ struct State {
 
 pub(crate) struct MockHttp {
     address: SocketAddr,
+    scheme: &'static str,
     state: Arc<Mutex<State>>,
 }
 
 impl MockHttp {
     pub fn start(responses: &[(u16, &str)]) -> Self {
+        Self::start_with(None, responses)
+    }
+
+    pub fn start_with(tls: Option<Arc<ServerConfig>>, responses: &[(u16, &str)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = Self {
             address: listener.local_addr().unwrap(),
+            scheme: if tls.is_some() { "https" } else { "http" },
             state: Arc::default(),
         };
         server.respond(responses);
@@ -93,14 +100,17 @@ impl MockHttp {
                 if state.lock().unwrap().is_stopped {
                     return;
                 }
-                let _ = stream.and_then(|it| serve(&it, &state));
+                let _ = stream.and_then(|stream| match tls.clone().map(ServerConnection::new) {
+                    Some(tls) => serve(StreamOwned::new(tls.unwrap(), stream), &state),
+                    None => serve(stream, &state),
+                });
             }
         });
         server
     }
 
     pub fn url(&self) -> String {
-        format!("http://{}/", self.address)
+        format!("{}://{}/", self.scheme, self.address)
     }
 
     pub fn respond(&self, responses: &[(u16, &str)]) {
@@ -122,8 +132,8 @@ impl Drop for MockHttp {
     }
 }
 
-fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> std::io::Result<()> {
-    let mut reader = BufReader::new(stream);
+fn serve(mut stream: impl Read + Write, state: &Mutex<State>) -> std::io::Result<()> {
+    let mut reader = BufReader::new(&mut stream);
     let mut request = String::new();
     while reader.read_line(&mut request)? > 2 {}
     let length = request
@@ -139,8 +149,12 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> std::io::Result<()> {
         _ => state.responses.remove(0),
     };
     drop(state);
+    let location = match status {
+        300..400 if !body.is_empty() => format!("Location: {body}\r\n"),
+        _ => String::new(),
+    };
     let response = format!(
-        "HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        "HTTP/1.1 {status} X\r\n{location}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(response.as_bytes())

@@ -160,6 +160,18 @@ fn claims_are_checked() {
         ("aud", Value::Null, "`aud`"),
         ("iss", json!("you"), "expected.issuer"),
         ("aud", json!("c"), "expected.audience"),
+        ("iss", json!(["me"]), "`iss`"),
+        ("aud", json!(["b", 7]), "`aud`"),
+        ("sub", json!(7), "`sub`"),
+        ("jti", json!(7), "`jti`"),
+        ("iat", json!("7"), "`iat`"),
+        ("iat", json!(now + 61), "`iat`"),
+        ("iat", json!(now), "User:bob"),
+        ("scope", json!(["a", 7]), "`scope`"),
+        ("scope", json!(["a"]), "User:bob"),
+        ("nbf", json!("7"), "`nbf`"),
+        ("exp", json!((now + 60).to_string()), "`exp`"),
+        ("name", json!(["bob"]), "`name`"),
         ("name", json!(" "), "`name`"),
         ("name", json!(7), "`name`"),
         ("name", json!("x".repeat(1025)), "`name`"),
@@ -178,6 +190,11 @@ fn claims_are_checked() {
     }
     let unexpected = load(&issuer, &[]).unwrap().validate(&key.sign(&good));
     assert!(unexpected.unwrap_err().contains("expected.audience"));
+    let any_issuer = load(&issuer, &[]).unwrap();
+    for value in [json!(["me"]), json!(7), json!(true)] {
+        let token = key.sign(&json!({"sub": "x", "iss": value, "exp": now + 60}));
+        assert!(any_issuer.validate(&token).unwrap_err().contains("`iss`"));
+    }
 }
 
 #[test]
@@ -227,7 +244,7 @@ fn the_first_load_retries_and_then_fails() {
     let overlong = key_set + &" ".repeat(1 << 20);
     let table = [
         (503, "", "status 503"),
-        (302, "", "status 302"),
+        (302, "", "location"),
         (200, "[]", "`keys` array"),
         (200, r#"{"keys":[]}"#, "no signing key"),
         (200, &overlong, "exceeds"),

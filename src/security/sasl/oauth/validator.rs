@@ -59,6 +59,7 @@ impl Validator {
             return Err(format!("the token exceeds {MAX_TOKEN_BYTES} bytes"));
         }
         let claims = self.verified_claims(token)?;
+        check_types(&claims)?;
         let subject = claims[&self.subject_claim]
             .as_str()
             .map(|it| it.trim_matches(|it| it <= ' '));
@@ -100,6 +101,25 @@ impl Validator {
         // The issuer may have rotated its keys, with or without a new key id.
         self.keys.request_refresh();
         Err(reason.to_owned())
+    }
+}
+
+/// The types of RFC 7519, which Kafka demands whether or not it uses the claim. The library takes an array as `iss`,
+/// and reads only the claims that it compares; it does check `exp`, `nbf` and `aud`.
+fn check_types(claims: &Value) -> Result<(), String> {
+    for name in ["iss", "sub", "jti"] {
+        if !matches!(claims[name], Value::Null | Value::String(_)) {
+            return Err(format!("the token's `{name}` claim is not a string"));
+        }
+    }
+    if matches!(&claims["scope"], Value::Array(all) if !all.iter().all(Value::is_string)) {
+        return Err("the token's `scope` claim has an item that is not a string".to_owned());
+    }
+    let lifetime = 0.0..=claims["exp"].as_f64().unwrap_or_default();
+    match claims["iat"].as_f64() {
+        Some(issued_at) if lifetime.contains(&issued_at) => Ok(()),
+        None if claims["iat"].is_null() => Ok(()),
+        _ => Err("the token's `iat` claim is not a time before its expiry".to_owned()),
     }
 }
 
