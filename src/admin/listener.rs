@@ -156,6 +156,7 @@ impl HttpListener {
     fn start_handshake(&mut self, socket: TcpStream, address: SocketAddr, ticket: Ticket) {
         let (security, requests) = (Arc::clone(&self.security), Arc::clone(&self.requests));
         let established = async move {
+            ticket.set_waiting();
             let handshake = async {
                 if security.protocol().has_tls() {
                     incoming::wait_for_handshake(&socket, &ticket).await;

@@ -34,7 +34,8 @@ impl Incoming {
         }
     }
 
-    /// Cancel-safe.
+    /// Cancel-safe. The ticket is busy until the connection's task calls [`Ticket::set_waiting`], so that a lagging thread
+    /// slows accepting instead of using up its clients' grace periods.
     pub async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr, Ticket)> {
         let peer = match &self.next {
             Some((_, peer)) => *peer,
@@ -43,6 +44,7 @@ impl Incoming {
         let (address, eviction) = (peer.ip().to_canonical(), Eviction::default());
         let ticket = self.admission.admit(address, eviction, tokio::time::sleep);
         let ticket = ticket.await;
+        ticket.set_busy();
         let (socket, _) = self.next.take().expect("it was accepted above");
         Ok((socket, peer, ticket))
     }

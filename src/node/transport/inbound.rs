@@ -113,6 +113,7 @@ async fn admit(
     own: Greeting,
     security: Arc<NodeSecurity>,
 ) -> Result<Stream, FrameError> {
+    ticket.set_waiting();
     configure(&socket)?;
     let admitted = async {
         if security.controller().protocol().has_tls() {
