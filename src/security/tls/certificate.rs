@@ -42,6 +42,13 @@ pub(super) fn constrains_dns_names(certificate: &X509Certificate<'_>) -> bool {
     .any(|it| matches!(it.base, GeneralName::DNSName(_) | GeneralName::Invalid(..)))
 }
 
+/// Whether there are several common names, of which the most specific is not the host's. OpenSSL would try them all,
+/// but only that one counts (RFC 2818, section 3.1).
+pub(super) fn ends_in_other_common_name(certificate: &X509Certificate<'_>, host: &str) -> bool {
+    let last = certificate.subject().iter_common_name().skip(1).last();
+    last.is_some_and(|it| !it.as_str().is_ok_and(|it| it.eq_ignore_ascii_case(host)))
+}
+
 pub(super) fn check_validity(
     certificate: &X509Certificate<'_>,
     now: UnixTime,

@@ -12,7 +12,7 @@ use x509_parser::certificate::X509Certificate;
 use super::certificate::parse;
 use super::signatures::PrivateKey;
 use super::store::{self, Content, Origin};
-use super::{pem, pkcs12, usage};
+use super::{der, pem, pkcs12, usage};
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
 
@@ -120,8 +120,10 @@ fn certify(
             "has no certificate; a key store needs the key and its certificate chain".to_owned(),
         );
     }
-    let key = PKey::private_key_from_der(key.secret_der())
-        .map_err(|_| "has a private key that is malformed or of an unknown type")?;
+    let decode = |bytes: &[u8]| PKey::private_key_from_der(bytes).ok();
+    let key = decode(key.secret_der())
+        .or_else(|| decode(&without_public_key(key.secret_der())?))
+        .ok_or("has a private key that is malformed or of an unknown type")?;
     let is_for_key = |der: &CertificateDer<'_>| {
         let public = X509::from_der(der).and_then(|it| it.public_key());
         public.is_ok_and(|it| it.public_eq(&key))
@@ -149,6 +151,16 @@ fn certify(
     }
     let chain = chain.into_iter().map(|it| certificates[it].clone());
     Ok(CertifiedKey::new(chain.collect(), Arc::new(signer)))
+}
+
+/// OpenSSL 3.0 does not read version 2 of PKCS8 (RFC 5958), which adds the public key and is common for Ed25519.
+fn without_public_key(pkcs8: &[u8]) -> Option<Vec<u8>> {
+    const VERSION_1: &[u8] = b"\x02\x01\x00";
+    let [_, algorithm, key] = der::fields(pkcs8)?;
+    Some(der::encode(
+        der::SEQUENCE,
+        &[VERSION_1, algorithm.encoded, key.encoded],
+    ))
 }
 
 /// Why peers may refuse the certificate. Each completes a sentence about the key store.

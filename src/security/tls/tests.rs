@@ -49,10 +49,19 @@ impl Party {
         signer: Option<&Party>,
         adjust: impl FnOnce(&mut CertificateParams),
     ) -> Self {
+        Self::with_algorithm(&rcgen::PKCS_ECDSA_P256_SHA256, name, signer, adjust)
+    }
+
+    fn with_algorithm(
+        algorithm: &'static rcgen::SignatureAlgorithm,
+        name: &str,
+        signer: Option<&Party>,
+        adjust: impl FnOnce(&mut CertificateParams),
+    ) -> Self {
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         adjust(&mut params);
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = KeyPair::generate_for(algorithm).unwrap();
         let certificate = match signer {
             Some(signer) => params.signed_by(&key, &signer.issuer),
             None => params.self_signed(&key),
@@ -176,11 +185,19 @@ fn a_common_name_counts_only_without_dns_names_and_constraints() {
         it.distinguished_name.push(DnType::CommonName, "node")
     });
     let named = named.settings(&ca, &[]);
+    let twice = Party::new("group", Some(&ca), |it| {
+        it.subject_alt_names.clear();
+        it.distinguished_name
+            .push(DnType::CustomDnType(vec![2, 5, 4, 3]), "node");
+    });
+    let twice = twice.settings(&ca, &[]);
+    assert!(handshake(&twice, &client, "node").is_ok());
     for (server, host) in [
         (&bare("node", &ca), "other"),
         (&bare("*.a.test", &ca), "x.node.a.test"),
         (&bare("127.0.0.1", &ca), "127.0.0.1"),
         (&named, "node"),
+        (&twice, "group"),
     ] {
         assert_fails(handshake(server, &client, host), "NotValidForName");
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use openssl::error::ErrorStack;
 use openssl::nid::Nid;
+use openssl::pkey::Id;
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags, X509VerifyParam};
@@ -14,7 +15,8 @@ use rustls::{CertificateError, Error, OtherError};
 use x509_parser::certificate::X509Certificate;
 
 use super::certificate::{
-    check_validity, constrains_dns_names, has_name_constraints, is_self_issued, is_version_1, parse,
+    check_validity, constrains_dns_names, ends_in_other_common_name, has_name_constraints,
+    is_self_issued, is_version_1, parse,
 };
 use super::identity::Role;
 use super::store::{self, Content, Origin};
@@ -144,6 +146,12 @@ impl Trust {
         let intermediates = intermediates.iter().take(INTERMEDIATES_MAX);
         let intermediates: Vec<_> = intermediates.filter_map(Decoded::new).collect();
         let mut intermediates: Vec<_> = intermediates.iter().collect();
+        // Under an expired authority OpenSSL ignores dates, and would not prefer a renewed intermediate by itself.
+        intermediates.sort_by_cached_key(|it| {
+            parse(&it.der)
+                .and_then(|it| check_validity(&it, peer.now))
+                .is_err()
+        });
         let mut refusal = Error::from(CertificateError::UnknownIssuer);
         // OpenSSL takes the first issuer whose name fits and does not backtrack. An authority may have several keys
         // under one name, or be cross-signed, so each gets its own attempt, with what it issued in front.
@@ -153,17 +161,16 @@ impl Trust {
                 continue;
             }
             intermediates.sort_by_key(|it| !is_issued(it));
-            let anchor = match self.is_private && is_namesake_of_issuer(&leaf, authority) {
-                true => &leaf,
-                false => authority,
+            let flags = X509VerifyFlags::empty();
+            let outcome = match self.validate(&leaf, &intermediates, authority, flags, peer) {
+                Err(Error::InvalidCertificate(CertificateError::UnknownIssuer))
+                    if self.is_private && is_namesake_of_issuer(&leaf, authority) =>
+                {
+                    self.validate(&leaf, &[], &leaf, flags, peer)
+                }
+                outcome => outcome,
             };
-            match self.validate(
-                &leaf,
-                &intermediates,
-                anchor,
-                X509VerifyFlags::empty(),
-                peer,
-            ) {
+            match outcome {
                 Ok(()) => {
                     let lack = usage::of_leaf(&parsed, peer.role);
                     return lack.map_or(Ok(()), |it| Err(refused(&parsed, it)));
@@ -183,7 +190,8 @@ impl Trust {
         mut flags: X509VerifyFlags,
         peer: Peer<'_>,
     ) -> Result<(), Error> {
-        // As in RFC 5280 and Java, the dates of a trusted authority do not count. `check_issuers` checks the others'.
+        // As in RFC 5280 and Java, the dates of a trusted authority do not count. OpenSSL can only ignore all dates,
+        // so `verify` and `check_issuers` check the others'.
         if check_validity(&parse(&anchor.der)?, peer.now).is_err() {
             flags |= X509VerifyFlags::NO_CHECK_TIME;
         }
@@ -193,7 +201,11 @@ impl Trust {
         let is_constrained =
             issuers.any(|it| parse(&it.der).map_or(true, |it| constrains_dns_names(&it)));
         let mut host_flags = X509CheckFlags::NO_PARTIAL_WILDCARDS;
-        if peer.host.is_some() && (is_constrained || !self.is_private) {
+        if let Some(host) = peer.host
+            && (is_constrained
+                || !self.is_private
+                || ends_in_other_common_name(&parse(&leaf.der)?, &host.to_str()))
+        {
             host_flags |= X509CheckFlags::NEVER_CHECK_SUBJECT;
         }
         let run = || -> Result<_, ErrorStack> {
@@ -238,7 +250,7 @@ fn is_authority(certificate: &X509Certificate<'_>) -> bool {
 }
 
 /// Whether the authority issued the certificate under its own name. Java accepts that, but OpenSSL takes such a
-/// certificate for self-signed unless it has key identifiers.
+/// certificate for self-signed unless it has key identifiers, and has no flag against it.
 fn is_namesake_of_issuer(leaf: &Decoded, authority: &Decoded) -> bool {
     let algorithms = leaf
         .x509
@@ -246,10 +258,14 @@ fn is_namesake_of_issuer(leaf: &Decoded, authority: &Decoded) -> bool {
         .object()
         .nid()
         .signature_algorithms();
-    let is_strong = |key: &openssl::pkey::PKey<_>| key.security_bits() >= 112;
+    let has_strong_hash =
+        algorithms.is_some_and(|it| [Nid::SHA256, Nid::SHA384, Nid::SHA512].contains(&it.digest));
+    let is_strong = |key: &openssl::pkey::PKey<_>| {
+        key.security_bits() >= 112
+            && (has_strong_hash || [Id::ED25519, Id::ED448].contains(&key.id()))
+    };
     leaf.names_as_issuer(leaf)
         && leaf.names_as_issuer(authority)
-        && algorithms.is_some_and(|it| [Nid::SHA256, Nid::SHA384, Nid::SHA512].contains(&it.digest))
         && parse(&authority.der).is_ok_and(|it| !has_name_constraints(&it))
         && (authority.x509.public_key())
             .is_ok_and(|key| is_strong(&key) && leaf.x509.verify(&key).unwrap_or(false))

@@ -58,6 +58,45 @@ fn ordinary_certificates_are_accepted() {
 }
 
 #[test]
+fn an_ed25519_key_in_pkcs8_version_2_works_under_its_issuers_name() {
+    let ca = Party::with_algorithm(&rcgen::PKCS_ED25519, "node", None, as_authority);
+    let node = Party::with_algorithm(&rcgen::PKCS_ED25519, "node", Some(&ca), |_| ());
+    let key = pem::private_key(&node.key, None, "").unwrap().unwrap();
+    assert_eq!(key.secret_der()[2..5], [2, 1, 1], "the version");
+    let own = node.settings(&ca, &[REQUIRED]);
+    assert_eq!(handshake(&own, &own, "node").unwrap(), "User:CN=node");
+    let forged = Party::with_algorithm(&rcgen::PKCS_ED25519, "node", None, |_| ());
+    assert_fails(
+        handshake(&own, &forged.settings(&ca, &[]), "node"),
+        "UnknownIssuer",
+    );
+}
+
+#[test]
+fn a_renewed_intermediate_is_preferred_under_an_expired_authority() {
+    let lapsed = |params: &mut CertificateParams| {
+        as_authority(params);
+        as_expired(params);
+    };
+    let ca = Party::new("ca", None, lapsed);
+    let old = Party::new("issuer", Some(&ca), lapsed);
+    let renewed = Party::new("issuer", Some(&ca), as_authority);
+    let app = Party::new("app", Some(&renewed), |_| ());
+    let chain =
+        [&app, &old, &renewed].map(|it| pem::certificates(&it.certificate).unwrap().remove(0));
+    let trust = Trust::load(&settings(&[(TRUSTED, &ca.certificate)]));
+    let peer = trust::Peer {
+        role: Role::Client,
+        host: None,
+        now: rustls::pki_types::UnixTime::now(),
+    };
+    assert_eq!(
+        trust.unwrap().unwrap().verify(&chain[0], &chain[1..], peer),
+        Ok(())
+    );
+}
+
+#[test]
 fn a_refusal_names_the_property() {
     let table = [
         ("code-signing", "lacks the extended key usage"),
