@@ -47,6 +47,8 @@ pub(super) struct Admission {
     evicted_count: u64,
     /// The last attempt found too few recovered producers to evict.
     is_exhausted: bool,
+    /// Until then, all recovered producers may be ones that were admitted, and a retry may need any of them.
+    was_exceeded: bool,
     pub gaps: gaps::SequenceGaps,
 }
 
@@ -57,6 +59,7 @@ impl Admission {
         self.count = count;
         self.is_exhausted = false;
         self.count_max = budget_bytes / PRODUCER_STATE_BYTES;
+        self.was_exceeded |= self.count > self.count_max;
         let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS;
         self.refusals
             .retain(|_, refusal| is_recent(&mut refusal.at));
@@ -83,11 +86,12 @@ impl Admission {
     /// Counts producers that were not admitted here: replayed, copied or migrated ones.
     pub fn added(&mut self, count: usize, is_any_evictable: bool) {
         self.count += count;
+        self.was_exceeded |= self.count > self.count_max;
         self.is_exhausted &= !is_any_evictable;
     }
 
     pub fn should_evict_recovered(&self) -> bool {
-        self.is_full() && !self.is_exhausted
+        self.was_exceeded && self.is_full() && !self.is_exhausted
     }
 
     pub fn evicted(&mut self, count: usize, remaining: usize, is_exhausted: bool) {

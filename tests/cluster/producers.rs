@@ -120,3 +120,19 @@ fn a_smaller_budget_than_the_leaders_holds_during_a_copy_and_keeps_the_newest_pr
     assert_admits_new_producers(&cluster, &cluster[3]);
     assert_eq!(cluster.append("t", &batch(10_499, old_ms)), 499);
 }
+
+#[test]
+fn a_restart_keeps_all_producers_that_fit_the_budget_whatever_their_timestamps() {
+    let budget = BUDGET_BYTES.to_string();
+    let mut cluster = Cluster::start(&[("min.insync.replicas", "1"), (BUDGET, budget.as_str())]);
+    cluster.create("t", &[3], &[]);
+    let mut wire = cluster[3].wire();
+    for id in 10_000..10_200 {
+        calls::produce_ok(&mut wire, "t", 0, batch(id, 1_000).build());
+    }
+    cluster[3].stop();
+    cluster[3].start();
+    cluster.wait_healthy();
+    assert_eq!(cluster.append("t", &batch(10_000, 1_000)), 0);
+    assert_eq!(known_producers(&cluster).len(), 200);
+}

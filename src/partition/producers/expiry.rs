@@ -5,7 +5,7 @@
 //! offset tells all expired producers: those whose last write is below it. It is saved, and sent to followers that
 //! catch up.
 //!
-//! A replay or a copy does not tell when the other producers wrote, so their idle time begins again. Only a full budget
+//! A replay or a copy does not tell when the other producers wrote, so their idle time begins again. Only an exceeded budget
 //! judges these *recovered* producers by their timestamps, in the order of the log.
 
 use std::collections::BTreeMap;
@@ -30,9 +30,16 @@ pub(crate) enum ReplayBound {
     /// For a truncation: the state before it. All other producers had expired.
     Known {
         expired_below: Offset,
-        /// The time of the last append, and whether the producer is a recovered one.
-        producers: BTreeMap<ProducerId, (TimestampMs, bool)>,
+        producers: BTreeMap<ProducerId, LastWrite>,
     },
+}
+
+/// What a replay cannot tell of a producer.
+#[derive(Debug)]
+pub(crate) struct LastWrite {
+    at: TimestampMs,
+    below: Offset,
+    is_recovered: bool,
 }
 
 impl ProducerStates {
@@ -104,8 +111,12 @@ impl ProducerStates {
     /// The bound for replaying a prefix of this log.
     pub(crate) fn known(&self) -> ReplayBound {
         let producers = self.producers.iter().map(|(id, producer)| {
-            let is_recovered = self.recovered.contains(&(producer.written_below, *id));
-            (*id, (producer.last_append, is_recovered))
+            let last_write = LastWrite {
+                at: producer.last_append,
+                below: producer.written_below,
+                is_recovered: self.recovered.contains(&(producer.written_below, *id)),
+            };
+            (*id, last_write)
         });
         ReplayBound::Known {
             expired_below: self.expired_below,
@@ -147,11 +158,14 @@ impl ProducerStates {
         {
             self.expired_below = expired_below.min(log_end);
             self.forget_if(|id, _| !producers.contains_key(&id));
-            for (id, (last_append, is_recovered)) in producers {
+            for (id, last_write) in producers {
                 if let Some(producer) = self.producers.get_mut(&id) {
-                    producer.last_append = last_append;
-                    if !is_recovered {
-                        self.recovered.remove(&(producer.written_below, id));
+                    self.recovered.remove(&(producer.written_below, id));
+                    producer.last_append = last_write.at;
+                    // With the later offset from a snapshot, its expiry would cover producers that wrote after it.
+                    producer.written_below = producer.written_below.min(last_write.below);
+                    if last_write.is_recovered {
+                        self.mark_recovered(id);
                     }
                 }
             }
@@ -175,8 +189,9 @@ impl ProducerStates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ProducerEpoch;
+    use crate::base::{ProducerEpoch, ProducerSession};
     use crate::partition::AppendedBatch;
+    use crate::protocol::marker::{EndMarker, TransactionResult};
 
     /// Producer `id` writes one record at offset `id`.
     fn batch(id: i64, timestamp_ms: i64, is_transactional: bool) -> AppendedBatch {
@@ -209,6 +224,30 @@ mod tests {
         assert_eq!(states.expire(TimestampMs(500), 300), 2);
         assert_eq!(restored.expire_below(states.expired_below()), 2);
         assert_eq!(ids(&restored), [1, 3, 4]);
+    }
+
+    #[test]
+    fn after_a_truncation_an_idle_transactional_producer_expires_alone() {
+        let mut states = ProducerStates::new();
+        let marker = EndMarker {
+            producer: ProducerSession {
+                id: ProducerId(0),
+                epoch: ProducerEpoch(0),
+            },
+            coordinator_epoch: 0,
+            result: TransactionResult::Commit,
+        };
+        states.update(batch(0, 0, true), TimestampMs(0));
+        states.end(&marker, Offset(1), TimestampMs(0), TimestampMs(0));
+        let now = TimestampMs(1_000);
+        states.update(batch(2, 0, false), now);
+
+        let mut replayed = ProducerStates::new();
+        replayed.restore(&states.encode_snapshot(), now).unwrap();
+        replayed.finish_replay(states.known(), Offset(3));
+        assert_eq!(replayed.expire(now, 1_000), 1);
+        states.expire_below(replayed.expired_below());
+        assert_eq!(ids(&states), [2]);
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl Partitions {
         self.make_room_for_producers(now);
     }
 
-    /// If the budget is full, evicts replayed and copied producers that are idle by their timestamps.
+    /// If the budget is full and has been exceeded, evicts replayed and copied producers that are idle by their timestamps.
     pub(in crate::shard) fn make_room_for_producers(&self, now: TimestampMs) {
         if !self.admission().should_evict_recovered() {
             return;

@@ -80,8 +80,10 @@ impl Partitions {
                 self.0.lost.borrow_mut().push(key);
             }
         }
-        let bound = ReplayBound::Budget(self.producer_budget());
-        Partition::open_replica(&self.0.storage, setup, bound).await
+        let mut budget = self.producer_budget();
+        // One too many shows that the replay has exceeded the budget.
+        budget.count_max += 1;
+        Partition::open_replica(&self.0.storage, setup, ReplayBound::Budget(budget)).await
     }
 
     /// The registration has told the controller.
