@@ -1,16 +1,37 @@
 //! Fields of a certificate that OpenSSL's bindings do not expose.
 
+use std::net::IpAddr;
+
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Version;
 
+use crate::base::text::{printable, shortened};
+
 pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
     match x509_parser::parse_x509_certificate(der) {
         Ok(([], certificate)) => Ok(certificate),
         _ => Err(CertificateError::BadEncoding),
     }
+}
+
+/// The first DNS names and addresses among its alternative names, for a message.
+pub(super) fn host_names(certificate: &X509Certificate<'_>) -> Vec<String> {
+    const NAMES_MAX: usize = 8;
+    let extension = certificate.subject_alternative_name().ok().flatten();
+    let names = extension.iter().flat_map(|it| &it.value.general_names);
+    let shown = names.filter_map(|name| match *name {
+        GeneralName::DNSName(name) => Some(printable(&shortened(name))),
+        GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(bytes)
+            .map(IpAddr::from)
+            .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+            .ok()
+            .map(|it| it.to_string()),
+        _ => None,
+    });
+    shown.take(NAMES_MAX).collect()
 }
 
 /// `openssl x509 -req` without extensions wrote these before OpenSSL 3.2.

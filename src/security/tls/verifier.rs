@@ -3,8 +3,12 @@
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, ProtocolVersion, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ProtocolVersion,
+    SignatureScheme,
+};
 
+use super::certificate::{host_names, parse};
 use super::identity::Role;
 use super::signatures;
 use super::trust::{Peer, Trust};
@@ -32,8 +36,16 @@ impl ServerCertVerifier for ServerVerifier {
             host: self.checks_name.then_some(name),
             now,
         };
-        self.trust.verify(leaf, intermediates, peer)?;
-        Ok(ServerCertVerified::assertion())
+        match self.trust.verify(leaf, intermediates, peer) {
+            Err(Error::InvalidCertificate(CertificateError::NotValidForName)) => {
+                Err(CertificateError::NotValidForNameContext {
+                    expected: name.to_owned(),
+                    presented: host_names(&parse(leaf)?),
+                }
+                .into())
+            }
+            verdict => verdict.map(|()| ServerCertVerified::assertion()),
+        }
     }
 
     fn verify_tls12_signature(
