@@ -15,10 +15,11 @@ const CONTROL_CONNECTIONS_MAX: usize = 1024;
 /// The connections of admin HTTP, and also those of the controller listener that have not logged in. `limit` is the
 /// process's, `None` for "unlimited".
 pub(crate) fn control_connections_max(limit: Option<u64>) -> usize {
-    let share = limit.and_then(|limit| usize::try_from(limit / 16).ok());
-    share
-        .unwrap_or(usize::MAX)
-        .clamp(CONTROL_CONNECTIONS_MIN, CONTROL_CONNECTIONS_MAX)
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+    let limit = limit.unwrap_or(usize::MAX);
+    let share = (limit / 16).clamp(CONTROL_CONNECTIONS_MIN, CONTROL_CONNECTIONS_MAX);
+    // Under a very low limit, silent sockets would otherwise take every descriptor.
+    share.min(limit / 4)
 }
 
 /// How many may be open, by kind. The rest of the process's descriptors is for commit logs, rings, pipes, and
@@ -33,7 +34,7 @@ impl OpenFiles {
     /// Shares out the process's limit, `None` for "unlimited".
     pub fn share_out(limit: Option<u64>, core_count: usize) -> Self {
         // Reserving the minimum too would leave a process with a low limit no room for clients.
-        let control = 2 * (control_connections_max(limit) - CONTROL_CONNECTIONS_MIN);
+        let control = 2 * control_connections_max(limit).saturating_sub(CONTROL_CONNECTIONS_MIN);
         let limit = limit.map_or(usize::MAX, |limit| {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });
@@ -51,6 +52,12 @@ impl OpenFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_control_listener_takes_at_most_a_quarter_of_the_descriptors() {
+        let limits = [Some(256), Some(1_024), Some(8_192), None];
+        assert_eq!(limits.map(control_connections_max), [64, 256, 512, 1_024]);
+    }
 
     #[test]
     fn connections_get_what_segments_and_the_rest_leave() {

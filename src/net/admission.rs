@@ -109,7 +109,7 @@ impl Admission {
             Decision::Defer => return None,
             Decision::Admit => None,
             Decision::Evict(id) => {
-                state.policy.remove(id);
+                state.policy.evict(id, now);
                 state.evictions.remove(&id)
             }
         };

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 /// A client that has kept a full listener waiting for this long is closed first, unless one address has most slots.
 const STALL_TIME_MAX: Duration = Duration::from_secs(3);
-/// No client is closed before its grace period: this for each slot, so that a listener of any size can take 5,000
-/// connections a second from its backlog.
-const GRACE_PER_SLOT: Duration = Duration::from_micros(200);
-/// A new connection may have to wait for a whole grace period.
+/// No client is closed before its grace period. A new connection may have to wait for a whole one.
 const GRACE_MAX: Duration = Duration::from_millis(250);
+/// The grace period during a flood, so that a listener of any size can take 5,000 connections a second from its backlog.
+const GRACE_PER_SLOT: Duration = Duration::from_micros(200);
+/// A flood begins when half of the slots were evicted without a pause of this length, and ends with such a pause.
+const FLOOD_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) type ConnectionId = u64;
 
@@ -36,6 +37,8 @@ pub(super) struct Policy {
     waiting_by_address: HashMap<IpAddr, BTreeSet<Wait>>,
     /// For each address, how many connections are waiting and the longest wait. The largest number comes first.
     ranking: BTreeSet<(Reverse<usize>, Wait)>,
+    /// The time of the last eviction, and how many there were since a pause.
+    evicted: Option<(Instant, usize)>,
 }
 
 impl Policy {
@@ -46,6 +49,7 @@ impl Policy {
             waiting: BTreeSet::new(),
             waiting_by_address: HashMap::new(),
             ranking: BTreeSet::new(),
+            evicted: None,
         }
     }
 
@@ -71,8 +75,7 @@ impl Policy {
         if self.waiting.len() < self.capacity / 2 {
             return Decision::Defer;
         }
-        let slots = u32::try_from(self.capacity).unwrap_or(u32::MAX);
-        let grace = (GRACE_PER_SLOT * slots).min(GRACE_MAX);
+        let grace = self.grace(now);
         let mut within_grace = 0;
         for &(Reverse(count), (since, id)) in &self.ranking {
             if waited(since) >= grace {
@@ -85,6 +88,26 @@ impl Policy {
             }
         }
         Decision::Defer
+    }
+
+    /// A burst of clients that log in is no flood, even if they fill a small listener.
+    fn grace(&self, now: Instant) -> Duration {
+        if self.recent_evictions(now) < self.capacity / 2 {
+            return GRACE_MAX;
+        }
+        let slots = u32::try_from(self.capacity).unwrap_or(u32::MAX);
+        (GRACE_PER_SLOT * slots).min(GRACE_MAX)
+    }
+
+    fn recent_evictions(&self, now: Instant) -> usize {
+        let recent = self.evicted.filter(|(at, _)| now < *at + FLOOD_PAUSE);
+        recent.map_or(0, |(_, count)| count)
+    }
+
+    /// Carries out [`Decision::Evict`].
+    pub fn evict(&mut self, id: ConnectionId, now: Instant) {
+        self.evicted = Some((now, self.recent_evictions(now) + 1));
+        self.remove(id);
     }
 
     /// A new connection waits for its client.
@@ -164,6 +187,8 @@ mod tests {
         let now = start + ms(10_000);
         for (groups, expected) in table {
             let (mut policy, mut next_id) = (Policy::new(1000), 0);
+            // During a flood.
+            policy.evicted = Some((now, 500));
             for &(from, count, waited) in groups {
                 for id in next_id..next_id + count {
                     policy.insert(id, address(from), start);
@@ -175,6 +200,26 @@ mod tests {
             (0..next_id).for_each(|id| policy.remove(id));
             assert!(policy.ranking.is_empty() && policy.waiting_by_address.is_empty());
         }
+    }
+
+    #[test]
+    fn the_grace_period_of_a_small_listener_shrinks_only_during_a_flood() {
+        let (mut policy, start) = (Policy::new(100), Instant::now());
+        (0..100).for_each(|id| policy.insert(id, address(1), start));
+        assert_eq!(policy.decide(start + ms(249)), Decision::Defer);
+
+        let flooded = start + ms(250);
+        for id in 0..100 {
+            assert_eq!(policy.decide(flooded), Decision::Evict(id));
+            policy.evict(id, flooded);
+            policy.insert(100 + id, address(1), flooded);
+        }
+        assert_eq!(policy.decide(flooded + ms(19)), Decision::Defer);
+        assert_eq!(policy.decide(flooded + ms(20)), Decision::Evict(100));
+
+        let later = flooded + FLOOD_PAUSE;
+        (100..200).for_each(|id| policy.set_waiting(id, Some(later)));
+        assert_eq!(policy.decide(later + ms(249)), Decision::Defer);
     }
 
     /// Silent sockets from `addresses` addresses, numbered from 1, reconnect as soon as they are closed. After a
@@ -199,7 +244,7 @@ mod tests {
                     Decision::Admit => {}
                     Decision::Evict(victim) => {
                         assert!(victim < SILENT, "a client was evicted at {time} ms");
-                        policy.remove(victim);
+                        policy.evict(victim, start + ms(time));
                         backlog.push_back(victim);
                     }
                 }
