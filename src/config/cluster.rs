@@ -188,8 +188,8 @@ impl ClusterConfig {
         let listener = if !self.voters.is_empty() {
             let own = self.voters.iter().find(|(id, _)| *id == node);
             check_role(settings, VOTERS, node, own.is_some())?;
-            let may_be_implicit = self.voters.len() == 1 && !has_controller_role(settings);
-            match implicit_controller_listener(settings).filter(|_| may_be_implicit) {
+            match implicit_controller_listener(settings).filter(|_| !has_controller_role(settings))
+            {
                 Some(listener) => listener,
                 None => controller_listener(settings, own.map(|(_, address)| address)),
             }

@@ -326,7 +326,8 @@ impl<F: MetadataFiles> Quorum<F> {
         let is_free = self.is_formed()
             && membership.voter_of(node).is_none()
             && self.image().registration(node).is_none();
-        if is_free {
+        // A voter that was lost before a recovery may be replaced on another host.
+        if is_free || self.state().recovery.former_voters.contains(&node) {
             return None;
         }
         // A bootstrap server belongs to the voter that has its address, also while that is stopped.
@@ -337,7 +338,7 @@ impl<F: MetadataFiles> Quorum<F> {
         let listed = listed.or_else(|| Some(self.voters().into_iter().find(is_its_server)?.1));
         let listed = listed.filter(|listed| listed != address)?;
         Some(format!(
-            "duplicate node id: the process at {address} has node.id {node}, which {} gives to {listed}; give each node its own node.id, and all the same voters",
+            "duplicate node id: the process at {address} has node.id {node}, which {} gives to {listed}; give each node its own node.id, and all the same voters; if that node has lost its data and moved, first restart the others with its new address in their lists",
             self.settings.cluster.quorum_setting()
         ))
     }

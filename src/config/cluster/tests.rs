@@ -35,6 +35,15 @@ fn a_broker_without_a_vote_is_reached_at_its_advertised_address() {
 }
 
 #[test]
+fn a_broker_without_a_controller_listener_opens_one_on_a_free_port() {
+    let text = "node.id = 4\nprocess.roles = 'broker'\nlisteners = 'INTERNAL://i:3'";
+    let cluster = load(text).unwrap().0.cluster();
+    assert_eq!(cluster.voters.len(), 3);
+    let listener = cluster.controller_listener.unwrap();
+    assert_eq!(listener.advertised.to_string(), "i:0");
+}
+
+#[test]
 fn its_own_only_voter_is_a_single_node_whatever_the_other_cluster_settings_say() {
     for voters in ["", "1@a:2", "nonsense"] {
         let text =

@@ -184,6 +184,23 @@ fn empty_nodes_join_a_recovered_survivor_and_vote_again() {
 }
 
 #[test]
+fn lost_voters_return_at_addresses_that_the_survivors_list_lacks() {
+    let mut network = Network::with_registrations(1, 3);
+    network.stop_all();
+    for (index, port) in [(0, 11), (1, 12)] {
+        let mut moved = settings(index as i32 + 1, port, 3);
+        moved.cluster.voters[0].1 = address(11);
+        moved.cluster.voters[1].1 = address(12);
+        network.nodes[index].settings = moved;
+        network.wipe(index);
+    }
+    network.recover(2);
+    network.restart(2);
+    network.settle();
+    assert_eq!(network.quorum(2).status().voters.len(), 3);
+}
+
+#[test]
 fn former_voters_that_went_on_end_when_they_reach_the_survivor() {
     for (seed, are_running) in [(1, false), (2, true), (3, false), (4, true)] {
         let mut network = Network::with_registrations(seed, 3);
