@@ -5,7 +5,7 @@ mod server;
 use std::collections::BTreeSet;
 use std::fs;
 
-use regex_lite::Regex;
+use fancy_regex::Regex;
 use serde_json::Value;
 
 use crate::harness::{Cluster, wait_for};
@@ -46,7 +46,7 @@ struct Expectation {
 fn captures(pattern: &str, text: &str) -> Vec<String> {
     let pattern = Regex::new(pattern).unwrap();
     let found = pattern.captures_iter(text);
-    found.map(|it| it[1].to_owned()).collect()
+    found.map(|it| it.unwrap()[1].to_owned()).collect()
 }
 
 /// The query itself, and each of its selectors with the labels that it matches or is grouped by.

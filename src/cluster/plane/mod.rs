@@ -84,6 +84,10 @@ pub(crate) enum Event {
 }
 
 #[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "nearly all actions send a message"
+)]
 pub(crate) enum Action {
     /// To a controller listener. The message may be lost.
     Send { to: Destination, message: Message },

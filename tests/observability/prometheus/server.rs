@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
-use regex_lite::Regex;
+use fancy_regex::Regex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -81,7 +81,7 @@ impl Prometheus {
         let listening = Regex::new(r#""Listening on" address=(\S+)"#).unwrap();
         wait_for("Prometheus to start", || {
             let log = fs::read_to_string(self.home.path().join("log")).unwrap();
-            let address = listening.captures(&log).map(|it| it[1].to_owned());
+            let address = listening.captures(&log).unwrap().map(|it| it[1].to_owned());
             address
                 .filter(|_| log.contains("Server is ready"))
                 .ok_or(log)
