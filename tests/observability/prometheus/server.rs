@@ -81,7 +81,10 @@ impl Prometheus {
         let listening = Regex::new(r#""Listening on" address=(\S+)"#).unwrap();
         wait_for("Prometheus to start", || {
             let log = fs::read_to_string(self.home.path().join("log")).unwrap();
-            let address = listening.captures(&log).unwrap().map(|it| it[1].to_owned());
+            let address = listening
+                .captures(log.as_str())
+                .unwrap()
+                .map(|it| it[1].to_owned());
             address
                 .filter(|_| log.contains("Server is ready"))
                 .ok_or(log)
