@@ -144,8 +144,11 @@ fn a_last_copy_that_cannot_be_opened_keeps_its_files() {
 fn a_replica_that_meets_damage_while_it_truncates_is_rebuilt() {
     let mut cluster = Cluster::start(&[NO_SCRUBBING, ("broker.session.timeout.ms", "3000")]);
     cluster.create("t", &[1, 2], &[]);
-    let value = "a".repeat(200_000);
-    cluster.write("t", &value);
+    // The cut reads only the second one, and the replay both.
+    let values = ["a", "c"].map(|letter| letter.repeat(200_000));
+    for value in &values {
+        cluster.write("t", value);
+    }
     cluster[2].stop();
     assert_eq!(cluster[1].produce("t", 1, 10_000, &"b".repeat(200_000)), 0);
     cluster[1].pause();
@@ -155,7 +158,7 @@ fn a_replica_that_meets_damage_while_it_truncates_is_rebuilt() {
     cluster.revive();
     cluster[1].wait_log(&["cannot be recovered after its truncation"]);
     wait_repaired(&cluster[1], 1);
-    assert_consumed(&cluster, "t", &[value]);
+    assert_consumed(&cluster, "t", &values);
     cluster.stop_and_compare(&[]);
 }
 
