@@ -152,6 +152,10 @@ pub(crate) const PRODUCER_EVICTION_IDLE_MS_MIN: i64 = 60 * 60 * 1000;
 /// Beyond it, new producers are accepted only at sequence 0 for a minute; others get KAFKA_STORAGE_ERROR and retry.
 pub(crate) const REFUSED_PRODUCERS_PER_CORE_MAX: usize = 65_536;
 
+/// Connections, per core and listener, that a node without a quorum tracks in order to send their clients elsewhere.
+/// Beyond it the tracking starts over, and they are sent a moment later.
+pub(crate) const REDIRECTED_CONNECTIONS_MAX: usize = 65_536;
+
 /// Partitions remembered by all fetch sessions of a shard, about 200 bytes each. Beyond it a full
 /// fetch gets no session, and a session that grows is closed (FETCH_SESSION_ID_NOT_FOUND): both
 /// kinds of clients go on with full fetches.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use kafka_protocol::messages::ApiKey;
 
 use super::Broker;
+use super::cut_off::SharedRedirection;
 use super::errors::ResponseError;
 use super::throttling::Meter;
 use crate::net::ConnectionContext;
@@ -20,6 +21,8 @@ pub(crate) struct RequestContext {
     api: ApiKey,
     /// With the ACLs at the start of the request. `None` on a node without an authorizer.
     rules: Option<Rc<Rules>>,
+    /// `None` while the node has the quorum.
+    pub(super) redirection: Option<SharedRedirection>,
     /// `None` if no quota applies.
     pub(super) meter: Option<Rc<Meter>>,
 }
@@ -45,6 +48,7 @@ impl RequestContext {
             address,
             api,
             rules: broker.rules(),
+            redirection: None,
             meter: None,
         }
     }

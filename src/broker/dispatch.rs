@@ -137,6 +137,10 @@ impl BrokerService {
             ));
         }
         let mut context = RequestContext::new(&self.0, connection, api.key);
+        context.redirection = match self.0.redirection(connection.peer, api.key) {
+            Ok(redirection) => redirection,
+            Err(reason) => return close(reason),
+        };
         context.meter = Meter::new(&self.0, connection, api.key, &header, charge);
         let (meter, request_bytes) = (context.meter.clone(), frame.bytes.len());
         // Pinned here, so that this future holds it once.

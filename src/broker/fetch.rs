@@ -21,6 +21,7 @@ use super::redirects::Redirects;
 use super::replica_selector::{self, PreferredReplicas};
 use super::{Broker, find_topic, key_of};
 use crate::base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_RESPONSE_BYTES_MAX};
+use crate::base::time::monotonic_now;
 use crate::base::{Offset, TimestampMs, TopicId};
 use crate::cluster::MetadataImage;
 use crate::io::disk::Extent;
@@ -30,6 +31,7 @@ use crate::net::{Outcome, Reply};
 use crate::observability::request_log::Refused;
 use crate::observability::request_trace::RequestTrace;
 use crate::partition::PartitionError;
+use crate::partition::redirection::Redirection;
 use crate::partition::state::Isolation;
 use crate::protocol::fetch::{
     FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse, ForgottenTopic, Piece,
@@ -130,6 +132,9 @@ pub(super) async fn handle(
         true => find_records(&broker, &places, terms).await,
         false => read_unless_redirected(&broker, places.clone(), terms, &preferred).await,
     };
+    if let Some(redirection) = &caller.redirection {
+        refuse_cut_off(&broker, &mut redirection.borrow_mut(), &places, &mut found);
+    }
     if meter.is_some_and(|it| !it.admit_fetched(reads(&found).map(|read| read.bytes).sum())) {
         for CountedRead { read, .. } in found.iter_mut().flatten() {
             (read.extents, read.bytes) = (Vec::new(), 0);
@@ -144,6 +149,35 @@ pub(super) async fn handle(
             )
         }
         Err(error) => refused(&header, error, trace),
+    }
+}
+
+/// A leader that is cut off gets no further records, so a consumer at the end of its log should look for another.
+fn refuse_cut_off(
+    broker: &Broker,
+    redirection: &mut Redirection,
+    places: &[Result<ReadItem, ResponseError>],
+    found: &mut [Found],
+) {
+    let mut refuses_at_end = None;
+    for (place, found) in places.iter().zip(found) {
+        let Some(item) = place.ok().filter(|it| broker.shard.is_cut_off(it.key)) else {
+            continue;
+        };
+        let is_refused = match &*found {
+            Ok(CountedRead { read, .. }) if read.bytes == 0 && !read.has_more => {
+                *refuses_at_end.get_or_insert_with(|| redirection.refuses_at_end(monotonic_now()))
+            }
+            Ok(_) => false,
+            Err(error) => matches!(
+                error,
+                ResponseError::NotLeaderOrFollower | ResponseError::UnknownLeaderEpoch
+            ),
+        };
+        if is_refused {
+            *found = Err(ResponseError::NotLeaderOrFollower);
+            redirection.record_refusal(item.key);
+        }
     }
 }
 

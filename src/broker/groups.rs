@@ -86,8 +86,11 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
         "no coordinator is available",
     );
     let topic = broker.internal_topic(topic).await.ok_or(unavailable)?;
-    let partition = topic.partition(partition_of_group(key, topic.partitions.len()));
-    let leader = partition.and_then(|partition| broker.view().live_broker(partition.leader));
+    let index = partition_of_group(key, topic.partitions.len());
+    // An error would only make the client ask this node again.
+    let successor = broker.successor(topic.key(index), rand::random());
+    let leader = successor.or_else(|| Some(topic.partition(index)?.leader));
+    let leader = leader.and_then(|node| broker.view().live_broker(node));
     leader.ok_or(unavailable)
 }
 

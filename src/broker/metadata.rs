@@ -54,7 +54,7 @@ pub(super) async fn handle_metadata(
 ) -> MetadataResponse {
     let view = broker.view();
     let asked_operations = request.include_topic_authorized_operations;
-    let topics = match wanted_topics(version, request.topics) {
+    let mut topics: Vec<_> = match wanted_topics(version, request.topics) {
         None => view
             .image
             .topics()
@@ -71,6 +71,7 @@ pub(super) async fn handle_metadata(
             topics
         }
     };
+    broker.redirect(context, &mut topics);
     let topics = topics
         .into_iter()
         .map(|topic: MetadataResponseTopic| {

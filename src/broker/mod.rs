@@ -14,6 +14,7 @@ pub mod committed;
 pub mod configs;
 pub mod consumers;
 mod context;
+mod cut_off;
 pub mod dispatch;
 mod early_batches;
 pub mod errors;
@@ -74,6 +75,7 @@ pub struct Broker {
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: early_batches::EarlyBatches,
+    redirections: cut_off::Redirections,
     /// Descriptions of thousands of topics take milliseconds and megabytes each: they are made one at a
     /// time, and others have their turn between them.
     describing: Semaphore,
@@ -93,6 +95,7 @@ impl Broker {
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             producer_ids: Rc::default(),
             early_batches: Default::default(),
+            redirections: Default::default(),
             describing: Semaphore::new(1),
         }
     }
@@ -109,6 +112,7 @@ impl Broker {
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),
+            redirections: Default::default(),
             describing: self.describing.clone(),
         }
     }

@@ -95,6 +95,11 @@ pub(super) async fn handle(
                     failed(index, code, Vec::new(), None)
                 }
                 (None, Some(key)) => {
+                    if let Some(redirection) = &context.redirection
+                        && broker.shard.is_cut_off(key)
+                    {
+                        redirection.borrow_mut().record_refusal(key);
+                    }
                     refused.extend(broker.early_batches.take(
                         &topic.topic,
                         key,

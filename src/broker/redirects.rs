@@ -54,8 +54,9 @@ impl Redirects {
         let mut hints = LeaderHints::default();
         for (place, (topic, index, code)) in partitions.enumerate() {
             if codes.contains(&code)
-                && let Some(partition) =
-                    find_topic(&view.image, topic).and_then(|topic| topic.partition(index))
+                && let Some(topic) = find_topic(&view.image, topic)
+                && let Some(partition) = topic.partition(index)
+                && !self.shard.is_cut_off(topic.key(index))
                 && let Some(leader) = view.live_broker(partition.leader)
             {
                 hints

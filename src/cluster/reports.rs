@@ -1,4 +1,6 @@
-//! What a node's replicas tell the controller.
+//! What a node's replicas and the control plane tell each other.
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -45,4 +47,13 @@ pub(crate) struct ReplicaReport {
     pub lost: Vec<PartitionKey>,
     /// Of the partitions without a leader, with the leader epoch in which they have none.
     pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
+}
+
+/// What a node knows of the metadata quorum.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct QuorumContact {
+    /// When it last heard from the quorum. After a session timeout of silence, only a current image renews it.
+    pub at: Duration,
+    /// So many voters refuse connections that no controller can exist.
+    pub is_down: bool,
 }

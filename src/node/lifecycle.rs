@@ -172,6 +172,7 @@ impl Lifecycle {
         let link = ClusterLink {
             incarnation: self.incarnation,
             isr_changes: self.quorum.isr_changes.clone(),
+            quorum_contact: Arc::clone(&self.quorum.contact),
             peer_listener: self
                 .cluster
                 .is_clustered()

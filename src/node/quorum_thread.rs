@@ -13,6 +13,7 @@ use tokio::time::MissedTickBehavior;
 use super::transport::{self, Outbound, PeerEvent};
 use crate::admin::AdminState;
 use crate::admin::cluster::QuorumSummary;
+use crate::base::time::monotonic_now;
 use crate::cluster::control::{ControlReceiver, Request};
 use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL};
 use crate::cluster::reports::{BrokerEpoch, IsrChange};
@@ -23,6 +24,7 @@ use crate::net::handshake_thread::HandshakeThread;
 use crate::observability::logging;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
+use crate::shard::SharedQuorumContact;
 use crate::shard::sweep::mark_dropped;
 
 /// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
@@ -46,6 +48,7 @@ pub(super) struct QuorumThread {
 pub(super) struct QuorumLink {
     pub control: ControlHandle,
     pub isr_changes: flume::Sender<Vec<IsrChange>>,
+    pub contact: Arc<SharedQuorumContact>,
     events: mpsc::Sender<Event>,
     progress: watch::Receiver<Progress>,
 }
@@ -65,6 +68,7 @@ struct Inputs {
     events: mpsc::Receiver<Event>,
     requests: ControlReceiver,
     isr_changes: flume::Receiver<Vec<IsrChange>>,
+    contact: Arc<SharedQuorumContact>,
     listener: Option<TcpListener>,
     handshakes: Option<HandshakeThread>,
 }
@@ -110,10 +114,12 @@ impl QuorumThread {
             ..Progress::default()
         });
         let has_tls = self.security.controller().protocol().has_tls();
+        let contact = Arc::<SharedQuorumContact>::default();
         let inputs = Inputs {
             events,
             requests,
             isr_changes,
+            contact: Arc::clone(&contact),
             listener,
             handshakes: has_tls.then(HandshakeThread::spawn).transpose()?,
         };
@@ -128,6 +134,7 @@ impl QuorumThread {
             QuorumLink {
                 control,
                 isr_changes: isr_sender,
+                contact,
                 events: event_sender,
                 progress,
             },
@@ -170,6 +177,7 @@ impl QuorumThread {
             }
             if is_tick {
                 greeting.send_replace(self.plane.greeting());
+                self.share_contact(&inputs.contact);
                 self.report_status();
             }
             // Lets the connections send before the next event blocks on a flush.
@@ -247,6 +255,13 @@ impl QuorumThread {
             Arc::clone(self.plane.image()),
             self.plane.identity()?.directory_id.clone(),
         ))
+    }
+
+    /// Converts from the plane's clock to the shards'.
+    fn share_contact(&self, shared: &SharedQuorumContact) {
+        let (mut contact, now) = (self.plane.quorum_contact(), monotonic_now());
+        contact.at = now.saturating_sub(self.origin.elapsed().saturating_sub(contact.at));
+        shared.set(contact);
     }
 
     fn report_status(&self) {

@@ -30,6 +30,8 @@ pub(crate) enum Flaw {
     ProgressBeforeRebuild,
     /// A follower trusts that equal epochs and offsets mean equal records.
     NoBatchComparison,
+    /// A leader takes a follower's first message after a silence as proof that it still leads.
+    OldPingsCount,
 }
 
 thread_local! {

@@ -15,6 +15,7 @@ macro_rules! flaw {
     }};
 }
 
+pub(crate) mod cut_off;
 pub mod epochs;
 pub mod error;
 #[cfg(test)]
@@ -22,6 +23,7 @@ mod flaws;
 mod leadership;
 pub mod list_offsets;
 pub mod producers;
+pub(crate) mod redirection;
 pub(crate) mod repair;
 pub mod replayed;
 pub mod replica;

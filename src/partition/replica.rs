@@ -309,8 +309,8 @@ impl<D: Disk> Partition<D> {
     /// # Errors
     /// They are fewer, or this node does not lead.
     pub fn check_in_sync(&self) -> Result<(), PartitionError> {
+        self.check_writable()?;
         let state = self.state.borrow();
-        state.check_leadership(LeaderEpoch::UNKNOWN)?;
         let (in_sync, required) = (state.assignment().in_sync.len(), state.min_in_sync());
         if in_sync < required {
             return Err(PartitionError::NotEnoughReplicas { in_sync, required });
@@ -365,6 +365,10 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+        // The consumer may come from a later leader, and must not reset its offset.
+        if self.is_cut_off() && offset > self.log_end() {
+            return Err(PartitionError::NotLeader);
+        }
         let range = self
             .state
             .borrow()
@@ -492,6 +496,10 @@ impl<D: Disk> Partition<D> {
     ) -> Result<EpochEnd, PartitionError> {
         let state = self.state.borrow();
         state.check_leadership(current)?;
+        // The consumer would take an unknown epoch for a truncation.
+        if self.is_cut_off() && asked > state.leader_epoch() {
+            return Err(PartitionError::NotLeader);
+        }
         // Replication needs the epoch before the log start; clients are told nothing below it.
         let mut epochs = self.replayed.borrow().epochs.clone();
         epochs.truncate_from_start(state.log_start());

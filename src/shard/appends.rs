@@ -14,8 +14,8 @@ use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 
+use crate::base::TimestampMs;
 use crate::base::limits::SMALL_FRAME_BYTES_MAX;
-use crate::base::{LeaderEpoch, TimestampMs};
 use crate::io::executor;
 use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::workers::{self, Lane};
@@ -294,10 +294,12 @@ impl Shard {
         requires_all: bool,
     ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         let partition = self.partitions().get(key)?;
+        // After a pause of the process, requests come before the next tick.
+        partition.set_cut_off(!partition.is_sole_replica() && self.is_cut_off(key));
         if requires_all {
             partition.check_in_sync()?;
         } else {
-            partition.check_leadership(LeaderEpoch::UNKNOWN)?;
+            partition.check_writable()?;
         }
         Ok(partition)
     }

@@ -326,7 +326,7 @@ impl<K: Kind> Coordinators<K> {
                     partition,
                 };
                 if let Ok(replica) = self.0.partitions.get(key)
-                    && replica.is_leader()
+                    && replica.check_writable().is_ok()
                 {
                     wanted.insert(key, replica.leader_epoch());
                 }

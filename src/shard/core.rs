@@ -24,7 +24,7 @@ use super::openings::Openings;
 use super::partitions::{Found, Partitions};
 use super::reads::Read;
 use super::replication::Peers;
-use crate::base::{LeaderEpoch, Offset, ShardId};
+use crate::base::{Offset, ShardId};
 use crate::cluster::MetadataImage;
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::transaction::{self, TransactionError};
@@ -120,7 +120,7 @@ impl Shard {
             openings: Openings::default(),
             append_queues: AppendQueues::new(budgets.queued_batches),
             calls: Calls::new(router.shard_count()),
-            peers: Peers::new(),
+            peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
             router,
             image: RefCell::new(image),
@@ -233,14 +233,19 @@ impl Shard {
     /// hears of one too early would send several batches, of which the first could be refused alone.
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
         *self.image.borrow_mut() = Arc::clone(image);
-        self.coordinators.follow(image);
-        self.coordinators.withdraw_lag(&self.metrics);
-        self.transactions.follow(image);
+        self.host_coordinators(image);
         let is_registered = self.partitions.own_id().is_some();
         self.peers.follow(image, is_registered);
         if is_registered {
             self.security().mark_current();
         }
+    }
+
+    /// Starts and ends coordinators, as the partitions that this core can write to have changed.
+    pub(super) fn host_coordinators(&self, image: &Arc<MetadataImage>) {
+        self.coordinators.follow(image);
+        self.coordinators.withdraw_lag(&self.metrics);
+        self.transactions.follow(image);
     }
 
     /// Asks the coordinator of the group that the request names. Resolves when it is asked, in the
@@ -489,7 +494,7 @@ async fn delete_records(
     for (key, before) in questions {
         let partition = partitions.get(key);
         let answer = partition.and_then(|partition| {
-            partition.check_leadership(LeaderEpoch::UNKNOWN)?;
+            partition.check_writable()?;
             partition.check_deletable()?;
             let from = partition.log_start();
             let start = partition.delete_records(before)?;

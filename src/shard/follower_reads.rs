@@ -3,56 +3,21 @@
 //! The ISR does not tell whether a follower is cut off: its own image is stale then, and an idle partition keeps it in
 //! sync. So both ends also require that they have heard from each other lately.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem};
 use super::reads::CountedRead;
-use crate::base::{NodeId, ShardId};
+use crate::base::NodeId;
 use crate::partition::PartitionError;
 use crate::partition::replica::ReadInfo;
 
 /// Three pings of a replication connection.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
-
-/// When each node last sent something on a replication connection.
-#[derive(Default)]
-pub(super) struct Contacts(RefCell<BTreeMap<NodeId, Instant>>);
-
-impl Contacts {
-    pub fn record(&self, node: NodeId) {
-        self.0.borrow_mut().insert(node, Instant::now());
-    }
-
-    fn is_within(&self, node: NodeId, age: Duration) -> bool {
-        self.0
-            .borrow()
-            .get(&node)
-            .is_some_and(|at| at.elapsed() < age)
-    }
-}
 
 impl Shard {
-    /// Tells all cores, since a follower's connection need not be on the one that owns its partitions.
-    pub(super) fn record_follower_contact(&self, node: NodeId) {
-        let contacts = &self.peers().follower_contacts;
-        if !contacts.is_within(node, BROADCAST_INTERVAL) {
-            contacts.record(node);
-            for other in (0..self.shard_count())
-                .map(ShardId)
-                .filter(|it| *it != self.id())
-            {
-                // A core that has stopped serves no consumers.
-                let _ = self.run_on(other, move |it| it.peers().follower_contacts.record(node));
-            }
-        }
-    }
-
     /// Reads from this node's replica, whether it leads or follows.
     pub(super) async fn read_replica(
         &self,

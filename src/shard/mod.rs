@@ -9,7 +9,7 @@
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
 //! [`compaction`], `events` (for the event log), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
 //! before the start). In a cluster also: `calls` (typed calls), `commits` (requests that wait for the ISR),
-//! `replication` (connections between brokers), `verification` (of transactions).
+//! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
 //! Consumers are served by `reads`; `snapshots` and `watermarks` feed the metrics.
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
@@ -21,6 +21,7 @@ pub(crate) mod calls;
 pub(crate) mod commits;
 pub mod compaction;
 pub mod connections;
+mod contacts;
 pub mod coordinators;
 pub mod core;
 mod events;
@@ -44,6 +45,7 @@ pub mod timers;
 mod verification;
 mod watermarks;
 
+pub(crate) use contacts::SharedQuorumContact;
 pub use core::Shard;
 pub(crate) use replication::{ClusterLink, status::ReplicaLag};
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};

@@ -110,6 +110,7 @@ fn a_silent_controller_is_replaced_and_fenced() {
         cluster[old].produce("t", -1, 15_000, "stale"),
         code::NOT_LEADER_OR_FOLLOWER
     );
+    cluster.wait_state("t", others[0], &[1, 2, 3]);
     assert_eq!(cluster.read("t"), ["before", "after"]);
     cluster.stop_and_compare(&[]);
 }

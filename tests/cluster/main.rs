@@ -18,6 +18,7 @@ mod cleanup;
 mod commands;
 mod controller;
 mod coordinators;
+mod cut_off;
 mod divergence;
 mod elections;
 mod faults;

@@ -25,6 +25,7 @@ use crate::config::cluster::ClusterConfig;
 use crate::config::{Endpoint, Entries};
 
 mod commands;
+mod contact;
 mod lifecycle;
 mod message;
 mod publisher;
@@ -34,6 +35,7 @@ mod shutdown;
 
 pub(crate) use super::controller::registration::BrokerIdentity;
 use commands::Commands;
+use contact::Contact;
 use lifecycle::Lifecycle;
 use message::BrokerMessage;
 pub(crate) use message::Message;
@@ -122,6 +124,7 @@ pub(crate) struct ControlPlane<F: MetadataFiles> {
     commands: Commands,
     quorum_calls: QuorumCalls,
     readiness: Readiness,
+    contact: Contact,
     shutdown: Option<Shutdown>,
     /// The listeners that have refused a connection since the shutdown began.
     stopped_peers: BTreeSet<Endpoint>,
@@ -163,6 +166,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             commands: Commands::default(),
             quorum_calls: QuorumCalls::default(),
             readiness: Readiness::default(),
+            contact: Contact::default(),
             shutdown: None,
             stopped_peers: BTreeSet::new(),
             now,
@@ -209,10 +213,12 @@ impl<F: MetadataFiles> ControlPlane<F> {
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Action> {
         if !self.has_failed {
             self.advance(now);
+            let has_quorum_message = matches!(event, Event::Message(Message::Quorum(_)));
             if let Err(message) = self.handle_event(event).and_then(|()| self.run()) {
                 self.has_failed = true;
                 self.actions.push(Action::Fatal(message));
             }
+            self.renew_contact(has_quorum_message);
         }
         std::mem::take(&mut self.actions)
     }
@@ -242,6 +248,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             Event::Message(message) => self.handle_message(message)?,
             Event::ConnectionRefused(address) => {
                 self.quorum.handle_connection_refused(&address);
+                self.record_refusal(&address);
                 if let Some(controller) = &mut self.controller {
                     controller
                         .state

@@ -17,7 +17,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
-    was_ready: bool,
+    pub was_ready: bool,
     has_compared_defaults: bool,
     /// The voters that this node's list was last compared with.
     compared_voters: Vec<NodeId>,

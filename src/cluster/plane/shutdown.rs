@@ -9,6 +9,7 @@ use super::{Action, ControlPlane};
 use crate::cluster::control::stopping;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
+use crate::config::Endpoint;
 
 /// After this long the node stops anyway, and its partitions fail over as after a crash.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -85,12 +86,14 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     /// When all nodes are stopped together, the last ones need not wait for an election.
     fn have_most_voters_stopped(&self) -> bool {
+        self.are_most_voters(|address| self.stopped_peers.contains(address))
+    }
+
+    /// Whether the other voters are no majority.
+    pub(super) fn are_most_voters(&self, is_stopped: impl Fn(&Endpoint) -> bool) -> bool {
         let voters = self.quorum.voters();
-        2 * voters
-            .iter()
-            .filter(|(_, address)| self.stopped_peers.contains(address))
-            .count()
-            >= voters.len()
+        let stopped = voters.iter().filter(|(_, address)| is_stopped(address));
+        2 * stopped.count() >= voters.len()
     }
 
     /// The shards answer their waiters when they get the image without this broker.

@@ -142,6 +142,9 @@ impl<D: Disk> Partition<D> {
         if is_reached {
             return Some(Ok(()));
         }
+        if replication.is_cut_off {
+            return Some(Err(PartitionError::NotLeader.into()));
+        }
         if replication.now >= wait.deadline? {
             return Some(Err(CommitError::TimedOut));
         }

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use super::role::Role;
 use super::{Partition, Produced, saturated};
-use crate::base::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use crate::base::{Offset, ProducerId, TimestampMs};
 use crate::config::{CompressionType, TimestampType, TopicConfig};
 use crate::io::disk::Disk;
 use crate::partition::error::PartitionError;
@@ -61,7 +61,7 @@ impl<D: Disk> Partition<D> {
         ingested: Ingested,
         now: TimestampMs,
     ) -> Result<Produced, PartitionError> {
-        self.state.borrow().check_leadership(LeaderEpoch::UNKNOWN)?;
+        self.check_writable()?;
         let Ingested {
             records,
             valid,

@@ -48,6 +48,8 @@ pub(super) struct RoleState {
     pub is_diverged: bool,
     /// Whether a leader can lack committed records: after an unclean election, or with relaxed flushing.
     pub may_lose_committed: bool,
+    /// See [`crate::partition::cut_off`].
+    pub is_cut_off: bool,
     /// The time of the last tick.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.
@@ -163,6 +165,7 @@ impl<D: Disk> Partition<D> {
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
         if is_new_epoch {
             self.replayed.borrow_mut().producers.void_verifications();
+            replication.is_cut_off = false;
             replication.role = match leader {
                 None => Role::None,
                 Some(leader) if leader == node => {
@@ -230,6 +233,30 @@ impl<D: Disk> Partition<D> {
             self.replication.wake_watchers();
         }
         change
+    }
+
+    /// A leader that is cut off takes no writes, and fails those that wait for followers. True if this changes anything.
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) -> bool {
+        let former = std::mem::replace(
+            &mut self.replication.state.borrow_mut().is_cut_off,
+            is_cut_off,
+        );
+        if former != is_cut_off {
+            self.replication.waiters.wake_all();
+        }
+        former != is_cut_off
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.replication.state.borrow().is_cut_off
+    }
+
+    /// Fails unless this replica leads and is not cut off.
+    pub(crate) fn check_writable(&self) -> Result<(), PartitionError> {
+        if self.is_cut_off() {
+            return Err(PartitionError::NotLeader);
+        }
+        self.check_leadership(LeaderEpoch::UNKNOWN)
     }
 
     /// For how long ticks have seen unflushed records and no flush.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use futures_lite::future::yield_now;
 
-use super::control::Control;
+use super::control::{Control, SESSION_TIMEOUT};
 use super::fetching::Connections;
 use super::invariants::Observed;
 use super::scheduler::Process;
@@ -18,6 +18,7 @@ use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use crate::io::disk::Disk;
 use crate::io::local::{Gate, Notify, Semaphore};
 use crate::io::sim_disk::SimDisk;
+use crate::partition::cut_off::Contacts;
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::repair::{Repairs, folders_of};
 use crate::partition::replayed::Replayed;
@@ -50,6 +51,7 @@ pub struct Broker {
     pub disk: SimDisk,
     pub control: Control,
     pub connections: Connections,
+    pub follower_contacts: RefCell<Contacts>,
     pub cores: RefCell<Vec<Core>>,
     pub hosted: RefCell<BTreeMap<PartitionKey, Hosted>>,
     /// A replica that returns is opened there.
@@ -112,6 +114,7 @@ impl Broker {
             disk,
             control: Control::open(world, node, incarnation),
             connections: Connections::default(),
+            follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
             cores: RefCell::default(),
             hosted: RefCell::default(),
             dropped_by: RefCell::default(),

@@ -16,7 +16,7 @@ use crate::cluster::plane::{
     Action, BrokerIdentity, ControlPlane, Event, PlaneSettings, TICK_INTERVAL,
 };
 use crate::cluster::quorum::{Quorum, QuorumRequest, QuorumSettings};
-use crate::cluster::reports::{BrokerEpoch, Incarnation};
+use crate::cluster::reports::{BrokerEpoch, Incarnation, QuorumContact};
 use crate::cluster::store::sim::SimFiles;
 use crate::cluster::store::{MetadataFiles, SnapshotPolicy};
 use crate::cluster::{Command, ControllerContext, Defaults};
@@ -25,6 +25,7 @@ use crate::config::{BrokerConfig, Endpoint, Overrides};
 use crate::io::local::Gate;
 
 const HEARTBEAT_MS: u64 = 300;
+pub const SESSION_TIMEOUT: Duration = Duration::from_millis(4 * HEARTBEAT_MS);
 
 pub struct Control {
     plane: RefCell<ControlPlane<SimFiles>>,
@@ -58,7 +59,7 @@ impl Control {
                 advertised: address(node),
             }),
             heartbeat_interval: Duration::from_millis(HEARTBEAT_MS),
-            session_timeout: Duration::from_millis(4 * HEARTBEAT_MS),
+            session_timeout: SESSION_TIMEOUT,
             leader_rebalance_interval: plan.returns_leaders.then_some(Duration::from_secs(1)),
             ..DEFAULTS.clone()
         };
@@ -114,6 +115,10 @@ impl Control {
             is_ready: Cell::new(false),
             observed_version: Cell::new(0),
         }
+    }
+
+    pub fn quorum_contact(&self) -> QuorumContact {
+        self.plane.borrow().quorum_contact()
     }
 
     pub fn not_ready(&self) -> Option<String> {

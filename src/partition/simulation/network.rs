@@ -121,6 +121,17 @@ impl World {
         self.deliver(link, *arrival_ms - now_ms, message);
     }
 
+    /// From a follower to its leader. Only a link that is cut or held loses it.
+    pub fn ping(&self, from: NodeId, to: NodeId) {
+        let (link, network) = ((from, to, Kind::Position), self.network.borrow());
+        if !network.cut.contains(&link) && !network.held.contains_key(&link) {
+            self.on_broker(to, 1, move |broker| {
+                let now = broker.world.clock.now();
+                broker.follower_contacts.borrow_mut().record(from, now);
+            });
+        }
+    }
+
     /// Sends a request from a task of `from`, and waits for the response.
     pub async fn call(
         self: &Rc<Self>,

@@ -75,6 +75,7 @@ impl Broker {
     ) -> Result<Replica, PartitionError> {
         let replica = self.route(key).await.ok_or(PartitionError::NotHere)?;
         replica.check_leadership(epoch)?;
+        self.update_cut_off(&replica);
         Ok(replica)
     }
 

@@ -25,6 +25,10 @@ impl Broker {
         loop {
             let (image, mut changes) = (self.image(), Vec::new());
             for replica in self.replicas() {
+                self.update_cut_off(&replica);
+                if let Some(leader) = replica.leader().filter(|_| !replica.is_leader()) {
+                    world.ping(self.node, leader);
+                }
                 changes.extend(replica.tick(&image, lag_max, world.clock.now()));
                 self.wake_fetcher(replica.key());
                 if let Some(start) = replica.follow_log_start()
@@ -46,6 +50,18 @@ impl Broker {
             self.process
                 .timeout(TICK_MS, self.image_changed.notified())
                 .await;
+        }
+    }
+
+    pub fn update_cut_off(&self, replica: &Replica) {
+        let is_cut_off = self.follower_contacts.borrow().is_cut_off(
+            self.control.quorum_contact(),
+            &self.image(),
+            (replica.key(), self.node),
+            self.world.clock.now(),
+        );
+        if replica.set_cut_off(is_cut_off) && is_cut_off {
+            self.world.trace.count(self.node, "leader cut off");
         }
     }
 

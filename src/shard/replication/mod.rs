@@ -17,15 +17,15 @@ pub(super) mod status;
 mod throttle;
 mod upkeep;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::connections::ConsoleLink;
+use super::contacts::{Contacts, SharedQuorumContact};
 use super::core::Shard;
-use super::follower_reads::Contacts;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
@@ -47,6 +47,7 @@ pub(crate) struct ClusterLink {
     pub incarnation: Incarnation,
     /// A change that finds it full is sent again later.
     pub isr_changes: flume::Sender<Vec<IsrChange>>,
+    pub quorum_contact: Arc<SharedQuorumContact>,
     /// The index of the inter-broker listener; `None` on a node that takes no peers.
     pub peer_listener: Option<usize>,
     pub security: Arc<NodeSecurity>,
@@ -61,6 +62,8 @@ pub(super) struct Peers {
     pub registered: Gate,
     pub leader_contacts: Contacts,
     pub follower_contacts: Contacts,
+    /// Unset on a single node.
+    pub quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
     /// Opens when the shard stops, which ends the connections.
     stopping: Gate,
     image_changed: Notify,
@@ -72,11 +75,12 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub fn new() -> Self {
+    pub fn new(session_timeout: Duration) -> Self {
         Self {
             registered: Gate::closed(),
-            leader_contacts: Contacts::default(),
-            follower_contacts: Contacts::default(),
+            leader_contacts: Contacts::new(session_timeout),
+            follower_contacts: Contacts::new(session_timeout),
+            quorum_contact: OnceCell::new(),
             stopping: Gate::closed(),
             image_changed: Notify::new(),
             places: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),

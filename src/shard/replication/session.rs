@@ -71,13 +71,10 @@ pub(super) async fn serve(
 
 impl Session<'_> {
     async fn receive(&self) -> Result<Infallible, PeerError> {
-        let has_rack_selector = self.shard.partitions().config().cluster().has_rack_selector;
         let mut reader = PeerReader::new(self.transport, MESSAGE_BYTES_MAX);
         loop {
             let (updates, _) = reader.next::<Vec<PositionUpdate>>().await?;
-            if has_rack_selector {
-                self.shard.record_follower_contact(self.call.from.node);
-            }
+            self.shard.record_follower_contact(self.call.from.node);
             if updates.is_empty() {
                 self.pinged.open();
             }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::fetcher::FetcherHandle;
 use super::{ClusterLink, live_epoch};
@@ -25,21 +26,27 @@ const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
     let config = shard.partitions().config().cluster();
     let lag_max = config.replica_lag_max;
+    let quorum_contact = &shard.peers().quorum_contact;
+    quorum_contact.get_or_init(|| Arc::clone(&link.quorum_contact));
     let partitions = shard.partitions().clone();
     let _saving =
         executor::spawn_local(async move { partitions.keep_saving_high_watermarks().await });
     let checkpointing = Semaphore::new(1);
     let mut fetchers = BTreeMap::new();
+    let mut was_cut_off = false;
     loop {
         let image_changed = shard.peers().image_changed.notified();
         let image = shard.image();
         let mut unused = std::mem::take(&mut fetchers);
         let (mut isr_changes, mut log_starts) = (Vec::new(), Vec::new());
+        let (mut cut_off, mut has_changed) = (0, false);
         for (key, partition) in shard.partitions().online() {
             if partition.is_sole_replica() {
                 continue;
             }
             partition.set_announces_commits(config.has_rack_selector);
+            has_changed |= partition.set_cut_off(shard.is_cut_off(key));
+            cut_off += usize::from(partition.is_cut_off());
             isr_changes.extend(partition.tick(&image, lag_max, monotonic_now()));
             if let Some(leader) = partition.leader().filter(|_| !partition.is_leader()) {
                 // A leader that has restarted gets a new connection at once.
@@ -55,6 +62,12 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             executor::yield_if_needed().await;
         }
         drop(unused);
+        if has_changed {
+            shard.host_coordinators(&shard.image());
+        }
+        if std::mem::replace(&mut was_cut_off, cut_off > 0) != was_cut_off {
+            log_cut_off(&shard, cut_off);
+        }
         if !isr_changes.is_empty() {
             // Leaders repeat what gets no result.
             let _ = link.isr_changes.try_send(isr_changes);
@@ -65,6 +78,20 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             executor::spawn_local(save_log_starts(Rc::clone(&shard), log_starts, permit)).detach();
         }
         or(image_changed, executor::sleep(TICK)).await;
+    }
+}
+
+fn log_cut_off(shard: &Shard, partitions: usize) {
+    let shard = shard.id().0;
+    if partitions == 0 {
+        info!(shard, "no longer cut off from the quorum and the followers");
+    } else {
+        warn!(
+            shard,
+            partitions,
+            "cut off from the quorum and the followers: refusing writes and sending clients to other brokers; \
+             check the network and the other nodes"
+        );
     }
 }
 

@@ -1,0 +1,118 @@
+//! Applies [`Redirection`] to the connections of a node that has lost the quorum.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use kafka_protocol::messages::{ApiKey, BrokerId};
+
+use super::Broker;
+use super::context::RequestContext;
+use crate::base::limits::REDIRECTED_CONNECTIONS_MAX;
+use crate::base::time::monotonic_now;
+use crate::base::{NodeId, TopicId};
+use crate::partition::redirection::Redirection;
+use crate::shard::messages::PartitionKey;
+
+/// A connection's state is dropped after one to two times this without a request.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+pub(super) type SharedRedirection = Rc<RefCell<Redirection>>;
+
+/// Of one listener on one core. Empty while the node has the quorum.
+#[derive(Default)]
+pub(super) struct Redirections {
+    /// With the time of the last request.
+    connections: RefCell<BTreeMap<SocketAddr, (SharedRedirection, Duration)>>,
+    next_expiry: Cell<Duration>,
+}
+
+impl Redirections {
+    fn of(&self, peer: SocketAddr, now: Duration) -> SharedRedirection {
+        let mut connections = self.connections.borrow_mut();
+        if now >= self.next_expiry.get() {
+            self.next_expiry.set(now + IDLE_MAX);
+            connections.retain(|_, (_, used_at)| now < *used_at + IDLE_MAX);
+        }
+        if connections.len() >= REDIRECTED_CONNECTIONS_MAX && !connections.contains_key(&peer) {
+            connections.clear();
+        }
+        let (redirection, used_at) = connections.entry(peer).or_default();
+        *used_at = now;
+        Rc::clone(redirection)
+    }
+}
+
+impl Broker {
+    /// The connection's state, unless the node has the quorum. The error is why the connection is closed.
+    pub(super) fn redirection(
+        &self,
+        peer: SocketAddr,
+        api: ApiKey,
+    ) -> Result<Option<SharedRedirection>, String> {
+        // The console's connections have no port, and ask each node for its own view.
+        if peer.port() == 0 {
+            return Ok(None);
+        }
+        if !self.shard.has_lost_quorum() {
+            self.redirections.connections.take();
+            return Ok(None);
+        }
+        let is_lookup = matches!(
+            api,
+            ApiKey::Metadata
+                | ApiKey::FindCoordinator
+                | ApiKey::InitProducerId
+                | ApiKey::OffsetForLeaderEpoch
+        );
+        let now = monotonic_now();
+        let redirection = self.redirections.of(peer, now);
+        if redirection.borrow_mut().admit_request(is_lookup, now) {
+            return Ok(Some(redirection));
+        }
+        self.redirections.connections.borrow_mut().remove(&peer);
+        Err("this node has lost the quorum, so the client has to ask another broker".to_owned())
+    }
+
+    /// Where to send the clients of a partition that is cut off: to an in-sync replica that has fallen silent, or else
+    /// to any such broker. `choice` is random, since some of them may be down.
+    pub(super) fn successor(&self, key: PartitionKey, choice: u8) -> Option<NodeId> {
+        if !self.shard.is_cut_off(key) {
+            return None;
+        }
+        let (view, own) = (self.view(), self.node_id());
+        let fits =
+            |node: &NodeId| *node != own && view.is_live(*node) && self.shard.is_silent(*node);
+        let (_, partition) = view.image.partition(key)?;
+        let mut nodes: Vec<NodeId> = partition.isr.iter().copied().filter(fits).collect();
+        if nodes.is_empty() {
+            nodes.extend(view.image.brokers().map(|it| it.id).filter(fits));
+        }
+        let index = usize::from(choice).checked_rem(nodes.len())?;
+        Some(nodes[index])
+    }
+
+    /// Names other leaders for the partitions that this connection was refused.
+    pub(super) fn redirect(&self, context: &RequestContext, topics: &mut [MetadataResponseTopic]) {
+        let Some(redirection) = &context.redirection else {
+            return;
+        };
+        let (choice, now) = (rand::random(), monotonic_now());
+        for topic in topics {
+            for partition in &mut topic.partitions {
+                let key = PartitionKey {
+                    topic_id: TopicId(topic.topic_id),
+                    partition: partition.partition_index,
+                };
+                if redirection.borrow_mut().redirects(key, now)
+                    && let Some(node) = self.successor(key, choice)
+                {
+                    partition.leader_id = BrokerId(node.0);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! How a [cut-off](super::cut_off) node gets a client to ask another broker. Pure; times are monotonic.
+//!
+//! After an error, Java and librdkafka clients ask for metadata on a connection that they have, and open no other. So
+//! an error alone keeps them here. A broker list without this node moves them, but for good, and the node cannot tell
+//! whether it is the last one alive. Instead, for each connection:
+//!
+//! 1. Writes are refused. Reads are served while there are records, and refused now and then at the end of the log.
+//! 2. For a moment after a refusal, Metadata names a follower as that partition's leader, in the same epoch. The client
+//!    connects there, learns the new epoch, and from then on ignores what this node says of the partition.
+//! 3. A client that finds nobody there asks again, and is told that this node leads.
+//! 4. A connection that only repeats lookups is closed: its client waits for something that this node cannot know.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::storage::log_manager::PartitionKey;
+
+/// Long enough for several attempts: the follower named may not be the new leader, and the client may ask here again.
+const REDIRECT_TIME: Duration = Duration::from_secs(3);
+/// So long a consumer is served at the end of the log before it is refused, so that it sees that end.
+const END_OF_LOG_TIME: Duration = Duration::from_secs(1);
+/// Lookups in a row that are answered. A client that starts needs fewer.
+const LOOKUPS_MAX: u32 = 6;
+
+/// The state of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Redirection {
+    refused: BTreeSet<PartitionKey>,
+    /// Set by the first Metadata request after a refusal, which the client may delay.
+    redirects_until: Option<Duration>,
+    at_end_since: Option<Duration>,
+    lookups: u32,
+}
+
+impl Redirection {
+    /// False if the connection is to be closed instead.
+    pub fn admit_request(&mut self, is_lookup: bool, now: Duration) -> bool {
+        if self.redirects_until.take_if(|it| now >= *it).is_some() {
+            self.refused.clear();
+        }
+        if !is_lookup {
+            self.lookups = 0;
+        } else if self.redirects_until.is_none() {
+            self.lookups += 1;
+        }
+        self.lookups <= LOOKUPS_MAX
+    }
+
+    pub fn record_refusal(&mut self, key: PartitionKey) {
+        self.refused.insert(key);
+    }
+
+    /// A fetch has found the end of a log that is cut off. True if it is to be refused.
+    pub fn refuses_at_end(&mut self, now: Duration) -> bool {
+        let is_due = now >= *self.at_end_since.get_or_insert(now) + END_OF_LOG_TIME;
+        self.at_end_since.take_if(|_| is_due).is_some()
+    }
+
+    /// Whether a Metadata response is to name another leader.
+    pub fn redirects(&mut self, key: PartitionKey, now: Duration) -> bool {
+        let is_refused = self.refused.contains(&key);
+        if is_refused {
+            self.redirects_until.get_or_insert(now + REDIRECT_TIME);
+        }
+        is_refused
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::TopicId;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    #[test]
+    fn a_refused_client_is_sent_away_and_is_served_again_when_it_returns() {
+        let [key, other] = [0, 1].map(|partition| PartitionKey {
+            topic_id: TopicId::ZERO,
+            partition,
+        });
+        let mut connection = Redirection::default();
+        let refusals = [0, 500, 1_000].map(|at| connection.refuses_at_end(ms(at)));
+        assert_eq!(refusals, [false, false, true]);
+        connection.record_refusal(key);
+        for at in (5_000..=8_000).step_by(50) {
+            assert!(connection.admit_request(true, ms(at)));
+            assert_eq!(connection.redirects(key, ms(at)), at < 8_000);
+            assert!(!connection.redirects(other, ms(at)));
+        }
+        assert!(!connection.refuses_at_end(ms(8_000)));
+    }
+
+    #[test]
+    fn only_lookups_in_a_row_close_a_connection() {
+        let mut connection = Redirection::default();
+        for _ in 0..2 {
+            assert!(connection.admit_request(false, ms(0)));
+            assert!((0..LOOKUPS_MAX).all(|_| connection.admit_request(true, ms(0))));
+        }
+        assert!(!connection.admit_request(true, ms(0)));
+    }
+}

@@ -1,0 +1,97 @@
+//! Whom this node has heard from lately, and which of its leaders are therefore [cut off](crate::partition::cut_off).
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::core::Shard;
+use super::messages::PartitionKey;
+use crate::base::time::monotonic_now;
+use crate::base::{NodeId, ShardId};
+use crate::cluster::reports::QuorumContact;
+use crate::partition::cut_off;
+
+const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Written by the quorum's thread. It holds a time and no verdict, so it also lapses while that thread or the whole
+/// process does not run.
+#[derive(Default)]
+pub(crate) struct SharedQuorumContact {
+    at_ms: AtomicU64,
+    is_down: AtomicBool,
+}
+
+impl SharedQuorumContact {
+    pub fn set(&self, contact: QuorumContact) {
+        let at_ms = u64::try_from(contact.at.as_millis()).unwrap_or(u64::MAX);
+        self.at_ms.store(at_ms, Ordering::Relaxed);
+        self.is_down.store(contact.is_down, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> QuorumContact {
+        QuorumContact {
+            at: Duration::from_millis(self.at_ms.load(Ordering::Relaxed)),
+            is_down: self.is_down.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// [`cut_off::Contacts`] with the clock.
+pub(super) struct Contacts(RefCell<cut_off::Contacts>);
+
+impl Contacts {
+    pub fn new(session_timeout: Duration) -> Self {
+        Self(RefCell::new(cut_off::Contacts::new(session_timeout)))
+    }
+
+    pub fn record(&self, node: NodeId) {
+        self.0.borrow_mut().record(node, monotonic_now());
+    }
+
+    pub fn is_within(&self, node: NodeId, age: Duration) -> bool {
+        self.0.borrow().is_within(node, age, monotonic_now())
+    }
+}
+
+impl Shard {
+    /// Tells all cores, since a follower's connection need not be on the one that owns its partitions.
+    pub(super) fn record_follower_contact(&self, node: NodeId) {
+        let contacts = &self.peers().follower_contacts;
+        if !contacts.is_within(node, BROADCAST_INTERVAL) {
+            contacts.record(node);
+            for other in (0..self.shard_count())
+                .map(ShardId)
+                .filter(|it| *it != self.id())
+            {
+                // A core that has stopped serves no consumers.
+                let _ = self.run_on(other, move |it| it.peers().follower_contacts.record(node));
+            }
+        }
+    }
+
+    /// Never on a single node.
+    pub(crate) fn has_lost_quorum(&self) -> bool {
+        self.lapsed_quorum_contact().is_some()
+    }
+
+    /// Whether this node leads the partition, on whichever core, and is cut off.
+    pub(crate) fn is_cut_off(&self, key: PartitionKey) -> bool {
+        self.lapsed_quorum_contact().is_some_and(|quorum| {
+            let replica = (key, self.partitions().config().node_id);
+            let followers = self.peers().follower_contacts.0.borrow();
+            followers.is_cut_off(quorum, &self.image(), replica, monotonic_now())
+        })
+    }
+
+    /// Whether the node has stopped fetching from this one.
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        let followers = self.peers().follower_contacts.0.borrow();
+        followers.is_silent(node, monotonic_now())
+    }
+
+    fn lapsed_quorum_contact(&self) -> Option<QuorumContact> {
+        let quorum = self.peers().quorum_contact.get()?.get();
+        let followers = self.peers().follower_contacts.0.borrow();
+        Some(quorum).filter(|it| followers.has_lost_quorum(*it, monotonic_now()))
+    }
+}
