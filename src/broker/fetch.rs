@@ -45,6 +45,8 @@ use crate::shard::reads::{CountedRead, Read, Unwatch};
 /// Topics are named by id from this version on (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
 const READ_COMMITTED: i8 = 1;
+/// The replica id of tools that compare replicas, such as `kafka-replica-verification`. They have a consumer's rights.
+pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// What the request asks for beside its partitions.
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +56,7 @@ struct Terms {
     deadline: Instant,
     isolation: Isolation,
     allows_followers: bool,
+    is_debugging: bool,
 }
 
 /// What came of one partition: what was read, or a code.
@@ -104,8 +107,10 @@ pub(super) async fn handle(
     let meter = caller.meter.as_ref();
     let bytes_max = meter.map_or(bytes_max, |it| bytes_max.min(it.fetch_bytes_max()));
     let rack = replica_selector::client_rack(&broker, &request, header.api_version);
+    let is_debugging = request.replica_id == DEBUGGING_REPLICA_ID;
     let terms = Terms {
-        allows_followers: rack.is_some(),
+        allows_followers: rack.is_some() || is_debugging,
+        is_debugging,
         bytes_min: u64::try_from(request.min_bytes)
             .unwrap_or(0)
             .min(bytes_max as u64),
@@ -132,7 +137,7 @@ pub(super) async fn handle(
         true => find_records(&broker, &places, terms).await,
         false => read_unless_redirected(&broker, places.clone(), terms, &preferred).await,
     };
-    if let Some(redirection) = &caller.redirection {
+    if let Some(redirection) = caller.redirection.as_ref().filter(|_| !is_debugging) {
         refuse_cut_off(&broker, &mut redirection.borrow_mut(), &places, &mut found);
     }
     if meter.is_some_and(|it| !it.admit_fetched(reads(&found).map(|read| read.bytes).sum())) {
@@ -388,6 +393,7 @@ async fn read_once(
     let call = Read {
         bytes_max: terms.bytes_max,
         watcher,
+        is_debugging: terms.is_debugging,
     };
     let mut answers = broker.shard.read_all(call, items).await.into_iter();
     let mut room = terms.bytes_max as u64;

@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
 };
 
 use super::errors::{ResponseError, commit_code, partition_code};
+use super::fetch::DEBUGGING_REPLICA_ID;
 use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::base::{LeaderEpoch, Offset};
@@ -52,6 +53,7 @@ pub async fn list_offsets(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let isolation = match request.isolation_level {
+        _ if request.replica_id.0 == DEBUGGING_REPLICA_ID => Isolation::LogEnd,
         0 => Isolation::HighWatermark,
         _ => Isolation::Committed,
     };

@@ -241,6 +241,13 @@ impl Leadership {
             .map(|follower| (follower.node, follower.flushed()))
     }
 
+    /// The same; `None` until it reports.
+    pub fn reported(&self) -> impl Iterator<Item = (NodeId, Option<Offset>)> {
+        self.followers
+            .iter()
+            .map(|follower| (follower.node, follower.progress.map(|it| it.flushed)))
+    }
+
     /// The followers that keep up and can serve a consumer at `offset`, with how far each has flushed.
     pub fn readable_followers(
         &self,

@@ -51,7 +51,7 @@ pub enum Plan {
 }
 
 /// Plans the answer of a log without tiered storage: its local start is its start, and nothing is
-/// tiered.
+/// tiered. With [`Isolation::LogEnd`] a follower answers too, for its own log.
 ///
 /// # Errors
 /// Those of `check_leadership`; `UnsupportedTimestamp`; `OffsetNotAvailable` for "latest" just
@@ -65,7 +65,10 @@ pub fn plan(
     epochs: &LeaderEpochs,
 ) -> Result<Plan, PartitionError> {
     check_version(timestamp, version)?;
-    state.check_leadership(claimed_epoch)?;
+    match isolation {
+        Isolation::LogEnd => state.check_leader_epoch(claimed_epoch)?,
+        Isolation::HighWatermark | Isolation::Committed => state.check_leadership(claimed_epoch)?,
+    }
     let below = state.visible_end(isolation);
     if timestamp == LATEST.0 {
         state.check_latest_known(isolation)?;

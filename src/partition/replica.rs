@@ -466,7 +466,9 @@ impl<D: Disk> Partition<D> {
                 }
                 Plan::FindMaxTimestamp => {
                     let found = self.log.search_max_timestamp(None).await;
-                    if let Ok(Some(found)) = &found {
+                    if let Ok(Some(found)) = &found
+                        && isolation != Isolation::LogEnd
+                    {
                         let deadline = self.replication.state.borrow().now + MAX_TIMESTAMP_WAIT_MAX;
                         self.wait_for(self.commit_wait(
                             CommitTarget::Records(found.offset.next()),

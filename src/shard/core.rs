@@ -355,6 +355,7 @@ impl Shard {
                 let call = Read {
                     bytes_max: read.bytes_max,
                     watcher: read.watcher,
+                    is_debugging: false,
                 };
                 let replies = call.start(&self.strong(), read.partitions);
                 StartedCall::local(async {

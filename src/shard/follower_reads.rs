@@ -24,10 +24,11 @@ impl Shard {
         item: &ReadItem,
         bytes_max: usize,
         at_least_one: bool,
+        is_debugging: bool,
     ) -> Result<CountedRead, PartitionError> {
         let partition = self.partitions().get(item.key)?;
         let is_heard = |leader| self.peers().leader_contacts.is_within(leader, SILENCE_MAX);
-        if !partition.is_leader() && partition.leader().is_some_and(is_heard) {
+        if !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard)) {
             partition
                 .read_on_follower(
                     item.offset,
@@ -35,6 +36,7 @@ impl Shard {
                     item.isolation,
                     bytes_max,
                     at_least_one,
+                    is_debugging,
                 )
                 .await
         } else {

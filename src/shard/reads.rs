@@ -22,6 +22,8 @@ pub(crate) struct Read {
     pub bytes_max: usize,
     /// Is woken by the next commit to one of the partitions, until [`Unwatch`].
     pub watcher: Option<Watcher>,
+    /// Any replica serves it, in sync or not.
+    pub is_debugging: bool,
 }
 
 impl PartitionCall for Read {
@@ -47,7 +49,9 @@ impl PartitionCall for Read {
             for item in &items {
                 let is_full = !is_first && room < self.bytes_max / ROOM_WORTH_A_READ_DIVISOR;
                 let bytes_max = if is_full { 0 } else { item.bytes_max.min(room) };
-                let reply = shard.read_replica(item, bytes_max, is_first).await;
+                let reply = shard
+                    .read_replica(item, bytes_max, is_first, self.is_debugging)
+                    .await;
                 match (&reply, self.watcher) {
                     (Ok(CountedRead { read, .. }), _) => {
                         is_first &= read.bytes == 0;

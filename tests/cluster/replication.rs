@@ -3,7 +3,8 @@
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 
-use crate::harness::{Cluster, wait_equal};
+use crate::harness::node::Node;
+use crate::harness::{Cluster, wait_equal, wait_until};
 use crate::support::batch::Batch;
 use crate::support::calls::{self, LATEST, PRODUCE_BY_NAME, code};
 use crate::support::pair_of_cores;
@@ -253,4 +254,70 @@ fn a_batch_behind_a_refused_one_gets_the_same_error() {
         [code::NOT_ENOUGH_REPLICAS, 0, 0]
     );
     assert_eq!(send(&cluster, 8, 2), code::OUT_OF_ORDER_SEQUENCE_NUMBER);
+}
+
+#[test]
+fn a_failover_of_an_idle_cluster_reports_no_lag() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[]);
+    cluster.append("t", &Batch::of(&["a", "b", "c"]));
+    cluster[1].kill();
+    cluster.wait_state("t", 2, &[2, 3]);
+    let lag = r#"ringmain_replica_lag_records_max{follower="1"}"#;
+    let shows = |records| {
+        cluster[2]
+            .get("/metrics")
+            .1
+            .contains(&format!("{lag} {records}\n"))
+    };
+    wait_until("no lag", || shows(0));
+    assert_eq!(cluster[2].status()["replica_lag"], serde_json::json!([]));
+    cluster.write("t", "d");
+    wait_until("a lag of one record", || shows(1));
+}
+
+#[test]
+fn every_replica_answers_the_debugging_replica_id() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[]);
+    cluster.append("t", &Batch::of(&["a", "b"]));
+    let fetch = |node: &Node, replica: i32| {
+        let request = calls::fetch_request("t", 0, 0).with_replica_id(replica.into());
+        let response = node.wire().call(calls::FETCH_BY_NAME, &request);
+        let data = &response.responses[0].partitions[0];
+        (
+            data.error_code,
+            data.high_watermark,
+            calls::batches(data).len(),
+        )
+    };
+    let list = |node: &Node, replica: i32, time| {
+        let request = calls::list_offsets_request("t", 0, time).with_replica_id(replica.into());
+        let response = node.wire().call(7, &request);
+        let listed = &response.topics[0].partitions[0];
+        (listed.error_code, listed.offset)
+    };
+    let max_timestamp = -3;
+    for node in &cluster.nodes {
+        wait_equal("the fetch", (0, 2, 1), || fetch(node, -2));
+        for time in [calls::EARLIEST, LATEST, max_timestamp, 0] {
+            assert_eq!(list(node, -2, time), list(&cluster[1], -1, time), "{time}");
+        }
+    }
+    assert_eq!(fetch(&cluster[2], -1).0, code::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(
+        list(&cluster[2], -1, LATEST).0,
+        code::NOT_LEADER_OR_FOLLOWER
+    );
+
+    // Also one that has no leader.
+    cluster.create("alone", &[1, 2], &[("min.insync.replicas", "1")]);
+    cluster[2].stop();
+    cluster.write("alone", "a");
+    cluster[1].kill();
+    cluster[2].start();
+    let request = calls::fetch_request("alone", 0, 0).with_replica_id((-2).into());
+    let response = cluster[2].wire().call(calls::FETCH_BY_NAME, &request);
+    let data = &response.responses[0].partitions[0];
+    assert_eq!((data.error_code, data.high_watermark), (0, 0));
 }

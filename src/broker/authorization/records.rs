@@ -115,7 +115,7 @@ impl<'a> FetchCheck<'a> {
     }
 }
 
-/// The replica id has no effect, so it needs no right.
+/// As in Kafka, the replica id needs no right.
 impl Rule for ListOffsetsRequest {
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         let context = call.context;

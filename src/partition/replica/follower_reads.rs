@@ -38,7 +38,8 @@ impl<D: Disk> Partition<D> {
         Some((node, ReadInfo::of(&range)))
     }
 
-    /// [`Partition::read`] on a follower, up to its own high watermark.
+    /// [`Partition::read`] on a follower, up to its own high watermark. `is_debugging` is for a tool that compares
+    /// replicas, which also reads from one that is out of sync or cut off.
     pub(crate) async fn read_on_follower(
         &self,
         offset: Offset,
@@ -46,15 +47,16 @@ impl<D: Disk> Partition<D> {
         isolation: Isolation,
         bytes_max: usize,
         at_least_one: bool,
+        is_debugging: bool,
     ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
-        let committed = self.check_serving(leader_epoch)?;
+        let committed = self.check_serving(leader_epoch, is_debugging)?;
         let current = self.leader_epoch();
         if self.log_end() < offset && offset <= committed {
             return Err(PartitionError::OffsetNotAvailable { current });
         }
         let range = self.state.borrow().local_range(offset, isolation)?;
         let recheck = || {
-            self.check_serving(current)?;
+            self.check_serving(current, is_debugging)?;
             // A reset takes the aborted transactions along.
             let is_intact =
                 self.log_start() <= offset && range.high_watermark <= self.high_watermark();
@@ -65,10 +67,15 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Returns the leader's high watermark if this follower is in the ISR and its last fetch succeeded.
-    fn check_serving(&self, claimed: LeaderEpoch) -> Result<Offset, PartitionError> {
+    fn check_serving(
+        &self,
+        claimed: LeaderEpoch,
+        is_debugging: bool,
+    ) -> Result<Offset, PartitionError> {
         let state = self.state.borrow();
         state.check_leader_epoch(claimed)?;
         match &self.replication.state.borrow().role {
+            _ if is_debugging => Some(state.high_watermark()),
             Role::Follower(following) if state.is_in_sync() => following.matched_high_watermark,
             _ => None,
         }

@@ -1,6 +1,7 @@
 //! A replica's role, which follows the metadata image, and its regular upkeep. Times are monotonic.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use super::Partition;
 use super::flush_times::FlushTimes;
 use super::follower::Following;
 use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use crate::cluster::MetadataImage;
 use crate::cluster::reports::{Incarnation, IsrChange, LogEnd};
+use crate::cluster::{MetadataImage, PartitionImage};
 use crate::io::disk::Disk;
 use crate::io::local::{Permit, Semaphore};
 use crate::partition::PartitionError;
@@ -59,6 +60,8 @@ pub(super) struct RoleState {
     pub saved_log_start: Offset,
     /// With relaxed flushing: a follower reports no more than this until its next fsync.
     pub fsync_due_from: Option<Offset>,
+    /// How far the replicas outside the ISR were when last known, in any epoch. Only for reporting their lag.
+    pub last_known_ends: BTreeMap<NodeId, Offset>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -162,6 +165,7 @@ impl<D: Disk> Partition<D> {
             replication.flush_due = None;
         }
         let leader = Some(partition.leader).filter(|leader| leader.0 >= 0);
+        self.note_last_known_ends(&mut replication, image, partition);
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
         if is_new_epoch {
             self.replayed.borrow_mut().producers.void_verifications();
@@ -202,6 +206,37 @@ impl<D: Disk> Partition<D> {
         self.replication.committed(moved);
         self.replication.wake_all();
         is_new_epoch
+    }
+
+    /// Must come before `next` takes effect. A replica that is down reports nothing to later leaders.
+    fn note_last_known_ends(
+        &self,
+        replication: &mut RoleState,
+        image: &MetadataImage,
+        next: &PartitionImage,
+    ) {
+        let (state, ends) = (self.state.borrow(), &mut replication.last_known_ends);
+        let former = state.assignment();
+        for node in former.in_sync.iter().filter(|it| !next.isr.contains(it)) {
+            // A follower has nothing that its leader lacked.
+            let end = match former.leader == Some(*node) {
+                true => state.log_end(),
+                false => state.high_watermark(),
+            };
+            ends.insert(*node, end);
+        }
+        if let Role::Leader(leadership) = &replication.role {
+            let reported = leadership.reported();
+            ends.extend(reported.filter_map(|(node, flushed)| Some((node, flushed?))));
+        }
+        if let Some(states) = image.replica_states(self.key()) {
+            ends.extend(states.emptied.iter().map(|node| (*node, Offset::ZERO)));
+        }
+        ends.retain(|node, _| next.replicas.contains(node) && !next.isr.contains(node));
+        if ends.is_empty() {
+            // Frees the map's node.
+            ends.clear();
+        }
     }
 
     /// To be called a few times a second: expires waits, tells idle followers the high watermark, and returns the ISR change to send.

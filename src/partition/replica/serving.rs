@@ -111,16 +111,21 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// By how many offsets each follower's flushes are behind the LEO; nothing unless this replica leads.
+    /// By how many offsets each follower's flushes are behind the LEO; nothing unless this replica leads. Of a follower
+    /// whose position this process has never known, only the records of this epoch count.
     pub(crate) fn follower_lags(&self) -> Vec<(NodeId, u64)> {
-        let Role::Leader(leadership) = &self.replication.state.borrow().role else {
+        let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
+        let Role::Leader(leadership) = &replication.role else {
             return Vec::new();
         };
-        let lag = |flushed: Offset| self.log_end().0.abs_diff(flushed.max(self.log_start()).0);
-        leadership
-            .flushed()
-            .map(|(node, flushed)| (node, lag(flushed)))
-            .collect()
+        let lag = |(node, reported): (NodeId, Option<Offset>)| {
+            let flushed = reported
+                .or_else(|| replication.last_known_ends.get(&node).copied())
+                .unwrap_or(state.epoch_start())
+                .clamp(state.log_start(), state.log_end());
+            (node, state.log_end().0.abs_diff(flushed.0))
+        };
+        leadership.reported().map(lag).collect()
     }
 
     /// Whether a follower lacks only commits since the last tick. The next batch or tick brings them, which spares a

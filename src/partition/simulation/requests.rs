@@ -157,7 +157,7 @@ impl Broker {
             true => replica.read(from, epoch, isolation, 2_000, true).await?,
             false => {
                 replica
-                    .read_on_follower(from, epoch, isolation, 2_000, true)
+                    .read_on_follower(from, epoch, isolation, 2_000, true, false)
                     .await?
                     .read
             }

@@ -374,3 +374,22 @@ fn a_lost_folder_is_still_reported_after_a_start_that_never_registered() {
     );
     script.finish();
 }
+
+#[test]
+fn a_replica_that_is_down_lags_by_what_was_written_since() {
+    let script = Script::start(plan(4, 1, Never));
+    let expect = |leader, lags: [(i32, u64); 3]| {
+        script.run_for(500);
+        let lags = lags.map(|(node, records)| (NodeId(node), records));
+        assert_eq!(script.replica(leader).follower_lags(), lags);
+    };
+    script.power_off(1);
+    script.wait_for(2, &[2, 3, 4]);
+    expect(2, [(1, 0), (3, 0), (4, 0)]);
+    script.commit(script.record());
+    expect(2, [(1, 1), (3, 0), (4, 0)]);
+    script.power_off(2);
+    script.wait_for(3, &[3, 4]);
+    expect(3, [(1, 1), (2, 0), (4, 0)]);
+    script.finish();
+}
