@@ -63,7 +63,7 @@ pub(super) async fn hold_elections(
 pub fn elect_leaders(broker: &Broker, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let image = broker.image();
     let results = wanted_elections(&image, &request).and_then(|(kind, partitions)| {
-        let (_, results) = decide(&image, kind, partitions.as_ref());
+        let (_, results) = decide(&image, kind, partitions.as_ref(), &BTreeSet::new());
         if results.values().any(|it| *it == ElectionResult::Elected) {
             return Err((
                 ResponseError::NotController,
@@ -119,7 +119,7 @@ fn election_response(
             ),
             Some(ElectionResult::PreferredNotAvailable) => (
                 ResponseError::PreferredLeaderNotAvailable,
-                "The preferred replica is not in the ISR.",
+                "The preferred replica is not in the ISR, is damaged, or has a full disk.",
             ),
             Some(ElectionResult::NoneAvailable) => (
                 ResponseError::EligibleLeadersNotAvailable,

@@ -1,5 +1,6 @@
 //! What a node's replicas and the control plane tell each other.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,9 @@ pub(crate) struct ReplicaReport {
     /// Of the partitions without a leader, with the leader epoch in which they have none.
     pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
 }
+
+/// The replicas that their nodes report as [damaged](ReplicaReport::damaged). The image does not show them.
+pub(crate) type DamagedReplicas = BTreeSet<(NodeId, PartitionKey)>;
 
 /// What a node knows of the metadata quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use kafka_protocol::ResponseError::PreferredLeaderNotAvailable;
+use kafka_protocol::messages::ElectLeadersRequest;
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use rdkafka::Message;
 
 use crate::clients;
@@ -272,4 +275,44 @@ fn full_disks_hand_over_and_stay_readable_and_return() {
         wait_equal("the full disk", 0.0, || node.metric("disk_full"));
     }
     cluster.stop_and_compare(&["expired"]);
+}
+
+#[test]
+fn a_requested_election_on_any_node_passes_over_a_damaged_follower() {
+    let mut cluster = Cluster::start(&[("ringmain.scrub.interval.ms", "200")]);
+    // Node 4 does not vote, and its absence keeps the damaged replica in an ISR at its minimum.
+    cluster.add_node(3).start();
+    cluster.create("t", &[1, 2, 4], &[SMALL_SEGMENTS]);
+    write_segments(&cluster, "t");
+    cluster[1].stop();
+    cluster[1].start();
+    cluster.wait_state("t", 2, &[1, 2, 4]);
+    cluster[4].kill();
+    cluster.wait_state("t", 2, &[1, 2]);
+    // The heartbeat that reports this one reports the earlier damage too.
+    cluster.create("later", &[3, 1], &[SMALL_SEGMENTS]);
+    write_segments(&cluster, "later");
+    flip(&cluster[1].segments("t-0")[0], FIRST_RECORD);
+    cluster[1].wait_log(&["a replica is damaged", "t-0/"]);
+    flip(&cluster[1].segments("later-0")[0], FIRST_RECORD);
+    wait_equal("the repairs", 1.0, || {
+        cluster[1].metric("replica_repairs_total")
+    });
+
+    let partitions = TopicPartitions::default()
+        .with_topic(calls::name("t"))
+        .with_partitions(vec![0]);
+    let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![partitions]));
+    let elect = |node: &Node| {
+        node.wire().call(2, &request).replica_election_results[0].partition_result[0].error_code
+    };
+    for node in cluster.up() {
+        assert_eq!(elect(node), PreferredLeaderNotAvailable.code());
+    }
+    cluster.wait_state("t", 2, &[1, 2]);
+
+    cluster.revive();
+    wait_repaired(&cluster[1], 2);
+    wait_equal("the election's error", 0, || elect(&cluster[3]));
+    cluster.wait_state("t", 1, &[1, 2, 4]);
 }

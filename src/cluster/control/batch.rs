@@ -18,6 +18,7 @@ use crate::cluster::events::Events;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
 use crate::cluster::records::MetadataRecord;
+use crate::cluster::reports::DamagedReplicas;
 use crate::cluster::store::BATCH_BYTES_MAX;
 use crate::security::image::SecurityChange;
 use crate::security::sasl::credential::UserCredential;
@@ -85,6 +86,7 @@ pub(crate) struct Batch {
     pub entries: Vec<MetadataEntry>,
     /// Of the quorum, which the image does not show.
     pub voters: Vec<NodeId>,
+    pub damaged: DamagedReplicas,
     bytes: usize,
     /// Counted apart from the bytes, because a change that has no effect still takes time to decide.
     security_changes: usize,
@@ -98,6 +100,7 @@ impl Batch {
             image: image.clone(),
             entries: Vec::new(),
             voters: Vec::new(),
+            damaged: DamagedReplicas::new(),
             bytes: 0,
             security_changes: 0,
             answers: Vec::new(),
@@ -162,7 +165,7 @@ impl Batch {
                 reply,
             } => {
                 let (drafts, results) =
-                    elect_leaders::decide(&self.image, *kind, partitions.as_ref());
+                    elect_leaders::decide(&self.image, *kind, partitions.as_ref(), &self.damaged);
                 respond(reply, self.add_drafts(drafts).map(|()| results))
             }
             Request::Reassign(request, reply) => {

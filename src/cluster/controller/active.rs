@@ -18,7 +18,7 @@ use crate::base::NodeId;
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{BrokerImage, MetadataImage, Overrides, Registration};
 use crate::cluster::records::MetadataRecord;
-use crate::cluster::reports::IsrChange;
+use crate::cluster::reports::{DamagedReplicas, IsrChange};
 use crate::config::Endpoint;
 use crate::config::cluster::InternalTopics;
 use crate::protocol::versions::FeatureRange;
@@ -108,6 +108,18 @@ impl Controller {
         }
         self.pending
             .retain(|it| self.clock <= it.last_heard_at + timeout);
+    }
+
+    /// What a new controller goes by until each broker's first heartbeat. Its first elections may come before that.
+    pub fn assume_damaged(&mut self, image: &MetadataImage, damaged: DamagedReplicas) {
+        for (node, key) in damaged {
+            if !self.sessions.contains_key(&node) {
+                self.open_sessions(image);
+            }
+            if let Some(session) = self.sessions.get_mut(&node) {
+                session.damaged.insert(key);
+            }
+        }
     }
 
     pub fn handle_heartbeat(&mut self, image: &MetadataImage, heartbeat: Heartbeat) {
@@ -303,14 +315,12 @@ impl Controller {
         if self.clock <= self.rebalanced_at + self.settings.leader_rebalance_interval? {
             return None;
         }
-        let (mut partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None);
-        let is_damaged = |key: &PartitionKey, node| {
-            self.sessions
-                .get(&node)
-                .is_some_and(|it| it.damaged.contains(key))
-        };
-        // It would be taken out of the ISR as soon as it leads.
-        partitions.retain(|key, draft| !is_damaged(key, draft.partition.leader));
+        let damaged: DamagedReplicas = self
+            .sessions
+            .iter()
+            .flat_map(|(node, it)| it.damaged.iter().map(|key| (*node, *key)))
+            .collect();
+        let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None, &damaged);
         let partitions = partitions.truncated();
         let entries = partitions.entries();
         if entries.is_empty() {

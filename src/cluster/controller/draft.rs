@@ -152,10 +152,6 @@ impl Drafts {
         )
     }
 
-    pub(super) fn retain(&mut self, keeps: impl Fn(&PartitionKey, &PartitionDraft) -> bool) {
-        self.0.retain(|key, draft| keeps(key, draft));
-    }
-
     pub(super) fn contains(&self, key: PartitionKey) -> bool {
         self.0.contains_key(&key)
     }

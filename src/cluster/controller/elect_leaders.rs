@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use crate::base::NodeId;
 use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage};
+use crate::cluster::reports::DamagedReplicas;
 use crate::storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,13 +31,14 @@ pub(crate) fn decide(
     image: &MetadataImage,
     kind: ElectionType,
     wanted: Option<&BTreeSet<PartitionKey>>,
+    damaged: &DamagedReplicas,
 ) -> (Drafts, ElectionResults) {
     let (mut drafts, mut results) = (Drafts::default(), ElectionResults::new());
     for (key, topic, partition) in all_partitions(image) {
         if wanted.is_some_and(|wanted| !wanted.contains(&key)) {
             continue;
         }
-        let result = match candidate(image, kind, key, partition) {
+        let result = match candidate(image, kind, key, partition, damaged) {
             Ok(leader) => {
                 let mut draft = PartitionDraft::new(image, key, topic, partition);
                 draft.elect(leader);
@@ -56,7 +58,9 @@ fn candidate(
     kind: ElectionType,
     key: PartitionKey,
     partition: &PartitionImage,
+    damaged: &DamagedReplicas,
 ) -> Result<NodeId, ElectionResult> {
+    let is_damaged = |node: &NodeId| damaged.contains(&(*node, key));
     let preferred = partition.replicas.first().copied();
     match kind {
         ElectionType::Preferred if preferred == Some(partition.leader) => {
@@ -66,6 +70,8 @@ fn candidate(
             .filter(|node| {
                 partition.isr.contains(node) && image.is_active(*node) && !image.is_disk_full(*node)
             })
+            // It would be taken out of the ISR as soon as it leads, even below the minimum.
+            .filter(|node| !is_damaged(node))
             .ok_or(ElectionResult::PreferredNotAvailable),
         ElectionType::Unclean if partition.leader != NO_LEADER => Err(ElectionResult::NotNeeded),
         ElectionType::Unclean => {
@@ -80,6 +86,7 @@ fn candidate(
                         !state.eligible.contains(node),
                         state.crashed.contains(node),
                         state.emptied.contains(node),
+                        is_damaged(node),
                     )
                 })
                 .ok_or(ElectionResult::NoneAvailable)

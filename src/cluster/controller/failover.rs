@@ -60,13 +60,18 @@ impl Failover<'_> {
             let mut draft = PartitionDraft::new(image, key, topic, partition);
             let former = draft.replica_states.clone();
             self.remove_failed(key, partition, &mut draft);
-            draft.avoid_full_disks(|node| image.is_disk_full(node));
+            // A damaged replica cannot take over from an intact one, whatever space it has.
+            let can_take_over =
+                |node: &NodeId| !image.is_disk_full(*node) && !self.is_damaged(key, *node);
+            if draft.partition.isr.iter().any(can_take_over) {
+                draft.avoid_full_disks(|node| image.is_disk_full(node));
+            }
             if draft.partition.leader == NO_LEADER {
                 let candidates = self.candidates(key, topic, &draft).into_iter();
                 let rank = |node: &NodeId| {
                     (
-                        image.is_disk_full(*node),
                         self.is_damaged(key, *node),
+                        image.is_disk_full(*node),
                         partition.replicas.first() != Some(node),
                         gained.get(node).copied(),
                     )

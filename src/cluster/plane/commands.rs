@@ -12,6 +12,7 @@ use crate::cluster::controller::{ControllerContext, ControllerError, ControllerE
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::quorum::Outcome;
+use crate::cluster::reports::DamagedReplicas;
 
 /// After this long without a batch being applied, all waiting commands get NOT_CONTROLLER, which clients retry.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -49,13 +50,14 @@ impl Commands {
         &mut self,
         image: &MetadataImage,
         voters: Vec<NodeId>,
+        damaged: DamagedReplicas,
         context: &mut ControllerContext,
     ) -> Option<&[MetadataEntry]> {
         if self.queue.is_empty() || self.in_flight.is_some() || self.applied.is_some() {
             return None;
         }
         let (batch, requests) = self.in_flight.insert((Batch::new(image), 0));
-        batch.voters = voters;
+        (batch.voters, batch.damaged) = (voters, damaged);
         while batch.has_room()
             && let Some(request) = self.queue.get(*requests)
         {

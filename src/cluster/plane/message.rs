@@ -10,7 +10,7 @@ use crate::cluster::reports::{Incarnation, IsrChange};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Message {
     Quorum(quorum::Message),
-    /// Dropped unless the receiver is the active controller of that cluster.
+    /// For the active controller of that cluster. Its other nodes only note the damage that a heartbeat reports.
     ToController {
         cluster_id: String,
         message: BrokerMessage,

@@ -26,6 +26,7 @@ use crate::config::{Endpoint, Entries};
 
 mod commands;
 mod contact;
+mod damage;
 mod lifecycle;
 mod message;
 mod publisher;
@@ -36,6 +37,7 @@ mod shutdown;
 pub(crate) use super::controller::registration::BrokerIdentity;
 use commands::Commands;
 use contact::Contact;
+use damage::DamageReports;
 use lifecycle::Lifecycle;
 use message::BrokerMessage;
 pub(crate) use message::Message;
@@ -125,6 +127,7 @@ pub(crate) struct ControlPlane<F: MetadataFiles> {
     quorum_calls: QuorumCalls,
     readiness: Readiness,
     contact: Contact,
+    damage: DamageReports,
     shutdown: Option<Shutdown>,
     /// The listeners that have refused a connection since the shutdown began.
     stopped_peers: BTreeSet<Endpoint>,
@@ -167,6 +170,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             quorum_calls: QuorumCalls::default(),
             readiness: Readiness::default(),
             contact: Contact::default(),
+            damage: DamageReports::new(),
             shutdown: None,
             stopped_peers: BTreeSet::new(),
             now,
@@ -312,6 +316,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
     }
 
     fn handle_broker_message(&mut self, message: BrokerMessage) -> Result<(), String> {
+        if let BrokerMessage::Heartbeat(heartbeat) = &message {
+            self.record_damage(heartbeat);
+        }
         let Some(ActiveController { state, .. }) = &mut self.controller else {
             return Ok(());
         };
@@ -416,6 +423,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn new_controller(&self) -> Controller {
         let mut controller = Controller::new(self.controller_settings());
+        controller.assume_damaged(self.image(), self.damaged_replicas());
         for address in self.quorum.closed_listeners() {
             controller.handle_connection_refused(self.image(), address);
         }
@@ -475,6 +483,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
         let message = self.quorum.leader_node().and_then(|leader| {
             lifecycle.poll(leader, publisher.published(), wants_shutdown, self.now)
         });
+        if let Some(BrokerMessage::Heartbeat(heartbeat)) = &message {
+            self.share_damage(heartbeat);
+        }
         message.map_or(Ok(false), |message| {
             self.tell_controller(message).map(|()| true)
         })
@@ -532,7 +543,11 @@ impl<F: MetadataFiles> ControlPlane<F> {
             return false;
         }
         let (image, voters) = (self.quorum.image(), self.quorum.status().voters);
-        let Some(entries) = self.commands.decide(image, voters, &mut self.context) else {
+        let damaged = self.damaged_replicas();
+        let Some(entries) = self
+            .commands
+            .decide(image, voters, damaged, &mut self.context)
+        else {
             return false;
         };
         self.quorum.propose(entries);

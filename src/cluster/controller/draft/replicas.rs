@@ -37,7 +37,7 @@ impl PartitionDraft {
         });
         let replicas = target.iter().chain(removing).copied().collect();
         self.replica_states.reassignment = Some(Reassignment { original, target });
-        self.set_replicas(replicas);
+        self.set_replicas(replicas, |_| false);
         self.replica_change = Some(ReplicaChange::ReassignmentStarted);
         // Only the active controller knows which replicas are damaged.
         self.finish_reassignment(|_| false);
@@ -70,11 +70,11 @@ impl PartitionDraft {
             } else {
                 ReplicaChange::ReassignmentCompleted
             });
-            self.set_replicas(target);
+            self.set_replicas(target, is_intact);
         }
     }
 
-    fn set_replicas(&mut self, replicas: Vec<NodeId>) {
+    fn set_replicas(&mut self, replicas: Vec<NodeId>, is_intact: impl Fn(NodeId) -> bool) {
         let former = std::mem::replace(&mut self.partition.replicas, replicas);
         let (replicas, state) = (&self.partition.replicas, &mut self.replica_states);
         for nodes in [&mut state.crashed, &mut state.offline, &mut state.emptied] {
@@ -90,7 +90,7 @@ impl PartitionDraft {
         let isr = self.partition.isr.clone();
         self.set_isr(|node| isr.contains(&node));
         if self.partition.leader == NO_LEADER
-            && let Some(&leader) = self.partition.isr.first()
+            && let Some(&leader) = self.partition.isr.iter().min_by_key(|it| !is_intact(**it))
         {
             self.elect(leader);
         }

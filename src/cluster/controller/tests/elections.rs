@@ -53,8 +53,12 @@ fn wiped_and_lost_replicas_leave_the_elr_and_are_the_last_choice() {
         cluster.start(2, failure);
         cluster.expect(-1, &[], &[]);
         cluster.start(3, |_| {});
-        let (drafts, _) =
-            elect_leaders::decide(&cluster.image, elect_leaders::ElectionType::Unclean, None);
+        let (drafts, _) = elect_leaders::decide(
+            &cluster.image,
+            elect_leaders::ElectionType::Unclean,
+            None,
+            &[].into(),
+        );
         let image = cluster.image.with_entries(&drafts.entries()).unwrap();
         assert_eq!(image.partition(KEY).unwrap().1.leader.0, 3);
     }
@@ -139,11 +143,46 @@ fn leadership_does_not_return_to_a_damaged_replica() {
 }
 
 #[test]
+fn an_unclean_election_on_request_prefers_an_intact_replica() {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.configure("min.insync.replicas", "1");
+    for node in [2, 3, 1] {
+        cluster.kill(node);
+    }
+    cluster.start(2, |_| {});
+    cluster.start(3, |_| {});
+    let damaged = [(NodeId(2), KEY)].into();
+    let (drafts, _) = elect_leaders::decide(&cluster.image, ElectionType::Unclean, None, &damaged);
+    cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();
+    cluster.expect(3, &[3], &[]);
+}
+
+#[test]
+fn a_new_controller_and_a_controlled_shutdown_pass_over_a_damaged_replica() {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.controller = super::cluster::new_controller();
+    let damaged = [(NodeId(2), KEY)].into();
+    cluster.controller.assume_damaged(&cluster.image, damaged);
+    cluster.heartbeat(1, |it| it.wants_shutdown = true);
+    cluster.expect(3, &[2, 3], &[]);
+}
+
+#[test]
+fn a_full_disk_does_not_hand_over_to_a_damaged_replica() {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.kill(3);
+    cluster.damage(2);
+    cluster.heartbeat(1, |it| it.report.is_disk_full = true);
+    cluster.expect(1, &[1, 2], &[]);
+}
+
+#[test]
 fn elections_on_request_say_why_they_fail() {
     use ElectionResult::*;
     use ElectionType::*;
     let elect = |cluster: &mut Cluster, kind| {
-        let (drafts, results) = elect_leaders::decide(&cluster.image, kind, Some(&[KEY].into()));
+        let (drafts, results) =
+            elect_leaders::decide(&cluster.image, kind, Some(&[KEY].into()), &[].into());
         cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();
         results[&KEY]
     };

@@ -91,6 +91,25 @@ fn no_replica_goes_while_the_target_has_only_damaged_ones() {
 }
 
 #[test]
+fn a_reassignment_that_removes_the_leader_elects_an_intact_replica() {
+    let mut cluster = Cluster::new(&[1, 2, 3, 4]);
+    cluster.start(4, |_| {});
+    cluster.kill(4);
+    cluster.configure("min.insync.replicas", "3");
+    cluster.damage(2);
+    let request = Reassignments {
+        targets: [(KEY, Some(nodes(&[2, 3])))].into(),
+        keeps_replication_factor: false,
+    };
+    let (drafts, _) = reassign::decide(&cluster.image, &request);
+    cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();
+    // Only the first decision: the next would depose a damaged leader.
+    let (entries, _) = cluster.controller.decide(&cluster.image).unwrap();
+    cluster.image = cluster.image.with_entries(&entries).unwrap();
+    cluster.expect(3, &[2, 3], &[]);
+}
+
+#[test]
 fn dropping_the_last_listed_replica_completes() {
     let mut cluster = Cluster::new(&[1, 2, 3]);
     cluster.pass_seconds(1);

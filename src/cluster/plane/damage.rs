@@ -1,0 +1,66 @@
+//! Which replicas are damaged. Any node decides requested elections and may become the controller, so all must know.
+//!
+//! A broker with damaged replicas sends its heartbeats to every broker. Releases that do not use them drop them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::message::BrokerMessage;
+use super::{Action, ControlPlane, Message};
+use crate::base::NodeId;
+use crate::cluster::addressing::Destination;
+use crate::cluster::controller::sessions::Heartbeat;
+use crate::cluster::reports::DamagedReplicas;
+use crate::cluster::store::MetadataFiles;
+use crate::storage::log_manager::PartitionKey;
+
+/// Each node's last report and its time, unless it was empty.
+pub(super) type DamageReports = BTreeMap<NodeId, (Vec<PartitionKey>, Duration)>;
+
+impl<F: MetadataFiles> ControlPlane<F> {
+    /// A report lasts for a session timeout, since the one that takes it back may be lost.
+    pub(super) fn damaged_replicas(&self) -> DamagedReplicas {
+        let timeout = self.settings.cluster.session_timeout;
+        self.damage
+            .iter()
+            .filter(|(_, (_, at))| self.now <= *at + timeout)
+            .flat_map(|(node, (keys, _))| keys.iter().map(|key| (*node, *key)))
+            .collect()
+    }
+
+    pub(super) fn record_damage(&mut self, heartbeat: &Heartbeat) {
+        let (node, damaged) = (heartbeat.node, &heartbeat.report.damaged);
+        let registration = self.image().registration(node);
+        if registration.is_none_or(|it| it.epoch != heartbeat.epoch) {
+            return;
+        }
+        if damaged.is_empty() {
+            self.damage.remove(&node);
+        } else {
+            self.damage.insert(node, (damaged.clone(), self.now));
+        }
+    }
+
+    /// Sends this broker's heartbeat to those that are not the controller, if it reports damage or ends such reports.
+    pub(super) fn share_damage(&mut self, heartbeat: &Heartbeat) {
+        if heartbeat.report.damaged.is_empty() && !self.damage.contains_key(&heartbeat.node) {
+            return;
+        }
+        self.record_damage(heartbeat);
+        let (image, controller) = (self.quorum.image(), self.quorum.leader_node());
+        let others = image
+            .brokers()
+            .filter(|it| !it.fenced && it.id != heartbeat.node && Some(it.id) != controller);
+        let destination = |node| {
+            let address = image.registration(node)?.controller.clone()?;
+            Some(Destination::of(node, address))
+        };
+        for to in others.filter_map(|it| destination(it.id)) {
+            let message = Message::ToController {
+                cluster_id: image.cluster_id().to_string(),
+                message: BrokerMessage::Heartbeat(heartbeat.clone()),
+            };
+            self.actions.push(Action::Send { to, message });
+        }
+    }
+}
