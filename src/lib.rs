@@ -34,7 +34,5 @@ mod node;
 
 pub mod cli;
 
-mod compat;
-
 #[cfg(fuzzing)]
 pub use node::fuzzing as node_fuzzing;

@@ -20,6 +20,7 @@ pub(crate) mod acls;
 pub(crate) mod broker_configs;
 mod brokers;
 pub mod cluster;
+mod compat;
 pub mod configs;
 pub mod connection;
 pub(crate) mod connector;

@@ -24,6 +24,7 @@
 //! Deliberately absent: clocks, sockets, random numbers (times and ids are arguments), and Kafka's
 //! requests and error codes (the broker translates).
 
+mod compat;
 pub mod consumer;
 pub mod embedded;
 pub mod error;

@@ -20,6 +20,7 @@ mod appends;
 pub(crate) mod calls;
 pub(crate) mod commits;
 pub mod compaction;
+mod compat;
 pub mod connections;
 mod contacts;
 pub mod coordinators;
