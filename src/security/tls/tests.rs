@@ -199,7 +199,7 @@ fn a_common_name_counts_only_without_dns_names_and_constraints() {
         (&named, "node"),
         (&twice, "group"),
     ] {
-        assert_fails(handshake(server, &client, host), "not valid for name");
+        assert_fails(handshake(server, &client, host), "NotValidForName");
     }
     let constrained = Party::new("constrained", Some(&ca), |it| {
         as_authority(it);
@@ -214,7 +214,7 @@ fn a_common_name_counts_only_without_dns_names_and_constraints() {
     outside.certificate.insert_str(0, &constrained.certificate);
     assert_fails(
         handshake(&outside.settings(&ca, &[]), &client, "node"),
-        "not valid for name",
+        "NotValidForName",
     );
 
     let unchecked = settings(&[
@@ -322,7 +322,7 @@ fn a_version_1_certificate_needs_its_issuers_signature_and_its_own_key() {
     let namesake = Party::new("test-ca", None, as_authority);
     let client = settings(&[(TRUSTED, &namesake.certificate)]);
     assert_fails(handshake(&own, &client, "localhost"), "BadSignature");
-    assert_fails(handshake(&own, &own, "other"), "not valid for name");
+    assert_fails(handshake(&own, &own, "other"), "NotValidForName");
 
     let certified = |settings| {
         Identity::load(settings, Role::Client)

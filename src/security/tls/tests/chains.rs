@@ -53,7 +53,7 @@ fn ordinary_certificates_are_accepted() {
             assert_eq!(in_both_roles(&path, version), expected, "{name}, {version}");
         }
         let wrong_host = handshake(&with_chain(&path, &[]), &with_chain(&path, &[]), "other");
-        assert_fails(wrong_host, "not valid for name");
+        assert_fails(wrong_host, "NotValidForName");
     }
 }
 
