@@ -295,7 +295,7 @@ impl Shard {
     ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         let partition = self.partitions().get(key)?;
         // After a pause of the process, requests come before the next tick.
-        partition.set_cut_off(!partition.is_sole_replica() && self.is_cut_off(key));
+        self.update_cut_off(key, &partition);
         if requires_all {
             partition.check_in_sync()?;
         } else {

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::core::Shard;
-use super::messages::PartitionKey;
+use super::messages::{PartitionKey, ShardDisk};
 use crate::base::time::monotonic_now;
 use crate::base::{NodeId, ShardId};
 use crate::cluster::reports::QuorumContact;
-use crate::partition::cut_off;
+use crate::partition::{Partition, cut_off};
 
 const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -81,6 +81,13 @@ impl Shard {
             let followers = self.peers().follower_contacts.0.borrow();
             followers.is_cut_off(quorum, &self.image(), replica, monotonic_now())
         })
+    }
+
+    /// Tells a replica whether it is cut off. The next round of upkeep then starts or ends its coordinator.
+    pub(super) fn update_cut_off(&self, key: PartitionKey, partition: &Partition<ShardDisk>) {
+        if partition.set_cut_off(!partition.is_sole_replica() && self.is_cut_off(key)) {
+            self.peers().has_cut_off_changed.set(true);
+        }
     }
 
     /// Whether the node has stopped fetching from this one.

@@ -64,6 +64,8 @@ pub(super) struct Peers {
     pub follower_contacts: Contacts,
     /// Unset on a single node.
     pub quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
+    /// A replica was cut off, or ceased to be, since the last round of upkeep.
+    pub has_cut_off_changed: Cell<bool>,
     /// Opens when the shard stops, which ends the connections.
     stopping: Gate,
     image_changed: Notify,
@@ -81,6 +83,7 @@ impl Peers {
             leader_contacts: Contacts::new(session_timeout),
             follower_contacts: Contacts::new(session_timeout),
             quorum_contact: OnceCell::new(),
+            has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),
             image_changed: Notify::new(),
             places: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),

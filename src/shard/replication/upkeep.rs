@@ -39,13 +39,13 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
         let image = shard.image();
         let mut unused = std::mem::take(&mut fetchers);
         let (mut isr_changes, mut log_starts) = (Vec::new(), Vec::new());
-        let (mut cut_off, mut has_changed) = (0, false);
+        let mut cut_off = 0;
         for (key, partition) in shard.partitions().online() {
             if partition.is_sole_replica() {
                 continue;
             }
             partition.set_announces_commits(config.has_rack_selector);
-            has_changed |= partition.set_cut_off(shard.is_cut_off(key));
+            shard.update_cut_off(key, &partition);
             cut_off += usize::from(partition.is_cut_off());
             isr_changes.extend(partition.tick(&image, lag_max, monotonic_now()));
             if let Some(leader) = partition.leader().filter(|_| !partition.is_leader()) {
@@ -62,7 +62,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             executor::yield_if_needed().await;
         }
         drop(unused);
-        if has_changed {
+        if shard.peers().has_cut_off_changed.take() {
             shard.host_coordinators(&shard.image());
         }
         if std::mem::replace(&mut was_cut_off, cut_off > 0) != was_cut_off {
