@@ -32,7 +32,7 @@ fn group_on(node: &Node) -> String {
         let response = node.wire().call(3, &request);
         (response.node_id.0 == node.id)
             .then_some(group)
-            .ok_or(response)
+            .ok_or((response.error_code, response.node_id))
     })
 }
 

@@ -59,6 +59,11 @@ pub fn member(worker: &Worker, rack: &str) {
                         .push(read);
                 }
                 Some(Err(error)) if is_violation(&error) => worker.failed(error),
+                // librdkafka 2.12 does not repeat this OffsetFetch, and reads nothing until its next assignment.
+                Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::NotCoordinator))) => {
+                    consumer.unsubscribe();
+                    consumer.subscribe(&[EVENTS]).unwrap();
+                }
                 _ => {}
             }
         }
