@@ -420,13 +420,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         inner.stop().await;
         // Whoever removes files does so by their names, which are soon another topic's.
         let _turn = inner.maintenance.acquire(1).await;
-        let _permit = inner.small_files.acquire(1).await;
         let segments = inner.release_memory();
         if let Err(error) = inner.log_deletion().await {
             // On a full device the deletion makes room. After a crash, what the commit log has of the log is put
             // aside by the next start.
             tracing::warn!(dir = %inner.dir.display(), %error, "the commit log does not know that a log is deleted");
         }
+        // Not earlier: a full commit log waits for a checkpoint, which may need this permit.
+        let _permit = inner.small_files.acquire(1).await;
         for segment in segments {
             segment.doom().await;
         }
