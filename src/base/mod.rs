@@ -4,6 +4,7 @@ pub mod ids;
 pub mod limits;
 pub(crate) mod text;
 pub mod time;
+pub mod timers;
 pub(crate) mod versions;
 
 pub use ids::{

@@ -3,7 +3,7 @@
 //!
 //! Reading order: [`messages`] (what shards say to each other), [`mailbox`] (how it gets there), [`routes`]
 //! (to which shard), [`partitions`] (the partitions of this shard), [`moves`] (of partitions between
-//! shards), [`coordinators`] (the groups and transactions of this shard, with their [`timers`]), [`core`]
+//! shards), [`coordinators`] (the groups and transactions of this shard), [`core`]
 //! (the shard itself), `appends` (produced batches), `admission` (of new producers),
 //! [`openings`] (batches of transactions), [`scatter`] (one request to many shards),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
@@ -42,10 +42,10 @@ pub mod runtime;
 pub mod scatter;
 mod snapshots;
 pub mod sweep;
-pub mod timers;
 mod verification;
 mod watermarks;
 
+pub use crate::base::timers;
 pub(crate) use contacts::SharedQuorumContact;
 pub use core::Shard;
 pub(crate) use replication::{ClusterLink, status::ReplicaLag};
