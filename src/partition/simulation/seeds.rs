@@ -130,12 +130,6 @@ fn cluster_seeds_keep_the_invariants() {
     }
 }
 
-/// This seed drops a replica while its core's commit log waits for a checkpoint.
-#[test]
-fn dropping_a_replica_does_not_block_the_commit_log() {
-    run(Plan::random(626));
-}
-
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod crash;
+mod deletion;
 mod direct_groups;
 mod node;
 mod real;
