@@ -16,7 +16,6 @@ pub mod consumers;
 mod context;
 mod cut_off;
 pub mod dispatch;
-mod early_batches;
 pub mod errors;
 pub mod features;
 pub mod fetch;
@@ -53,6 +52,7 @@ use crate::base::{NodeId, PartitionIndex};
 use crate::cluster::{ControlHandle, MetadataImage, TopicImage};
 use crate::config::BrokerConfig;
 use crate::io::local::Semaphore;
+use crate::partition::admission::early::EarlyBatches;
 use crate::protocol::fetch::TopicRef;
 use crate::security::acl::{Authorizer, Rules};
 use crate::shard::Shard;
@@ -74,7 +74,7 @@ pub struct Broker {
     rules: RefCell<Option<Rc<Rules>>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     producer_ids: Rc<ProducerIds>,
-    early_batches: early_batches::EarlyBatches,
+    early_batches: EarlyBatches,
     redirections: cut_off::Redirections,
     /// Descriptions of thousands of topics take milliseconds and megabytes each: they are made one at a
     /// time, and others have their turn between them.

@@ -15,6 +15,7 @@ macro_rules! flaw {
     }};
 }
 
+pub(crate) mod admission;
 pub(crate) mod cut_off;
 pub mod epochs;
 pub mod error;

@@ -8,7 +8,6 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
-use super::admission::FirstBatch;
 use super::commits::AppendedBatch;
 use super::core::Shard;
 use super::mailbox::Stopping;
@@ -19,6 +18,7 @@ use crate::base::limits::SMALL_FRAME_BYTES_MAX;
 use crate::io::executor;
 use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::workers::{self, Lane};
+use crate::partition::admission::FirstBatch;
 use crate::partition::{Partition, PartitionError};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::ingest::{Attempt, Effort, Ingested};
@@ -162,7 +162,7 @@ impl Shard {
         Appending::Later(receiver)
     }
 
-    /// Returns `error` for a batch that does not reach its log, and tells [`admission`](super::admission).
+    /// Returns `error` for a batch that does not reach its log, and tells [`admission`](crate::partition::admission).
     pub(super) fn refuse(&self, item: &ProduceItem, error: PartitionError) -> PartitionError {
         match BatchHeader::parse(&item.records) {
             Ok(header) => self.refuse_batch(item.key, &header, error),

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::admission::FirstBatch;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
@@ -11,6 +10,7 @@ use crate::base::time::monotonic_now;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::coordinator::Text;
 use crate::observability::request_trace::{AppendTimes, now_ns};
+use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{Partition, PartitionError, Produced};

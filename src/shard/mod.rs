@@ -4,7 +4,7 @@
 //! Reading order: [`messages`] (what shards say to each other), [`mailbox`] (how it gets there), [`routes`]
 //! (to which shard), [`partitions`] (the partitions of this shard), [`moves`] (of partitions between
 //! shards), [`coordinators`] (the groups and transactions of this shard), [`core`]
-//! (the shard itself), `appends` (produced batches), `admission` (of new producers),
+//! (the shard itself), `appends` (produced batches),
 //! [`openings`] (batches of transactions), [`scatter`] (one request to many shards),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
 //! [`compaction`], `events` (for the event log), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
@@ -15,7 +15,6 @@
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
 
-pub(crate) mod admission;
 mod appends;
 pub(crate) mod calls;
 pub(crate) mod commits;

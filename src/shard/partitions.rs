@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use tracing::{error, info, warn};
 
-use super::admission::Admission;
 use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
 use super::removal::Doomed;
@@ -31,6 +30,7 @@ use crate::io::disk::{Disk, Space};
 use crate::io::executor;
 use crate::observability::traffic::CoreTraffic;
 use crate::observability::{CommitLogUsage, ShardMetrics};
+use crate::partition::admission::Admission;
 use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};

@@ -11,8 +11,8 @@ use crate::base::TimestampMs;
 use crate::base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
 use crate::io::executor;
 use crate::partition::Partition;
+use crate::partition::admission::Admission;
 use crate::partition::producers::expiry::ProducerBudget;
-use crate::shard::admission::Admission;
 use crate::shard::messages::ShardDisk;
 
 /// Evicting recovered producers frees the budget divided by this, so that not every newcomer has to.

@@ -7,15 +7,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
+use super::{FirstBatch, REFUSAL_KEPT_MS};
 use crate::base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
 use crate::base::{PartitionIndex, TimestampMs};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::produce::TopicRef;
-use crate::shard::admission::{FirstBatch, REFUSAL_KEPT_MS};
-use crate::shard::messages::PartitionKey;
+use crate::storage::log_manager::PartitionKey;
 
 #[derive(Default)]
-pub(super) struct EarlyBatches {
+pub(crate) struct EarlyBatches {
     /// The first sequence number refused, and when, by a hash of topic, partition and producer: names may be long.
     refused: RefCell<HashMap<u64, (i32, TimestampMs)>>,
     hasher: RandomState,

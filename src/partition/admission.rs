@@ -7,19 +7,20 @@
 //! refused and the second accepted, the first is lost or reordered. So retriable refusals are remembered, and later
 //! batches wait for the refused one.
 
+pub(crate) mod early;
 mod gaps;
 
 use std::collections::HashMap;
 
-use super::messages::PartitionKey;
 use crate::base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use crate::partition::PartitionError;
 use crate::partition::producers::NO_SEQUENCE;
 use crate::partition::producers::verification::precedes;
+use crate::storage::log_manager::PartitionKey;
 
 /// How long a refusal is remembered: twice a client's default request timeout.
-pub(crate) const REFUSAL_KEPT_MS: i64 = 60_000;
+const REFUSAL_KEPT_MS: i64 = 60_000;
 
 /// A batch of a producer that its partition does not know.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +38,7 @@ struct Refusal {
 
 /// Of one core. It counts a producer once for each partition.
 #[derive(Default)]
-pub(super) struct Admission {
+pub(crate) struct Admission {
     count: usize,
     count_max: usize,
     refusals: HashMap<(PartitionKey, ProducerId), Refusal>,

@@ -11,11 +11,11 @@ use crate::base::{ProducerSession, TimestampMs};
 use crate::partition::PartitionError;
 use crate::partition::producers::verification::precedes;
 use crate::protocol::batch::BatchHeader;
-use crate::shard::messages::PartitionKey;
+use crate::storage::log_manager::PartitionKey;
 
 /// Refusals that find it full are not remembered.
 #[derive(Default)]
-pub(in crate::shard) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
+pub(crate) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
 
 struct Gap {
     /// The lowest that was refused.
