@@ -19,6 +19,7 @@ pub(crate) mod admission;
 pub(crate) mod cut_off;
 pub mod epochs;
 pub mod error;
+pub(crate) mod fetch_plan;
 #[cfg(test)]
 mod flaws;
 mod leadership;

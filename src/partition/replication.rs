@@ -103,6 +103,11 @@ pub(crate) enum FetchOutcome {
 }
 
 impl Position {
+    /// Whether a response to the one also answers the other.
+    pub fn is_same_fetch(&self, other: &Self) -> bool {
+        (self.leader_epoch, self.end) == (other.leader_epoch, other.end)
+    }
+
     pub fn respond(&self, outcome: FetchOutcome) -> FetchResponse {
         FetchResponse {
             leader_epoch: self.leader_epoch,

@@ -1,11 +1,11 @@
-//! Both ends of replication, driven as `shard::replication` drives them: one fetch outstanding for each replica, parked
-//! on the leader until a waker fires.
+//! Both ends of replication: the I/O and timers that `shard::replication` has around a [`FetchPlan`] and a replica.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -14,13 +14,13 @@ use super::network::{Kind, Message};
 use crate::base::NodeId;
 use crate::cluster::reports::BrokerEpoch;
 use crate::io::sim_disk::SimFile;
+use crate::partition::fetch_plan::{Applied, FetchPlan, FetchSettings, Next, Update};
 use crate::partition::replica::follower::FetchError;
 use crate::partition::replica::serving::FollowerMessage;
 use crate::partition::replication::{FetchOutcome, FetchResponse, Position, ReplicaId};
 use crate::storage::log_manager::PartitionKey;
 
-const BACKOFF_MS_MIN: u64 = 10;
-const BACKOFF_MS_MAX: u64 = 300;
+const BACKOFF_MAX: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
 pub struct Connections {
@@ -35,7 +35,19 @@ enum FetcherEvent {
     #[default]
     Woken,
     Fetched(NodeId, FetchResponse, Bytes),
+    RetryDue,
     Disconnected(NodeId),
+    Reconnected,
+}
+
+/// A replica's state towards one leader node.
+#[derive(Default)]
+struct Fetcher {
+    leader: Option<NodeId>,
+    plan: FetchPlan,
+    /// `None` during the pause before a new connection.
+    connected_at: Option<Duration>,
+    reconnect_backoff: Duration,
 }
 
 struct Session {
@@ -56,7 +68,7 @@ impl Session {
     fn is_at(&self, position: &Position) -> bool {
         self.parked
             .get()
-            .is_some_and(|it| (it.leader_epoch, it.end) == (position.leader_epoch, position.end))
+            .is_some_and(|it| it.is_same_fetch(position))
     }
 }
 
@@ -95,67 +107,115 @@ impl Broker {
             .expect("a fetcher runs as long as its process");
     }
 
+    fn tell_fetcher_after(
+        self: &Rc<Self>,
+        pause: Duration,
+        key: PartitionKey,
+        event: FetcherEvent,
+    ) {
+        let this = Rc::clone(self);
+        self.process.after(pause.as_millis() as u64, move || {
+            this.tell_fetcher(key, event)
+        });
+    }
+
     async fn fetch(
-        &self,
+        self: &Rc<Self>,
         key: PartitionKey,
         events: &flume::Receiver<FetcherEvent>,
         waker: &Waker,
     ) {
-        let clock = &self.world.clock;
-        let (mut fetching, mut sent, mut backoff_ms, mut retry_at_ms) = (None, None, 0, 0);
+        let (world, mut fetcher) = (&self.world, Fetcher::default());
         while let Ok(event) = events.recv_async().await {
-            let Some((replica, from)) = self
-                .replica(key)
-                .filter(|it| !it.is_leader())
-                .zip(self.own_id())
-            else {
+            let replica = self.replica(key).filter(|it| !it.is_leader());
+            let leader = replica.as_ref().and_then(|it| it.leader());
+            if fetcher.leader != leader {
+                fetcher = Fetcher {
+                    leader,
+                    connected_at: Some(world.clock.now()),
+                    ..Fetcher::default()
+                };
+            }
+            let (Some(replica), Some(leader)) = (replica, leader) else {
                 continue;
             };
-            let mut has_failed = false;
-            match event {
-                FetcherEvent::Fetched(leader, response, batches)
-                    if replica.leader() == Some(leader) =>
-                {
-                    let was_awaited = fetching
-                        .take_if(|epoch| *epoch == response.leader_epoch)
-                        .is_some();
-                    match self.apply_fetched(&replica, response, batches).await {
-                        Ok(()) => backoff_ms = 0,
-                        Err(_) => has_failed = was_awaited,
-                    }
-                }
-                FetcherEvent::Disconnected(leader) if replica.leader() == Some(leader) => {
-                    has_failed = fetching.take().is_some()
-                }
-                _ => {}
-            }
-            if has_failed {
-                backoff_ms = (2 * backoff_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
-                retry_at_ms = clock.now_ms() + backoff_ms;
-                let waker = waker.clone();
-                self.process.after(backoff_ms, || waker.wake());
+            let should_poll = self
+                .handle_fetcher_event(&mut fetcher, &replica, event)
+                .await;
+            if !should_poll || fetcher.connected_at.is_none() || replica.leader() != Some(leader) {
+                continue;
             }
             replica.watch(waker);
-            let Some((position, leader)) = replica.position().zip(replica.leader()) else {
-                continue;
-            };
-            let is_fetch = fetching != Some(position.leader_epoch) && clock.now_ms() >= retry_at_ms;
-            if is_fetch {
-                fetching = Some(position.leader_epoch);
-            }
-            if sent.replace(position) != Some(position) || is_fetch {
-                self.world.send(
-                    self.node,
-                    leader,
-                    Message::Position {
-                        key,
-                        from,
-                        position,
-                        is_fetch,
-                    },
-                );
+            if let Some((from, position)) = self.own_id().zip(replica.position())
+                && let Some(update) = fetcher.plan.poll(position, || true)
+            {
+                let is_fetch = update == Update::Fetch;
+                if is_fetch && position.flushed < position.end.offset {
+                    world.trace.count(self.node, "fetch during a flush");
+                }
+                let message = Message::Position {
+                    key,
+                    from,
+                    position,
+                    is_fetch,
+                };
+                world.send(self.node, leader, message);
             }
         }
+    }
+
+    /// Returns whether to poll the plan.
+    async fn handle_fetcher_event(
+        self: &Rc<Self>,
+        fetcher: &mut Fetcher,
+        replica: &Replica,
+        event: FetcherEvent,
+    ) -> bool {
+        let (world, key) = (&self.world, replica.key());
+        let settings = FetchSettings {
+            backoff_max: BACKOFF_MAX,
+            pipelined_bytes_min: world.plan.pipelined_bytes_min,
+        };
+        match event {
+            FetcherEvent::Woken => {}
+            FetcherEvent::Fetched(from, ..) | FetcherEvent::Disconnected(from)
+                if fetcher.leader != Some(from) =>
+            {
+                return false;
+            }
+            FetcherEvent::Fetched(_, response, batches) => {
+                let applied = Applied {
+                    leader_epoch: response.leader_epoch,
+                    batch_bytes: batches.len(),
+                    is_ok: self.apply_fetched(replica, response, batches).await.is_ok(),
+                    position: replica.position(),
+                };
+                match fetcher.plan.handle_applied(applied, &settings) {
+                    Next::Fetch => {}
+                    Next::RetryAfter(pause) => {
+                        world.trace.count(self.node, "fetch backoff");
+                        self.tell_fetcher_after(pause, key, FetcherEvent::RetryDue);
+                    }
+                    Next::AwaitFlush => {
+                        world.trace.count(self.node, "fetch waits for a flush");
+                        return false;
+                    }
+                    Next::Ignore => return false,
+                }
+            }
+            FetcherEvent::RetryDue => fetcher.plan.handle_retry_due(),
+            FetcherEvent::Disconnected(_) => {
+                if let Some(connected_at) = fetcher.connected_at.take() {
+                    fetcher.plan.handle_disconnected();
+                    let lasted = world.clock.now() - connected_at;
+                    let pause = settings.reconnect_backoff(fetcher.reconnect_backoff, lasted);
+                    fetcher.reconnect_backoff = pause;
+                    self.tell_fetcher_after(pause, key, FetcherEvent::Reconnected);
+                }
+            }
+            FetcherEvent::Reconnected => fetcher.connected_at = Some(world.clock.now()),
+        }
+        true
     }
 
     async fn apply_fetched(

@@ -3,6 +3,7 @@
 use crate::base::NodeId;
 use crate::config::TopicConfig;
 use crate::io::sim_disk::SimRandom;
+use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
 
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -18,6 +19,8 @@ pub struct Plan {
     pub flush_ms_max: u64,
     pub replica_lag_ms_max: u64,
     pub fetch_bytes_max: usize,
+    /// No response here reaches the broker's value.
+    pub pipelined_bytes_min: usize,
     /// To their preferred replicas.
     pub returns_leaders: bool,
     /// The share of repair rounds that verify all logs.
@@ -71,6 +74,7 @@ impl Plan {
             fetch_bytes_max: pick(random, &[1, 1_000, 100_000]),
             returns_leaders: random.percent(40),
             scrub_percent: pick(random, &[0, 10]),
+            pipelined_bytes_min: pick(random, &[1, 300, PIPELINED_BYTES_MIN]),
             keeps_trace: false,
         }
     }

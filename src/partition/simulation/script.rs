@@ -11,6 +11,7 @@ use super::requests::{Acks, Request, Response};
 use super::seeds::outcome_of;
 use super::world::{CLIENTS, Cluster, Stop, World};
 use crate::base::{NodeId, Offset};
+use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
 use crate::partition::flaws::Flaw;
 use crate::storage::log_manager::PartitionKey;
 
@@ -43,6 +44,7 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         flush_ms_max: 2,
         replica_lag_ms_max: 600_000,
         fetch_bytes_max: 100_000,
+        pipelined_bytes_min: PIPELINED_BYTES_MIN,
         returns_leaders: false,
         scrub_percent: 0,
         keeps_trace: false,

@@ -1,5 +1,4 @@
-//! A follower core's connection to one leader node. Each partition has one fetch outstanding, sent again after its
-//! response is appended, and reports its progress after each flush.
+//! A follower core's connection to one leader node. Each partition's [`FetchPlan`] decides what is sent.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -16,25 +15,23 @@ use super::key_queue::KeyQueue;
 use super::messages::{Fetched, ITEMS_PER_MESSAGE_MAX, PositionUpdate, Purpose};
 use super::throttle::{self, Throttle};
 use super::{LogLimit, handshake};
-use crate::base::{LeaderEpoch, NodeId, TimestampMs};
+use crate::base::{NodeId, TimestampMs};
 use crate::config::cluster::ClusterConfig;
 use crate::io::executor;
 use crate::io::local::{Gate, Semaphore};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
+use crate::partition::fetch_plan::{
+    Applied, FetchPlan, FetchSettings, Next, PIPELINED_BYTES_MIN, Update,
+};
 use crate::partition::replica::follower::FetchError;
-use crate::partition::replication::{FetchOutcome, Position, SUMMARY_VERSION};
+use crate::partition::replication::{FetchOutcome, SUMMARY_VERSION};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::timers::Timers;
 
 const TRUNCATIONS_AT_A_TIME: usize = 16;
-/// After a smaller response, the next fetch shares a message with the report of the flush.
-const PIPELINED_BYTES_MIN: usize = 64 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// The first pause after a failure, which mostly is that the leader has not heard of its election yet. It doubles up to
-/// `replica.fetch.backoff.ms`.
-const BACKOFF_MIN: Duration = Duration::from_millis(5);
 
 /// Stops the fetcher when it is dropped, after the response that is being applied.
 pub(super) struct FetcherHandle(Rc<Fetcher>);
@@ -54,10 +51,7 @@ struct Fetcher {
 
 struct Followed {
     waker: Waker,
-    /// The leader epoch of the fetch that is outstanding.
-    fetching: Option<LeaderEpoch>,
-    sent: Option<Position>,
-    backoff: Duration,
+    plan: FetchPlan,
 }
 
 impl FetcherHandle {
@@ -86,9 +80,7 @@ impl FetcherHandle {
     pub fn follow(&self, key: PartitionKey) {
         let new = || Followed {
             waker: self.0.due.waker(key),
-            fetching: None,
-            sent: None,
-            backoff: Duration::ZERO,
+            plan: FetchPlan::default(),
         };
         self.0
             .followed
@@ -116,18 +108,21 @@ impl Fetcher {
                 warn!(leader = self.leader.0, address = handshake::address_of(&self.shard, self.leader), %error, "cannot fetch from a leader; retrying");
             }
             for followed in self.followed.borrow_mut().values_mut() {
-                followed.fetching = None;
+                followed.plan.handle_disconnected();
                 followed.waker.wake_by_ref();
             }
-            backoff = self.longer(backoff.saturating_sub(started.elapsed()));
+            backoff = self
+                .settings()
+                .reconnect_backoff(backoff, started.elapsed());
             or(executor::sleep(backoff), self.stopped.pass()).await;
         }
     }
 
-    fn longer(&self, backoff: Duration) -> Duration {
-        (2 * backoff)
-            .min(self.config.replica_fetch_backoff)
-            .max(BACKOFF_MIN)
+    fn settings(&self) -> FetchSettings {
+        FetchSettings {
+            backoff_max: self.config.replica_fetch_backoff,
+            pipelined_bytes_min: PIPELINED_BYTES_MIN,
+        }
     }
 
     async fn connect_and_fetch(self: &Rc<Self>) -> Result<Infallible, PeerError> {
@@ -189,7 +184,8 @@ impl Fetcher {
             }
             let now = Instant::now();
             while let Some(key) = self.retries.borrow_mut().pop_due(now) {
-                if let Some(followed) = self.followed.borrow().get(&key) {
+                if let Some(followed) = self.followed.borrow_mut().get_mut(&key) {
+                    followed.plan.handle_retry_due();
                     followed.waker.wake_by_ref();
                 }
             }
@@ -220,14 +216,9 @@ impl Fetcher {
             partition.skip_summary();
         }
         let position = partition.position()?;
-        let is_fetch = followed.fetching != Some(position.leader_epoch)
-            && !self.retries.borrow().runs(&key)
-            && self.throttle.admits(key, &position, &followed.waker);
-        if is_fetch {
-            followed.fetching = Some(position.leader_epoch);
-        }
-        let has_changed = followed.sent.replace(position) != Some(position);
-        (is_fetch || has_changed).then_some(PositionUpdate {
+        let passes_throttle = || self.throttle.admits(key, &position, &followed.waker);
+        let is_fetch = followed.plan.poll(position, passes_throttle)? == Update::Fetch;
+        Some(PositionUpdate {
             key,
             position,
             is_fetch,
@@ -280,29 +271,21 @@ impl Fetcher {
         }
     }
 
-    fn is_flushing(&self, key: PartitionKey) -> bool {
-        let partition = self.shard.partitions().get(key).ok();
-        partition
-            .and_then(|it| it.position())
-            .is_some_and(|it| it.flushed < it.end.offset)
-    }
-
     async fn apply(&self, Fetched { key, response, .. }: Fetched, batches: Bytes) {
-        let leader_epoch = response.leader_epoch;
-        let is_small = (1..PIPELINED_BYTES_MIN).contains(&batches.len());
-        let applied = match self.shard.partitions().get(key) {
+        let (leader_epoch, batch_bytes) = (response.leader_epoch, batches.len());
+        let (result, position) = match self.shard.partitions().get(key) {
             Ok(partition) if partition.leader() == Some(self.leader) => {
                 let known = partition.producer_count();
-                let applied = partition
+                let result = partition
                     .apply_fetched(response, batches, TimestampMs::now())
                     .await;
                 let added = partition.producer_count().saturating_sub(known);
                 self.shard.partitions().producers_added(&partition, added);
-                applied
+                (result, partition.position())
             }
-            _ => Err(FetchError::Stale),
+            _ => (Err(FetchError::Stale), None),
         };
-        if let Err(FetchError::Failed(reason)) = &applied
+        if let Err(FetchError::Failed(reason)) = &result
             && self.failures.allows()
         {
             let image = self.shard.image();
@@ -315,23 +298,21 @@ impl Fetcher {
                 "cannot replicate a partition; retrying"
             );
         }
-        if let Some(followed) = self.followed.borrow_mut().get_mut(&key)
-            && followed.fetching == Some(leader_epoch)
-        {
-            followed.fetching = None;
-            if applied.is_ok() {
-                followed.backoff = Duration::ZERO;
-                if is_small && self.is_flushing(key) {
-                    // The flush wakes the partition; if it hangs, the next tick does.
-                    return;
+        let applied = Applied {
+            leader_epoch,
+            batch_bytes,
+            is_ok: result.is_ok(),
+            position,
+        };
+        if let Some(followed) = self.followed.borrow_mut().get_mut(&key) {
+            match followed.plan.handle_applied(applied, &self.settings()) {
+                Next::Fetch => followed.waker.wake_by_ref(),
+                Next::RetryAfter(pause) => {
+                    self.retries.borrow_mut().set(key, Instant::now() + pause);
+                    followed.waker.wake_by_ref();
                 }
-            } else {
-                followed.backoff = self.longer(followed.backoff);
-                self.retries
-                    .borrow_mut()
-                    .set(key, Instant::now() + followed.backoff);
+                Next::AwaitFlush | Next::Ignore => {}
             }
-            followed.waker.wake_by_ref();
         }
     }
 }

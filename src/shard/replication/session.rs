@@ -111,7 +111,7 @@ impl Session<'_> {
             fetch.position = position;
             fetch.waker.wake_by_ref();
         } else if let Some(fetch) = parked.get_mut(&key)
-            && fetch.is_at(&position)
+            && fetch.position.is_same_fetch(&position)
         {
             // The owner may learn of its leadership only after this progress, and before the fetch.
             fetch.position = position;
@@ -148,7 +148,7 @@ impl Session<'_> {
                 let mut parked = self.parked.borrow_mut();
                 if !parked
                     .get(&fetch.key)
-                    .is_some_and(|newest| newest.is_at(&fetch.position))
+                    .is_some_and(|newest| newest.position.is_same_fetch(&fetch.position))
                 {
                     continue;
                 }
@@ -182,12 +182,6 @@ impl Session<'_> {
             }
             executor::yield_if_needed().await;
         }
-    }
-}
-
-impl Parked {
-    fn is_at(&self, position: &Position) -> bool {
-        (self.position.leader_epoch, self.position.end) == (position.leader_epoch, position.end)
     }
 }
 
