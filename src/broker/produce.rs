@@ -100,11 +100,14 @@ pub(super) async fn handle(
                     {
                         redirection.borrow_mut().record_refusal(key);
                     }
-                    refused.extend(broker.early_batches.take(
-                        &topic.topic,
-                        key,
-                        &partition.records,
-                    ));
+                    if !broker.early_batches.is_empty() {
+                        refused.extend(broker.early_batches.take(
+                            &topic.topic,
+                            key,
+                            &partition.records,
+                            TimestampMs::now(),
+                        ));
+                    }
                     items.push(ProduceItem {
                         key,
                         records: partition.records,

@@ -9,6 +9,8 @@
 
 pub(crate) mod early;
 mod gaps;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 
@@ -17,6 +19,7 @@ use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use crate::partition::PartitionError;
 use crate::partition::producers::NO_SEQUENCE;
 use crate::partition::producers::verification::precedes;
+use crate::protocol::batch::BatchHeader;
 use crate::storage::log_manager::PartitionKey;
 
 /// How long a refusal is remembered: twice a client's default request timeout.
@@ -28,6 +31,21 @@ pub(crate) struct FirstBatch {
     pub key: PartitionKey,
     pub producer: ProducerSession,
     pub sequence: i32,
+}
+
+impl FirstBatch {
+    /// `None` for a batch without a producer, or with one that the partition `knows`.
+    pub fn of(
+        key: PartitionKey,
+        header: &BatchHeader,
+        knows: impl FnOnce(ProducerId) -> bool,
+    ) -> Option<Self> {
+        (header.has_producer() && !knows(header.producer_id)).then(|| Self {
+            key,
+            producer: header.producer(),
+            sequence: header.base_sequence,
+        })
+    }
 }
 
 struct Refusal {
@@ -50,7 +68,7 @@ pub(crate) struct Admission {
     is_exhausted: bool,
     /// Until then, all recovered producers may be ones that were admitted, and a retry may need any of them.
     was_exceeded: bool,
-    pub gaps: gaps::SequenceGaps,
+    gaps: gaps::SequenceGaps,
 }
 
 impl Admission {
@@ -100,11 +118,18 @@ impl Admission {
         (self.count, self.is_exhausted) = (remaining, is_exhausted);
     }
 
-    /// Whether the batch may be appended. Follow with [`admitted`](Self::admitted) or [`refused`](Self::refused).
-    pub fn check(&mut self, batch: FirstBatch) -> Result<(), PartitionError> {
+    /// Whether the batch may be appended. Follow with [`admitted`](Self::admitted) or [`refuse`](Self::refuse).
+    ///
+    /// After a failover, earlier batches may still be waiting at the former leader. So a batch that is not the
+    /// producer's first is refused once, which makes the producer settle those before it sends this one again.
+    pub fn check(
+        &mut self,
+        batch: FirstBatch,
+        may_have_failed_over: bool,
+    ) -> Result<(), PartitionError> {
         let refusal = self.refusal_of(batch);
-        let may_be_later = refusal.is_none() && self.overflowed_at.is_some() && batch.sequence > 0;
-        if self.is_full() || may_be_later {
+        let may_be_later = refusal.is_none() && batch.sequence > 0;
+        if self.is_full() || (may_be_later && self.overflowed_at.is_some()) {
             return Err(self.over_budget());
         }
         if refusal.is_some_and(|refusal| precedes(refusal.sequence, batch.sequence)) {
@@ -114,13 +139,7 @@ impl Admission {
                 last: NO_SEQUENCE,
             });
         }
-        Ok(())
-    }
-
-    /// For a partition that has had another leader, where earlier batches may still be waiting. A batch that is not the
-    /// producer's first is refused once, which makes the producer settle those before it sends this one again.
-    pub fn check_after_failover(&self, batch: FirstBatch) -> Result<(), PartitionError> {
-        if batch.sequence > 0 && self.refusal_of(batch).is_none() {
+        if may_be_later && may_have_failed_over && !flaw!(NoFailoverCheck) {
             return Err(PartitionError::NotLeader);
         }
         Ok(())
@@ -144,10 +163,38 @@ impl Admission {
         self.refusals.remove(&(batch.key, batch.producer.id));
     }
 
+    /// Notes a batch that does not reach its log, and returns the error for its producer. `knows` is as for
+    /// [`FirstBatch::of`].
+    pub fn refuse(
+        &mut self,
+        key: PartitionKey,
+        header: &BatchHeader,
+        knows: impl FnOnce(ProducerId) -> bool,
+        broker_count: usize,
+        error: PartitionError,
+        now: TimestampMs,
+    ) -> PartitionError {
+        if let Some(first) = FirstBatch::of(key, header, knows) {
+            self.refused(first, &error, now);
+        }
+        if broker_count < 2 {
+            return error;
+        }
+        self.gaps.answer(key, header, error, now)
+    }
+
+    /// Notes a batch from [`early::EarlyBatches::take`].
+    pub fn refused_early(&mut self, batch: FirstBatch, now: TimestampMs) {
+        if !flaw!(EarlyBatchesForgotten) {
+            self.refused(batch, &PartitionError::NotHere, now);
+        }
+    }
+
     /// Remembers the batch if its producer will send it again.
-    pub fn refused(&mut self, batch: FirstBatch, error: &PartitionError, now: TimestampMs) {
+    fn refused(&mut self, batch: FirstBatch, error: &PartitionError, now: TimestampMs) {
         let known = self.refusal_of(batch);
         if !is_retriable(error)
+            || flaw!(RefusalsForgotten)
             || known.is_some_and(|known| precedes(known.sequence, batch.sequence))
         {
             return;
@@ -183,57 +230,4 @@ fn is_retriable(error: &PartitionError) -> bool {
         error,
         Storage(_) | Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::TopicId;
-
-    fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), PartitionError> {
-        let batch = FirstBatch {
-            key: PartitionKey {
-                topic_id: TopicId::ZERO,
-                partition: 0,
-            },
-            producer: ProducerSession {
-                id: ProducerId(id as i64),
-                epoch: ProducerEpoch(0),
-            },
-            sequence,
-        };
-        let checked = admission.check(batch);
-        match &checked {
-            Ok(()) => admission.admitted(batch),
-            Err(error) => admission.refused(batch, error, TimestampMs(0)),
-        }
-        checked
-    }
-
-    #[test]
-    fn no_batch_overtakes_a_refused_one_however_many_were_refused() {
-        let mut admission = Admission::default();
-        let unremembered = REFUSED_PRODUCERS_PER_CORE_MAX;
-        for id in 0..=unremembered {
-            send(&mut admission, id, 0).unwrap_err();
-        }
-        assert_eq!(admission.refusals.len(), REFUSED_PRODUCERS_PER_CORE_MAX);
-        admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS - 1));
-        for id in [unremembered, 0] {
-            send(&mut admission, id, 1).unwrap_err();
-            send(&mut admission, id, 0).unwrap();
-        }
-        admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS));
-        send(&mut admission, 1, 7).unwrap();
-    }
-
-    #[test]
-    fn markers_have_bounded_headroom() {
-        let mut admission = Admission::default();
-        admission.update(8, 8 * PRODUCER_STATE_BYTES, TimestampMs(0));
-        send(&mut admission, 1, 0).unwrap_err();
-        let admitted = [(); 3].map(|()| admission.admit_marker());
-        assert_eq!(admitted, [true, true, false]);
-        assert_eq!(admission.take_refused_count(), 1);
-    }
 }

@@ -32,6 +32,12 @@ pub(crate) enum Flaw {
     NoBatchComparison,
     /// A leader takes a follower's first message after a silence as proof that it still leads.
     OldPingsCount,
+    /// A new producer's batch may follow one that was refused.
+    RefusalsForgotten,
+    /// A new producer's batch may follow one that came before the node knew the partition.
+    EarlyBatchesForgotten,
+    /// A new producer's batch may follow one that went to the former leader.
+    NoFailoverCheck,
 }
 
 thread_local! {

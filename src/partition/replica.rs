@@ -1,5 +1,6 @@
 //! A partition: the pure parts (state, producers, epochs) tied to the log.
 
+mod admitting;
 pub(crate) mod commit;
 pub(crate) mod copying;
 mod cost;

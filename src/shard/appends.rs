@@ -18,7 +18,6 @@ use crate::base::limits::SMALL_FRAME_BYTES_MAX;
 use crate::io::executor;
 use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::workers::{self, Lane};
-use crate::partition::admission::FirstBatch;
 use crate::partition::{Partition, PartitionError};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::ingest::{Attempt, Effort, Ingested};
@@ -165,7 +164,7 @@ impl Shard {
     /// Returns `error` for a batch that does not reach its log, and tells [`admission`](crate::partition::admission).
     pub(super) fn refuse(&self, item: &ProduceItem, error: PartitionError) -> PartitionError {
         match BatchHeader::parse(&item.records) {
-            Ok(header) => self.refuse_batch(item.key, &header, error),
+            Ok(header) => self.refuse_batch(item.key, &header, error, TimestampMs::now()),
             Err(_) => error,
         }
     }
@@ -175,20 +174,13 @@ impl Shard {
         key: PartitionKey,
         header: &BatchHeader,
         error: PartitionError,
+        now: TimestampMs,
     ) -> PartitionError {
         let partition = self.partitions().get(key).ok();
-        if let Some(first) = first_batch(key, partition.as_deref(), header) {
-            self.partitions()
-                .admission()
-                .refused(first, &error, TimestampMs::now());
-        }
-        if self.image().brokers().len() < 2 {
-            return error;
-        }
-        self.partitions()
-            .admission()
-            .gaps
-            .answer(key, header, error, TimestampMs::now())
+        let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
+        let broker_count = self.image().brokers().len();
+        let mut admission = self.partitions().admission();
+        admission.refuse(key, header, knows, broker_count, error, now)
     }
 
     fn enqueue(
@@ -281,11 +273,12 @@ impl Shard {
                 workers::run(Lane::Long, move || ingest.run(records)).await?
             }
         };
+        let now = TimestampMs::now();
         // The topic may have been deleted meanwhile, or another leader elected.
         let partition = self
             .writable(key, requires_all)
-            .map_err(|error| self.refuse_batch(key, &ingested.valid.header, error))?;
-        self.append(key, partition, ingested, TimestampMs::now())
+            .map_err(|error| self.refuse_batch(key, &ingested.valid.header, error, now))?;
+        self.append(key, partition, ingested, now)
     }
 
     pub(super) fn writable(
@@ -312,21 +305,10 @@ impl Shard {
         now: TimestampMs,
     ) -> Appended {
         let header = ingested.valid.header;
-        let produced = match first_batch(key, Some(&partition), &header) {
-            None => partition.append_ingested(ingested, now),
-            Some(first) => {
-                self.partitions().make_room_for_producers(now);
-                let admission = || self.partitions().admission();
-                let mut checked = admission().check(first);
-                if !partition.is_sole_replica() && partition.leader_epoch().0 > 0 {
-                    checked = checked.and(admission().check_after_failover(first));
-                }
-                checked
-                    .and_then(|()| partition.append_ingested(ingested, now))
-                    .inspect(|_| admission().admitted(first))
-            }
-        };
-        let produced = produced.map_err(|error| self.refuse_batch(key, &header, error))?;
+        let make_room = || self.partitions().make_room_for_producers(now);
+        let produced = partition
+            .append_admitted(ingested, self.partitions().admission_cell(), make_room, now)
+            .map_err(|error| self.refuse_batch(key, &header, error, now))?;
         partition.count_cost(produced.bytes);
         self.metrics()
             .count_append(produced.record_count, produced.bytes);
@@ -348,20 +330,6 @@ impl Shard {
 fn deadline(time: Duration) -> impl Fn() -> bool {
     let started = LazyCell::new(Instant::now);
     move || started.elapsed() > time
-}
-
-fn first_batch(
-    key: PartitionKey,
-    partition: Option<&Partition<ShardDisk>>,
-    header: &BatchHeader,
-) -> Option<FirstBatch> {
-    let is_new = header.has_producer()
-        && !partition.is_some_and(|partition| partition.knows_producer(header.producer_id));
-    is_new.then(|| FirstBatch {
-        key,
-        producer: header.producer(),
-        sequence: header.base_sequence,
-    })
 }
 
 /// Appends the queued batches of a partition in order.

@@ -55,11 +55,8 @@ impl PartitionCall for Produce {
             .into_iter()
             .filter(|first| shard.owner_of(first.key) == shard.id())
         {
-            shard.partitions().admission().refused(
-                first,
-                &PartitionError::NotHere,
-                TimestampMs::now(),
-            );
+            let mut admission = shard.partitions().admission();
+            admission.refused_early(first, TimestampMs::now());
         }
         let count = items.len();
         let requires_all = items.iter().any(|item| item.requires_all);

@@ -213,11 +213,8 @@ impl Shard {
         let appended: MarkerCommit = match self.coordinators().end_transaction(key, marker) {
             Some(committed) => Box::pin(committed),
             None => {
-                let is_new = !partition.knows_producer(marker.producer.id);
-                let appended = partition.end_transaction(marker, TimestampMs::now());
-                if appended.is_ok() && is_new && !self.partitions().admission().admit_marker() {
-                    partition.forget_producer(marker.producer.id);
-                }
+                let admission = self.partitions().admission_cell();
+                let appended = partition.append_marker(marker, admission, TimestampMs::now());
                 Box::pin(std::future::ready(appended.map(drop)))
             }
         };

@@ -45,12 +45,19 @@ impl EarlyBatches {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.refused.borrow().is_empty()
+    }
+
     /// The refused batch that came before this one, if any.
-    pub fn take(&self, topic: &TopicRef, key: PartitionKey, batch: &[u8]) -> Option<FirstBatch> {
-        if self.refused.borrow().is_empty() {
-            return None;
-        }
-        self.expire(TimestampMs::now());
+    pub fn take(
+        &self,
+        topic: &TopicRef,
+        key: PartitionKey,
+        batch: &[u8],
+        now: TimestampMs,
+    ) -> Option<FirstBatch> {
+        self.expire(now);
         let producer = BatchHeader::parse(batch).ok()?.producer();
         let (sequence, _) = self.refused.borrow_mut().remove(&self.hasher.hash_one((
             topic,

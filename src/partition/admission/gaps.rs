@@ -15,7 +15,7 @@ use crate::storage::log_manager::PartitionKey;
 
 /// Refusals that find it full are not remembered.
 #[derive(Default)]
-pub(crate) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
+pub(super) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
 
 struct Gap {
     /// The lowest that was refused.

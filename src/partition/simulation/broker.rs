@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use futures_lite::future::yield_now;
 
+use super::admitting::Routing;
 use super::control::{Control, SESSION_TIMEOUT};
 use super::fetching::Connections;
 use super::invariants::Observed;
@@ -18,6 +19,7 @@ use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use crate::io::disk::Disk;
 use crate::io::local::{Gate, Notify, Semaphore};
 use crate::io::sim_disk::SimDisk;
+use crate::partition::admission::Admission;
 use crate::partition::cut_off::Contacts;
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::repair::{Repairs, folders_of};
@@ -51,6 +53,7 @@ pub struct Broker {
     pub disk: SimDisk,
     pub control: Control,
     pub connections: Connections,
+    pub routing: Routing,
     pub follower_contacts: RefCell<Contacts>,
     pub cores: RefCell<Vec<Core>>,
     pub hosted: RefCell<BTreeMap<PartitionKey, Hosted>>,
@@ -74,6 +77,7 @@ pub struct Core {
     pub storage: Rc<CoreStorage<SimDisk>>,
     pub logs: Rc<LogManager<SimDisk, Replica>>,
     pub repairs: Rc<Repairs<SimDisk>>,
+    pub admission: Rc<RefCell<Admission>>,
 }
 
 /// An open replica.
@@ -114,6 +118,7 @@ impl Broker {
             disk,
             control: Control::open(world, node, incarnation),
             connections: Connections::default(),
+            routing: Routing::default(),
             follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
             cores: RefCell::default(),
             hosted: RefCell::default(),
@@ -188,6 +193,7 @@ impl Broker {
             };
             let logs = LogManager::new(Rc::clone(&storage), setup);
             let core = Core {
+                admission: Rc::default(),
                 repairs: Rc::new(Repairs::new(self.node, Rc::clone(&logs))),
                 logs,
                 storage,

@@ -199,15 +199,22 @@ impl Load {
         let world = &self.world;
         let (mut producer, mut sequence) = (world.coordinator.new_producer(), 0);
         while self.pause(1_500).await {
-            // What keeps the order of a new producer's first batches is in `shard`.
-            let is_pipelined = sequence > 0 && world.percent(40);
-            let mut next = || self.deliver(key, self.next_batch(producer, &mut sequence, None));
-            let is_delivered = if is_pipelined {
-                zip(next(), next()).await == (true, true)
+            let is_new = sequence == 0;
+            let mut next = || self.next_batch(producer, &mut sequence, None);
+            let is_delivered = if is_new {
+                // Only a connection keeps the order of batches whose producer is unknown.
+                let batches: Vec<_> = (0..=world.below(3)).map(|_| next()).collect();
+                if let Some(second) = batches.get(1).filter(|_| world.percent(30)) {
+                    world.overtake_after_failover(key, second.clone());
+                }
+                let gap_ms = world.pick(&[0, 20, 250]);
+                self.retry(key, Request::Pipeline(batches, gap_ms)).await
+            } else if world.percent(40) {
+                zip(self.deliver(key, next()), self.deliver(key, next())).await == (true, true)
             } else {
-                next().await
+                self.deliver(key, next()).await
             };
-            if !is_delivered || world.history(key).has_expired(producer.id) {
+            if !is_delivered || world.history(key).has_expired(producer.id) || world.percent(15) {
                 (producer, sequence) = (world.coordinator.new_producer(), 0);
             }
         }
@@ -280,13 +287,12 @@ impl Load {
     }
 
     async fn deliver(&self, key: PartitionKey, batch: Batch) -> bool {
+        self.retry(key, Request::Produce(batch, Acks::All)).await
+    }
+
+    async fn retry(&self, key: PartitionKey, request: Request) -> bool {
         for _ in 0..ATTEMPTS_MAX {
-            if self
-                .world
-                .call_leader(key, Request::Produce(batch.clone(), Acks::All))
-                .await
-                .is_ok()
-            {
+            if self.world.call_leader(key, request.clone()).await.is_ok() {
                 return true;
             }
             self.pause(600).await;

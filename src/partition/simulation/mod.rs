@@ -4,14 +4,16 @@
 //! | files | what |
 //! |---|---|
 //! | [`scheduler`], [`network`], [`plan`], [`world`], [`trace`] | time, messages and machines |
-//! | [`broker`], [`control`], [`fetching`], [`requests`], [`upkeep`], [`repairing`] | one process; they stand in for `shard` and `node` |
+//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`faults`], [`damage`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`invariants`], [`audit`] | what was written and committed, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`] | the tests |
 //!
 //! Deliberately absent: `shard`, which is tied to real I/O, and the coordinators. The transaction coordinator here is
 //! a model that never loses its state. Tests with real processes cover both.
 
+mod admission_scenarios;
+mod admitting;
 mod audit;
 mod broker;
 mod clients;

@@ -25,6 +25,10 @@ pub struct Plan {
     pub returns_leaders: bool,
     /// The share of repair rounds that verify all logs.
     pub scrub_percent: u64,
+    /// The share of ticks after which a core has no memory for another producer.
+    pub full_producer_state_percent: u64,
+    /// By how much the first leaders hear of their topics later than the other nodes.
+    pub topics_late_ms: u64,
     pub keeps_trace: bool,
 }
 
@@ -75,6 +79,8 @@ impl Plan {
             returns_leaders: random.percent(40),
             scrub_percent: pick(random, &[0, 10]),
             pipelined_bytes_min: pick(random, &[1, 300, PIPELINED_BYTES_MIN]),
+            full_producer_state_percent: pick(random, &[0, 0, 25]),
+            topics_late_ms: pick(random, &[0, 0, 400, 1_000]),
             keeps_trace: false,
         }
     }

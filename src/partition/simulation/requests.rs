@@ -3,15 +3,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::broker::{Broker, Replica};
 use super::records::{Batch, Content, bytes_of, decode};
 use super::world::CLIENTS;
 use crate::base::{LeaderEpoch, Offset, ProducerSession};
-use crate::partition::PartitionError;
 use crate::partition::producers::verification::Opening;
 use crate::partition::replica::commit::{CommitError, CommitTarget};
 use crate::partition::replication::MarkerStamp;
 use crate::partition::state::Isolation;
+use crate::partition::{PartitionError, Produced};
 use crate::protocol::marker::EndMarker;
 use crate::storage::log_manager::PartitionKey;
 
@@ -22,6 +24,8 @@ const PRODUCE_VERSION: i16 = 11;
 #[derive(Debug, Clone)]
 pub enum Request {
     Produce(Batch, Acks),
+    /// Requests with `acks=all` on one connection, which arrive so many milliseconds apart. The response is the last one's.
+    Pipeline(Vec<Batch>, u64),
     Marker(EndMarker, MarkerStamp),
     /// With read_committed, from the offset or the log start.
     Consume(Offset),
@@ -44,11 +48,15 @@ pub type Response = Result<Offset, CommitError>;
 impl Broker {
     pub async fn serve(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
         let replica = match request {
+            Request::Produce(batch, acks) => return self.produce(key, &[batch], 0, acks).await,
+            Request::Pipeline(batches, gap_ms) => {
+                return self.produce(key, &batches, gap_ms, Acks::All).await;
+            }
             Request::ConsumeNearby(_) => self.route(key).await.ok_or(PartitionError::NotHere)?,
             _ => self.leading(key, LeaderEpoch::UNKNOWN).await?,
         };
         match request {
-            Request::Produce(batch, acks) => self.produce(replica, &batch, acks).await,
+            Request::Produce(..) | Request::Pipeline(..) => unreachable!("answered above"),
             Request::Marker(marker, stamp) => self.write_marker(replica, marker, stamp).await,
             Request::Consume(from) => self.consume(&replica, from.max(replica.log_start())).await,
             Request::ConsumeNearby(from) => {
@@ -79,8 +87,60 @@ impl Broker {
         Ok(replica)
     }
 
-    async fn produce(&self, mut replica: Replica, batch: &Batch, acks: Acks) -> Response {
-        let (world, key, epoch) = (&self.world, replica.key(), replica.leader_epoch());
+    async fn produce(
+        &self,
+        key: PartitionKey,
+        batches: &[Batch],
+        gap_ms: u64,
+        acks: Acks,
+    ) -> Response {
+        // A broker serves no connection before it has seen its registration.
+        self.own_id().ok_or(PartitionError::NotHere)?;
+        let (batch, earlier) = batches.split_last().expect("at least one batch");
+        for batch in earlier {
+            let _ = self.append_or_refuse(key, batch, acks).await;
+            self.process.sleep(gap_ms).await;
+        }
+        let (replica, produced) = self.append_or_refuse(key, batch, acks).await?;
+        let (world, epoch) = (&self.world, replica.leader_epoch());
+        let end = produced.last_offset.next();
+        match acks {
+            Acks::Leader => {
+                replica.wait_durable(end, epoch).await?;
+                world.trace.count(self.node, "acks=1");
+            }
+            Acks::All => {
+                self.commit(replica, CommitTarget::Records(end)).await?;
+                world.check_acknowledged(self, key, produced.base_offset, batch.contents());
+                world.trace.count(self.node, "acks=all");
+            }
+        }
+        Ok(end)
+    }
+
+    async fn append_or_refuse(
+        &self,
+        key: PartitionKey,
+        batch: &Batch,
+        acks: Acks,
+    ) -> Result<(Replica, Produced), PartitionError> {
+        let records = batch.encode(self.world.clock.timestamp());
+        self.route_batch(key, &records).await?;
+        match self.append(key, batch, records.clone(), acks).await {
+            Err(error) => Err(self.refuse(key, &records, error).await),
+            appended => appended,
+        }
+    }
+
+    async fn append(
+        &self,
+        key: PartitionKey,
+        batch: &Batch,
+        records: Bytes,
+        acks: Acks,
+    ) -> Result<(Replica, Produced), PartitionError> {
+        let mut replica = self.leading(key, LeaderEpoch::UNKNOWN).await?;
+        let (world, epoch) = (&self.world, replica.leader_epoch());
         let opening = Opening {
             producer: batch.producer,
             first_sequence: batch.sequence,
@@ -102,7 +162,8 @@ impl Broker {
             .history(key)
             .expire_producer(&replica, batch.producer.id);
         let now = world.clock.timestamp();
-        let produced = replica.produce(batch.encode(now).into(), PRODUCE_VERSION, now)?;
+        let ingested = replica.ingest(PRODUCE_VERSION, now).run(records.into())?;
+        let produced = replica.append_admitted(ingested, &self.admission(key), || (), now)?;
         if produced.record_count == 0 {
             world.trace.count(self.node, "retry recognized");
         } else {
@@ -113,19 +174,7 @@ impl Broker {
                 batch.contents(),
             );
         }
-        let end = produced.last_offset.next();
-        match acks {
-            Acks::Leader => {
-                replica.wait_durable(end, epoch).await?;
-                world.trace.count(self.node, "acks=1");
-            }
-            Acks::All => {
-                self.commit(replica, CommitTarget::Records(end)).await?;
-                world.check_acknowledged(self, key, produced.base_offset, batch.contents());
-                world.trace.count(self.node, "acks=all");
-            }
-        }
-        Ok(end)
+        Ok((replica, produced))
     }
 
     async fn write_marker(
@@ -138,7 +187,7 @@ impl Broker {
         replica
             .admit_marker(stamp)
             .inspect_err(|_| world.trace.count(self.node, "stale marker refused"))?;
-        let end = replica.end_transaction(&marker, world.clock.timestamp())?;
+        let end = replica.append_marker(&marker, &self.admission(key), world.clock.timestamp())?;
         let content = || std::iter::once(Content::Marker(marker.result));
         world
             .history(key)

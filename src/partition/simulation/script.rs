@@ -47,6 +47,8 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         pipelined_bytes_min: PIPELINED_BYTES_MIN,
         returns_leaders: false,
         scrub_percent: 0,
+        full_producer_state_percent: 0,
+        topics_late_ms: 0,
         keeps_trace: false,
     }
 }

@@ -46,6 +46,7 @@ impl Broker {
             }
             for core in self.cores() {
                 core.logs.tick(world.clock.timestamp());
+                self.update_admission(&core);
             }
             self.process
                 .timeout(TICK_MS, self.image_changed.notified())
@@ -141,6 +142,12 @@ impl Broker {
             .process
             .timeout(MOVE_TIMEOUT_MS, replica.keep_segments())
             .await?;
+        if from.admission.borrow().awaits_retry(key) {
+            self.world
+                .trace
+                .count(self.node, "move refused for a retry");
+            return None;
+        }
         self.calls.close();
         let moves = moves_of(replica.log()) + 1;
         let parts = self
@@ -157,6 +164,7 @@ impl Broker {
         ));
         self.host(&to, &moved);
         to.logs.adopt(key, moved);
+        self.routing.moved_to.borrow_mut().insert(key, to);
         self.world.trace.count(self.node, "core move");
         Some(())
     }

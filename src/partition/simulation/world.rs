@@ -100,6 +100,11 @@ impl Cluster {
             .nodes()
             .for_each(|node| cluster.start_node(node));
         cluster.run_until("the cluster forms", || cluster.are_all_active());
+        for topic in &cluster.plan.topics {
+            let (leader, late_ms) = (topic.replicas[0], cluster.plan.topics_late_ms);
+            cluster.delay_images(leader, true);
+            cluster.on_broker(leader, late_ms, |it| it.control.publishing.open());
+        }
         cluster.on_broker(NodeId(1), 0, Broker::create_topics);
         cluster.run_until("the topics exist", || {
             cluster.keys().len() == cluster.plan.topics.len()

@@ -1,7 +1,7 @@
 //! Keeps the producer state of a shard's partitions within `ringmain.producer.state.bytes`, and expired producers
 //! expired.
 
-use std::cell::RefMut;
+use std::cell::{RefCell, RefMut};
 use std::cmp::Reverse;
 
 use tracing::warn;
@@ -21,6 +21,10 @@ const HEADROOM_DIVISOR: usize = 8;
 impl Partitions {
     pub(in crate::shard) fn admission(&self) -> RefMut<'_, Admission> {
         self.0.admission.borrow_mut()
+    }
+
+    pub(in crate::shard) fn admission_cell(&self) -> &RefCell<Admission> {
+        &self.0.admission
     }
 
     pub(super) fn producer_budget(&self) -> ProducerBudget {

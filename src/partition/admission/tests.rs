@@ -1,0 +1,186 @@
+use super::early::EarlyBatches;
+use super::*;
+use crate::base::TopicId;
+use crate::protocol::batch::Compression;
+use crate::protocol::builder::BatchBuilder;
+use crate::protocol::produce::TopicRef;
+
+const KEY: PartitionKey = PartitionKey {
+    topic_id: TopicId::ZERO,
+    partition: 0,
+};
+const START: TimestampMs = TimestampMs(0);
+
+fn encode(id: i64, epoch: i16, sequence: i32) -> bytes::Bytes {
+    let mut builder =
+        BatchBuilder::new(START).producer(ProducerId(id), ProducerEpoch(epoch), sequence);
+    builder.push(START, None, None, &[]);
+    builder.build(Compression::None)
+}
+
+fn header(id: i64, epoch: i16, sequence: i32) -> BatchHeader {
+    BatchHeader::parse(&encode(id, epoch, sequence)).unwrap()
+}
+
+fn first(id: usize, epoch: i16, sequence: i32) -> FirstBatch {
+    FirstBatch {
+        key: KEY,
+        producer: ProducerSession {
+            id: ProducerId(id as i64),
+            epoch: ProducerEpoch(epoch),
+        },
+        sequence,
+    }
+}
+
+fn out_of_order(found: i32) -> PartitionError {
+    PartitionError::OutOfOrderSequence {
+        producer_id: ProducerId(1),
+        found,
+        last: NO_SEQUENCE,
+    }
+}
+
+fn with_room() -> Admission {
+    let mut admission = Admission::default();
+    admission.update(0, 1 << 20, START);
+    admission
+}
+
+fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), PartitionError> {
+    let batch = first(id, 0, sequence);
+    let checked = admission.check(batch, false);
+    match &checked {
+        Ok(()) => admission.admitted(batch),
+        Err(error) => admission.refused(batch, error, START),
+    }
+    checked
+}
+
+#[test]
+fn a_new_producer_begins_with_its_lowest_refused_batch() {
+    use PartitionError::{ForeignProducer, NotLeader};
+    // The sequences that were refused in epoch 0 and why; the next batch's epoch and sequence; whether the partition
+    // may have failed over; and the result.
+    for row in [
+        (&[][..], NotLeader, (0, 7), false, Ok(())),
+        (&[], NotLeader, (0, 0), true, Ok(())),
+        (&[], NotLeader, (0, 7), true, Err(NotLeader)),
+        (&[7], NotLeader, (0, 7), true, Ok(())),
+        (&[7], NotLeader, (0, 0), true, Ok(())),
+        (&[7], NotLeader, (0, 8), true, Err(out_of_order(8))),
+        (&[0, 7], NotLeader, (0, 7), false, Err(out_of_order(7))),
+        (&[7, 0], NotLeader, (0, 7), false, Err(out_of_order(7))),
+        (&[i32::MAX], NotLeader, (0, 0), false, Err(out_of_order(0))),
+        (&[0], NotLeader, (1, 7), false, Ok(())),
+        (&[0], ForeignProducer, (0, 7), false, Ok(())),
+    ] {
+        let (refused, error, (epoch, sequence), has_failed_over, expected) = row.clone();
+        let mut admission = with_room();
+        for &sequence in refused {
+            admission.refuse(
+                KEY,
+                &header(1, 0, sequence),
+                |_| false,
+                1,
+                error.clone(),
+                START,
+            );
+        }
+        let is_awaited = !refused.is_empty() && error == NotLeader;
+        assert_eq!(admission.awaits_retry(KEY), is_awaited, "{row:?}");
+        let checked = admission.check(first(1, epoch, sequence), has_failed_over);
+        assert_eq!(checked, expected, "{row:?}");
+    }
+}
+
+#[test]
+fn in_a_cluster_the_batch_behind_a_refused_one_gets_its_error() {
+    use PartitionError::{ForeignProducer, NotLeader};
+    // Brokers, the error for sequence 5, the time since, the batch that is out of order, and its response.
+    for row in [
+        (3, NotLeader, 0, (0, 6), NotLeader),
+        (3, NotLeader, REFUSAL_KEPT_MS - 1, (0, 6), NotLeader),
+        (3, NotLeader, REFUSAL_KEPT_MS, (0, 6), out_of_order(6)),
+        (1, NotLeader, 0, (0, 6), out_of_order(6)),
+        (3, NotLeader, 0, (0, 5), out_of_order(5)),
+        (3, NotLeader, 0, (1, 6), out_of_order(6)),
+        (3, ForeignProducer, 0, (0, 6), out_of_order(6)),
+    ] {
+        let (brokers, error, age_ms, (epoch, sequence), expected) = row.clone();
+        let (mut admission, now) = (with_room(), TimestampMs(age_ms));
+        let response = admission.refuse(
+            KEY,
+            &header(1, 0, 5),
+            |_| true,
+            brokers,
+            error.clone(),
+            START,
+        );
+        assert_eq!(response, error, "{row:?}");
+        assert!(!admission.awaits_retry(KEY), "{row:?}");
+        admission.update(1, 1 << 20, now);
+        let later = header(1, epoch, sequence);
+        let response =
+            admission.refuse(KEY, &later, |_| true, brokers, out_of_order(sequence), now);
+        assert_eq!(response, expected, "{row:?}");
+    }
+}
+
+#[test]
+fn the_first_early_batch_is_handed_over_once() {
+    let topic = |name: &str| TopicRef::Name(name.to_owned());
+    // The producer of the early batches 3 and 4; topic, producer, epoch and time of the next batch; and the result.
+    for row in [
+        (1, "t", 1, 0, 0, Some(3)),
+        (1, "t", 1, 0, REFUSAL_KEPT_MS - 1, Some(3)),
+        (1, "t", 1, 0, REFUSAL_KEPT_MS, None),
+        (1, "u", 1, 0, 0, None),
+        (1, "t", 2, 0, 0, None),
+        (1, "t", 1, 1, 0, None),
+        (-1, "t", -1, 0, 0, None),
+    ] {
+        let (early_id, name, id, epoch, now_ms, expected) = row;
+        let early = EarlyBatches::default();
+        for sequence in [3, 4] {
+            early.refuse(&topic("t"), 0, &encode(early_id, 0, sequence), START);
+        }
+        let take = || {
+            early.take(
+                &topic(name),
+                KEY,
+                &encode(id, epoch, 5),
+                TimestampMs(now_ms),
+            )
+        };
+        assert_eq!(take().map(|first| first.sequence), expected, "{row:?}");
+        assert!(take().is_none(), "{row:?}");
+    }
+}
+
+#[test]
+fn no_batch_overtakes_a_refused_one_however_many_were_refused() {
+    let mut admission = Admission::default();
+    let unremembered = REFUSED_PRODUCERS_PER_CORE_MAX;
+    for id in 0..=unremembered {
+        send(&mut admission, id, 0).unwrap_err();
+    }
+    assert_eq!(admission.refusals.len(), REFUSED_PRODUCERS_PER_CORE_MAX);
+    admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS - 1));
+    for id in [unremembered, 0] {
+        send(&mut admission, id, 1).unwrap_err();
+        send(&mut admission, id, 0).unwrap();
+    }
+    admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS));
+    send(&mut admission, 1, 7).unwrap();
+}
+
+#[test]
+fn markers_have_bounded_headroom() {
+    let mut admission = Admission::default();
+    admission.update(8, 8 * PRODUCER_STATE_BYTES, TimestampMs(0));
+    send(&mut admission, 1, 0).unwrap_err();
+    let admitted = [(); 3].map(|()| admission.admit_marker());
+    assert_eq!(admitted, [true, true, false]);
+    assert_eq!(admission.take_refused_count(), 1);
+}

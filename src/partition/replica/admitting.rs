@@ -1,0 +1,55 @@
+//! The leader's appends for producers, under their core's [`Admission`].
+
+use std::cell::RefCell;
+
+use super::{Partition, Produced};
+use crate::base::{Offset, TimestampMs};
+use crate::io::disk::Disk;
+use crate::partition::PartitionError;
+use crate::partition::admission::{Admission, FirstBatch};
+use crate::protocol::ingest::Ingested;
+use crate::protocol::marker::EndMarker;
+
+impl<D: Disk> Partition<D> {
+    /// Appends a batch unless its producer is new and not admitted. `make_room` runs first for a new producer, and may
+    /// borrow `admission`. Pass an error to [`Admission::refuse`].
+    pub(crate) fn append_admitted(
+        &self,
+        ingested: Ingested,
+        admission: &RefCell<Admission>,
+        make_room: impl FnOnce(),
+        now: TimestampMs,
+    ) -> Result<Produced, PartitionError> {
+        let header = &ingested.valid.header;
+        let Some(first) = FirstBatch::of(self.key(), header, |id| self.knows_producer(id)) else {
+            return self.append_ingested(ingested, now);
+        };
+        make_room();
+        admission
+            .borrow_mut()
+            .check(first, self.may_have_failed_over())?;
+        let produced = self.append_ingested(ingested, now)?;
+        admission.borrow_mut().admitted(first);
+        Ok(produced)
+    }
+
+    /// [`Partition::end_transaction`], which keeps the state of a new producer only if there is room for it.
+    pub(crate) fn append_marker(
+        &self,
+        marker: &EndMarker,
+        admission: &RefCell<Admission>,
+        now: TimestampMs,
+    ) -> Result<Offset, PartitionError> {
+        let is_new = !self.knows_producer(marker.producer.id);
+        let end = self.end_transaction(marker, now)?;
+        if is_new && !admission.borrow_mut().admit_marker() {
+            self.forget_producer(marker.producer.id);
+        }
+        Ok(end)
+    }
+
+    /// Whether a producer may have sent earlier batches to another leader.
+    pub(crate) fn may_have_failed_over(&self) -> bool {
+        !self.is_sole_replica() && self.leader_epoch().0 > 0
+    }
+}

@@ -1,0 +1,107 @@
+//! A new producer whose second batch could overtake its first.
+
+use std::rc::Rc;
+
+use super::plan::Cleanup::Never;
+use super::plan::Plan;
+use super::records::Batch;
+use super::requests::{Acks, Request, Response};
+use super::script::{Script, assert_caught, plan};
+use super::world::{Cluster, World};
+use crate::base::{NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession};
+use crate::partition::PartitionError;
+use crate::partition::flaws::Flaw;
+
+const REORDERED: &str = "an idempotent write is repeated, lost or out of order";
+
+fn batch(sequence: i32) -> Batch {
+    Batch {
+        producer: ProducerSession {
+            id: ProducerId(1),
+            epoch: ProducerEpoch(0),
+        },
+        sequence,
+        ..Batch::plain(vec![(1, Some(1))])
+    }
+}
+
+/// The node gets the first two batches so far apart, the first one now.
+fn pipeline(world: &Rc<World>, node: i32, gap_ms: u64) -> Response {
+    let (broker, key) = (world.broker(NodeId(node)).unwrap(), world.keys()[0]);
+    let request = Request::Pipeline(vec![batch(0), batch(1)], gap_ms);
+    world.block_on(
+        NodeId(node),
+        async move { broker.serve(key, request).await },
+    )
+}
+
+fn refuse_the_first_batch_for_lack_of_memory() {
+    let script = Script::start(plan(3, 2, Never));
+    let admission = script.broker(NodeId(1)).unwrap().admission(script.key);
+    admission
+        .borrow_mut()
+        .update(0, 0, script.clock.timestamp());
+    // A tick between the batches makes room.
+    let response = pipeline(&script, 1, 500);
+    assert!(
+        matches!(
+            response.map_err(PartitionError::from),
+            Err(PartitionError::Storage(_))
+        ),
+        "the second batch gets the error of the first"
+    );
+    assert_eq!(script.trace.count_of("sequence gap"), 1);
+    assert_eq!(pipeline(&script, 1, 0), Ok(Offset(3)));
+    script.finish();
+}
+
+#[test]
+fn a_batch_does_not_overtake_one_that_found_no_memory() {
+    refuse_the_first_batch_for_lack_of_memory();
+    assert_caught(
+        Flaw::RefusalsForgotten,
+        REORDERED,
+        refuse_the_first_batch_for_lack_of_memory,
+    );
+}
+
+fn send_the_first_batch_before_the_leader_knows_the_topic() {
+    let cluster = Cluster::start(Plan {
+        topics_late_ms: 500,
+        ..plan(3, 2, Never)
+    });
+    pipeline(&cluster, 1, 1_500).unwrap_err();
+    assert_eq!(cluster.trace.count_of("early batch"), 1);
+    assert_eq!(pipeline(&cluster, 1, 0), Ok(Offset(2)));
+    cluster.check_convergence();
+}
+
+#[test]
+fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
+    send_the_first_batch_before_the_leader_knows_the_topic();
+    assert_caught(
+        Flaw::EarlyBatchesForgotten,
+        REORDERED,
+        send_the_first_batch_before_the_leader_knows_the_topic,
+    );
+}
+
+fn lose_the_first_batch_with_the_leader() {
+    let script = Script::start(plan(3, 2, Never));
+    script.power_off(1);
+    script.wait_for(2, &[2, 3]);
+    let response = script.ask(Request::Produce(batch(1), Acks::All));
+    assert_eq!(response, Err(PartitionError::NotLeader.into()));
+    assert_eq!(pipeline(&script, 2, 0), Ok(Offset(3)));
+    script.finish();
+}
+
+#[test]
+fn a_batch_does_not_overtake_one_that_went_to_the_former_leader() {
+    lose_the_first_batch_with_the_leader();
+    assert_caught(
+        Flaw::NoFailoverCheck,
+        REORDERED,
+        lose_the_first_batch_with_the_leader,
+    );
+}

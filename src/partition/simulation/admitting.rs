@@ -1,0 +1,110 @@
+//! A broker's early batches and its cores' producer admission, driven as `broker` and `shard` drive them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::broker::{Broker, Core};
+use super::records::Batch;
+use super::requests::{Acks, Request};
+use super::world::{World, partition_in};
+use crate::base::limits::PRODUCER_STATE_BYTES;
+use crate::partition::PartitionError;
+use crate::partition::admission::Admission;
+use crate::partition::admission::early::EarlyBatches;
+use crate::protocol::batch::BatchHeader;
+use crate::protocol::produce::TopicRef;
+use crate::storage::log_manager::PartitionKey;
+
+#[derive(Default)]
+pub struct Routing {
+    early_batches: EarlyBatches,
+    /// The owners of the partitions that have moved, whether or not they are open.
+    pub moved_to: RefCell<BTreeMap<PartitionKey, Core>>,
+}
+
+impl Broker {
+    /// That of the partition's owner.
+    pub fn admission(&self, key: PartitionKey) -> Rc<RefCell<Admission>> {
+        match self.routing.moved_to.borrow().get(&key) {
+            Some(core) => Rc::clone(&core.admission),
+            None => Rc::clone(&self.cores.borrow()[usize::from(self.home_of(key).0)].admission),
+        }
+    }
+
+    /// Recounts a core's producers. Now and then they fill its budget until the next tick.
+    pub fn update_admission(&self, core: &Core) {
+        let (world, online) = (&self.world, core.logs.online());
+        let count: usize = online.iter().map(|(_, it)| it.producer_count()).sum();
+        let is_full = world.percent(world.plan.full_producer_state_percent);
+        let budget_bytes = (count + if is_full { 0 } else { 1_000 }) * PRODUCER_STATE_BYTES;
+        let mut admission = core.admission.borrow_mut();
+        if admission.take_refused_count() > 0 {
+            world.trace.count(self.node, "producer state full");
+        }
+        admission.update(count, budget_bytes, world.clock.timestamp());
+    }
+
+    /// Takes a batch to its partition's owner, if this node has heard of the partition.
+    pub async fn route_batch(&self, key: PartitionKey, batch: &[u8]) -> Result<(), PartitionError> {
+        let (early, topic) = (&self.routing.early_batches, TopicRef::Id(key.topic_id));
+        let clock = &self.world.clock;
+        if partition_in(&self.image(), key).is_none() {
+            early.refuse(&topic, key.partition, batch, clock.timestamp());
+            return Err(PartitionError::NotHere);
+        }
+        self.calls.pass().await;
+        if let Some(first) = early.take(&topic, key, batch, clock.timestamp()) {
+            self.world.trace.count(self.node, "early batch");
+            let admission = self.admission(key);
+            admission
+                .borrow_mut()
+                .refused_early(first, clock.timestamp());
+        }
+        Ok(())
+    }
+
+    /// The response to a batch that has not reached its log.
+    pub async fn refuse(
+        &self,
+        key: PartitionKey,
+        batch: &[u8],
+        error: PartitionError,
+    ) -> PartitionError {
+        let replica = self.route(key).await;
+        let response = self.admission(key).borrow_mut().refuse(
+            key,
+            &BatchHeader::parse(batch).expect("a valid batch"),
+            |id| replica.is_some_and(|it| it.knows_producer(id)),
+            self.image().brokers().len(),
+            error.clone(),
+            self.world.clock.timestamp(),
+        );
+        if response != error {
+            self.world.trace.count(self.node, "sequence gap");
+        }
+        response
+    }
+}
+
+impl World {
+    /// Sends the leader a new producer's second batch, as if the first were still on its way to a former leader. It
+    /// bypasses the network, which might repeat it: a client would retry the first batch before it.
+    pub fn overtake_after_failover(&self, key: PartitionKey, batch: Batch) {
+        self.on_broker(self.partition(key).leader, 0, move |broker| {
+            broker.spawn(async move |this| {
+                if this
+                    .route(key)
+                    .await
+                    .is_some_and(|it| it.may_have_failed_over())
+                    && partition_in(&this.image(), key).is_some()
+                {
+                    this.world
+                        .trace
+                        .count(this.node, "later batch after a failover");
+                    let _ = this.serve(key, Request::Produce(batch, Acks::All)).await;
+                }
+            });
+        });
+    }
+}
