@@ -1,12 +1,11 @@
 //! Broker settings across a cluster: each broker's own, and the cluster-wide defaults.
 
-use std::time::Instant;
-
-use super::cluster::{Cluster, LOOK_AGAIN, PROPAGATION_WAIT_MAX};
+use super::cluster::{Cluster, PROPAGATION_WAIT_MAX};
 use super::configs::{ConfigChange, ConfigSource, DescribedConfig, Resource};
 use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::BrokerInfo;
+use super::retry::Retry;
 
 /// Whose dynamic settings are meant.
 #[derive(Debug, Clone, Copy)]
@@ -83,14 +82,14 @@ impl Cluster {
                 ConfigChange::Unset(name) => stored(name).is_none(),
             }
         };
-        let end = Instant::now() + PROPAGATION_WAIT_MAX;
+        let retry = Retry::new(PROPAGATION_WAIT_MAX);
         for broker in brokers {
-            while Instant::now() < end
+            while !retry.is_expired()
                 && let Ok(client) = self.broker(&broker.address)
                 && let Ok(configs) = client.describe_configs(scope.resource(), None)
                 && !changes.iter().all(|it| is_applied(&configs, it))
             {
-                std::thread::sleep(LOOK_AGAIN);
+                retry.back_off();
             }
         }
     }

@@ -3,18 +3,16 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::configs::{ConfigEntry, Resource};
 use super::connection::{Client, ConnectOptions};
 use super::connector::Connector;
 use super::error::{ClientError, is_retriable};
 use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
+use super::retry::Retry;
 use super::topics::{PartitionSizes, PerPartition};
 use crate::config::client::ClientProperties;
-
-/// How long to wait between two looks at metadata that is about to change.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// How long a command waits for one broker to learn of its change.
 pub(super) const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -41,14 +39,10 @@ pub fn patiently<Asked, T>(
     timeout: Duration,
     mut ask: impl FnMut(&mut Asked) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
-    let end = Instant::now() + timeout;
+    let retry = Retry::new(timeout);
     loop {
         match ask(asked) {
-            Err(ClientError::Refused { code, .. })
-                if is_retriable(code) && Instant::now() < end =>
-            {
-                std::thread::sleep(LOOK_AGAIN);
-            }
+            Err(ClientError::Refused { code, .. }) if is_retriable(code) && retry.wait() => {}
             other => return other,
         }
     }
@@ -123,20 +117,27 @@ impl Cluster {
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let mut first_failed_at = None;
-        let (mut was_lost, mut must_reconnect) = (false, false);
+        let (mut retry, mut was_lost) = (None, false);
         loop {
-            let connected = match must_reconnect {
-                true => self.reconnect(),
-                false => Ok(()),
-            };
-            must_reconnect &= connected.is_err();
-            let asked = connected.and_then(|()| ask(self));
-            let error = match asked {
+            match ask(self) {
                 Ok(answer) => return Ok(answer),
-                Err(error) => error,
-            };
-            let is_lost = match error {
+                Err(error) => self.prepare_retry(error, &mut retry, &mut was_lost)?,
+            }
+        }
+    }
+
+    /// Backs off and replaces a lost connection, or returns the final error. The timeout runs from the first failure.
+    /// Not generic, because [`Cluster::patiently`] is compiled for each of its many callers.
+    fn prepare_retry(
+        &mut self,
+        mut error: ClientError,
+        retry: &mut Option<Retry>,
+        was_lost: &mut bool,
+    ) -> Result<(), ClientError> {
+        let retry = retry.get_or_insert_with(|| Retry::new(self.options().timeout));
+        let mut must_reconnect = false;
+        loop {
+            must_reconnect |= match error {
                 ClientError::Lost { .. } => true,
                 // Another broker may take over. With only one, these errors are reported at once.
                 ClientError::Advertised { .. } | ClientError::NoAnswer { .. } => {
@@ -144,15 +145,15 @@ impl Cluster {
                 }
                 _ => false,
             };
-            if is_lost {
-                (was_lost, must_reconnect) = (true, true);
-            }
-            let is_worth_it = was_lost || matches!(error, ClientError::Refused { .. });
-            let since = *first_failed_at.get_or_insert_with(Instant::now);
-            if !is_worth_it || !error.is_passing() || since.elapsed() >= self.options().timeout {
+            *was_lost |= must_reconnect;
+            let is_worth_it = *was_lost || matches!(error, ClientError::Refused { .. });
+            if !is_worth_it || !error.is_passing() || !retry.wait() {
                 return Err(error);
             }
-            std::thread::sleep(LOOK_AGAIN);
+            match must_reconnect.then(|| self.reconnect()) {
+                Some(Err(failure)) => error = failure,
+                _ => return Ok(()),
+            }
         }
     }
 
@@ -350,7 +351,7 @@ impl Cluster {
         name: &str,
         partitions: Option<&[i32]>,
     ) -> Result<TopicInfo, ClientError> {
-        let end = Instant::now() + self.options().timeout;
+        let retry = Retry::new(self.options().timeout);
         loop {
             let topic = self.topic(name)?;
             let wanted = |index: i32| partitions.is_none_or(|wanted| wanted.contains(&index));
@@ -360,23 +361,21 @@ impl Cluster {
                 .find(|partition| partition.leader.is_none() && wanted(partition.index));
             match leaderless.map(|partition| partition.index) {
                 None if !topic.partitions.is_empty() => return Ok(topic),
-                partition if Instant::now() >= end => {
+                _ if retry.wait() => {}
+                partition => {
                     return Err(ClientError::NoLeader {
                         topic: topic.name,
                         partition: partition.unwrap_or(0),
                     });
                 }
-                _ => std::thread::sleep(LOOK_AGAIN),
             }
         }
     }
 
     /// [`Cluster::led_topic`] for a topic that was just created: brokers learn of it a moment later.
     pub fn new_topic(&mut self, name: &str) -> Result<TopicInfo, ClientError> {
-        let end = Instant::now() + self.options().timeout;
-        while self.find_topic(name)?.is_none() && Instant::now() < end {
-            std::thread::sleep(LOOK_AGAIN);
-        }
+        let retry = Retry::new(self.options().timeout);
+        while self.find_topic(name)?.is_none() && retry.wait() {}
         let topic = self.led_topic(name, None)?;
         self.await_metadata(name, |partitions| partitions > 0);
         Ok(topic)
@@ -408,10 +407,8 @@ impl Cluster {
             .iter()
             .filter_map(|it| connector.connect(it).ok())
         {
-            let end = Instant::now() + timeout;
-            while matches!(is_shown(&mut client), Ok(false)) && Instant::now() < end {
-                std::thread::sleep(LOOK_AGAIN);
-            }
+            let retry = Retry::new(timeout);
+            while matches!(is_shown(&mut client), Ok(false)) && retry.wait() {}
         }
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -20,6 +20,7 @@ use super::connector::Connector;
 use super::error::ClientError;
 use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
+use super::retry::Retry;
 use super::topics::{EARLIEST, LATEST, all_of, topic_name};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
@@ -160,7 +161,7 @@ impl Consumer {
                 topic_index,
                 sender: sender.clone(),
             };
-            reader.spread(topic, &open, Outage::none(), &events);
+            reader.spread(topic, &open, reader.new_retry(), &events);
         }
         Ok(Self {
             events,
@@ -216,22 +217,6 @@ impl From<ClientError> for Stop {
     }
 }
 
-/// Since when a leader has not answered.
-#[derive(Debug, Clone, Copy)]
-struct Outage {
-    since: Instant,
-    is_told: bool,
-}
-
-impl Outage {
-    fn none() -> Self {
-        Self {
-            since: Instant::now(),
-            is_told: false,
-        }
-    }
-}
-
 /// What all threads of a consumer know.
 #[derive(Debug)]
 struct Reader {
@@ -242,12 +227,17 @@ struct Reader {
 }
 
 impl Reader {
+    /// The patience runs from a leader's last response.
+    fn new_retry(&self) -> Retry {
+        Retry::new(self.options.patience.unwrap_or(Duration::MAX)).with_backoff(TRY_AGAIN)
+    }
+
     /// Starts a thread for each leader.
     fn spread(
         self: &Arc<Self>,
         topic: &TopicInfo,
         stretches: &[Stretch],
-        outage: Outage,
+        retry: Retry,
         events: &Events,
     ) {
         let partitions: Vec<i32> = stretches.iter().map(|stretch| stretch.partition).collect();
@@ -258,7 +248,7 @@ impl Reader {
                 .copied()
                 .collect();
             let (reader, events) = (Arc::clone(self), events.clone());
-            thread::spawn(move || reader.read(&leader, own, outage, &events));
+            thread::spawn(move || reader.read(&leader, own, retry, &events));
         }
     }
 
@@ -267,31 +257,28 @@ impl Reader {
         self: &Arc<Self>,
         leader: &str,
         mut stretches: Vec<Stretch>,
-        mut outage: Outage,
+        mut retry: Retry,
         events: &Events,
     ) {
-        let mut failure = match self.fetch(leader, &mut stretches, &mut outage, events) {
+        let mut failure = match self.fetch(leader, &mut stretches, &mut retry, events) {
             Ok(()) | Err(Stop::Unwanted) => return,
             Err(Stop::Failed(error)) => error,
         };
         loop {
-            let lasted = outage.since.elapsed();
-            let is_over = self.options.patience.is_some_and(|most| lasted >= most);
-            if !failure.is_passing() || is_over {
+            if !failure.is_passing() || retry.is_expired() {
                 // Nobody listens any more, or it was told.
                 let _ = events.send(Err(failure));
                 return;
             }
-            if lasted >= TELL_AFTER && !outage.is_told {
-                outage.is_told = true;
+            if retry.take_notice(TELL_AFTER) {
                 let notice = Event::Notice(format!("{failure}; trying again"));
                 if events.send(Ok(notice)).is_err() {
                     return;
                 }
             }
-            thread::sleep(TRY_AGAIN);
+            retry.back_off();
             match self.find_leaders(leader, &stretches) {
-                Ok(topic) => return self.spread(&topic, &stretches, outage, events),
+                Ok(topic) => return self.spread(&topic, &stretches, retry, events),
                 Err(error) => failure = error,
             }
         }
@@ -307,7 +294,7 @@ impl Reader {
         &self,
         leader: &str,
         stretches: &mut Vec<Stretch>,
-        outage: &mut Outage,
+        retry: &mut Retry,
         events: &Events,
     ) -> Result<(), Stop> {
         let mut client = self
@@ -340,7 +327,7 @@ impl Reader {
                 }
             }
             if !is_drained || stretches.iter().all(|it| it.end.is_none()) {
-                *outage = Outage::none();
+                *retry = self.new_retry();
             }
             stretches.retain(|stretch| !stretch.is_read());
             if empty_fetches >= EMPTY_FETCHES_MAX {

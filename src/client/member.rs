@@ -23,6 +23,7 @@ use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
 use super::groups::{GroupOffsets, read_assignment};
+use super::retry::Retry;
 use crate::protocol::wire::{Reader, WireError, Writer};
 
 const SESSION_TIMEOUT_MS: i32 = 45_000;
@@ -69,6 +70,7 @@ impl Membership {
         member_id: &str,
     ) -> Result<Self, ClientError> {
         let mut member_id = member_id.to_owned();
+        let retry = Retry::new(Duration::MAX);
         loop {
             let joined = cluster.ask_coordinator(group, |coordinator| {
                 coordinator.join_group(group, topics, &member_id)
@@ -80,7 +82,7 @@ impl Membership {
                 },
                 MEMBER_ID_REQUIRED => member_id = joined.member_id,
                 UNKNOWN_MEMBER_ID => member_id.clear(),
-                _ => thread::sleep(LOOK_AROUND),
+                _ => retry.back_off(),
             }
         }
     }

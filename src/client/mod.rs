@@ -5,7 +5,7 @@
 //! behind one value), then records: [`producer`] with [`partitioner`] and [`produced`],
 //! [`consumer`] with [`fetched`], and consumer groups: [`groups`] (from outside), [`member`].
 //! [`transactions`] are seen from outside only. `connector` and `stream` add TLS and SASL; `users`,
-//! `acls` and `quotas` administer security.
+//! `acls` and `quotas` administer security. `retry` has the deadline and backoff of every retry loop.
 //!
 //! The commands and the API share `positions`, `lag`, `offset_reset`, `hanging`, `topic_description` and
 //! `reassignment_progress`. `survey` asks all brokers at once without retries, and `scan` reads pages of records.
@@ -43,6 +43,7 @@ pub(crate) mod quotas;
 pub(crate) mod reassignment_progress;
 pub(crate) mod reassignments;
 pub(crate) mod responses;
+pub(crate) mod retry;
 pub(crate) mod scan;
 mod single_record;
 pub(crate) mod stream;

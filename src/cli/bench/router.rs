@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::target::{RETRY_BACKOFF, Target};
+use super::target::Target;
 use crate::client::connector::Connector;
+use crate::client::retry::BACKOFF;
 use crate::client::{Client, ClientError, TopicInfo};
 
 /// A connection with outstanding requests counts as lost after this much silence, not counting
@@ -245,7 +246,7 @@ impl<C: Connection> Router<C> {
         let (target, partitions) = (self.target.clone(), self.partitions.clone());
         let connected = self.connected();
         let thread = std::thread::Builder::new().spawn(move || {
-            std::thread::sleep(RETRY_BACKOFF);
+            std::thread::sleep(BACKOFF);
             let connector = target.connector.with_timeout(REFRESH_TIMEOUT);
             let (_, topic) = target.look_up(&connector)?;
             Ok(Refresh::connect(

@@ -15,11 +15,9 @@ use crate::cli::Failure;
 use crate::cli::output::{is_watched, tell};
 use crate::client::cluster::by_leader;
 use crate::client::connector::Connector;
+use crate::client::retry::Retry;
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
-
-/// The pause before a retry; the default of `retry.backoff.ms` in Kafka's clients.
-pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Shared by all workers of a run.
 #[derive(Debug)]
@@ -122,20 +120,20 @@ impl Target {
     /// Repeats a setup step while its error is retriable and the retry time lasts.
     pub fn retry<T>(&self, mut step: impl FnMut() -> Result<T, ClientError>) -> Result<T, String> {
         const NOTICE_AFTER: Duration = Duration::from_secs(2);
-        let mut first_failure = None;
-        let mut wants_notice = is_watched();
+        let mut retry = None;
         loop {
             let error = match step() {
                 Err(error) if error.is_passing() => error,
                 result => return result.map_err(|error| error.to_string()),
             };
-            let failed_at = *first_failure.get_or_insert_with(Instant::now);
-            self.check_retry_time(failed_at, &error)?;
-            if wants_notice && failed_at.elapsed() >= NOTICE_AFTER {
-                wants_notice = false;
+            let retry = retry.get_or_insert_with(|| Retry::new(self.retry_time));
+            if retry.is_expired() {
+                return Err(self.gave_up(&error));
+            }
+            if retry.take_notice(NOTICE_AFTER) && is_watched() {
                 tell(&format!("retrying: {error}"));
             }
-            std::thread::sleep(RETRY_BACKOFF);
+            retry.back_off();
         }
     }
 
@@ -144,10 +142,14 @@ impl Target {
         if failed_at.elapsed() < self.retry_time {
             return Ok(());
         }
-        Err(format!(
+        Err(self.gave_up(cause))
+    }
+
+    fn gave_up(&self, cause: &dyn Display) -> String {
+        format!(
             "gave up after retrying for {} s (--retry-seconds): {cause}",
             self.retry_time.as_secs_f64()
-        ))
+        )
     }
 
     pub fn no_leader(&self, partition: i32) -> ClientError {

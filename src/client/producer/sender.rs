@@ -8,8 +8,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -25,6 +24,7 @@ use crate::client::connector::Connector;
 use crate::client::error::ClientError;
 use crate::client::metadata::TopicInfo;
 use crate::client::produced::{ProducedPartition, read_produce_answer};
+use crate::client::retry::{BACKOFF, Retry};
 use crate::client::topics::topic_name;
 use crate::protocol::batch::Compression;
 
@@ -32,8 +32,6 @@ use crate::protocol::batch::Compression;
 const PRODUCE_VERSIONS: (i16, i16) = (3, 12);
 /// Batches that are taken together, in bytes, before compression.
 const ROUND_BYTES_MAX: usize = 16 << 20;
-/// The pause before what failed is tried again.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
 
 const UNKNOWN_SERVER_ERROR: i16 = -1;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
@@ -93,7 +91,7 @@ struct Batch {
     places: Vec<u64>,
     /// What it counts among the unsent bytes.
     filled_bytes: usize,
-    since: Instant,
+    retry: Retry,
 }
 
 impl Sender {
@@ -206,7 +204,7 @@ impl Sender {
             bytes: filled.builder.build(self.options.compression),
             filled_bytes: filled.records_bytes(),
             places: filled.places,
-            since: Instant::now(),
+            retry: Retry::new(self.options.patience),
         }
     }
 
@@ -251,7 +249,7 @@ impl Sender {
     /// Sends the first missing batch of each partition.
     fn send_again(&mut self) {
         if std::mem::take(&mut self.has_failed) {
-            thread::sleep(TRY_AGAIN);
+            std::thread::sleep(BACKOFF);
             self.find_leaders();
         }
         let mut first: BTreeMap<i32, u64> = BTreeMap::new();
@@ -386,7 +384,7 @@ impl Sender {
         }
         let mut given_up = Vec::new();
         for batch in batches {
-            if error.is_passing() && batch.since.elapsed() < self.options.patience {
+            if error.is_passing() && !batch.retry.is_expired() {
                 self.again.insert((batch.partition, batch.number), batch);
             } else {
                 given_up.extend(batch.places);

@@ -1,0 +1,71 @@
+//! The timing of retries. Each caller keeps its own loop, since it knows which errors are worth another attempt.
+
+use std::time::{Duration, Instant};
+
+/// The default of `retry.backoff.ms` in Kafka's clients.
+pub(crate) const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The deadline and the backoff of one series of attempts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Retry {
+    started: Instant,
+    timeout: Duration,
+    backoff: Duration,
+    has_notified: bool,
+}
+
+impl Retry {
+    /// The timeout runs from now; `Duration::MAX` never expires.
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self {
+            started: Instant::now(),
+            timeout,
+            backoff: BACKOFF,
+            has_notified: false,
+        }
+    }
+
+    pub(crate) fn with_backoff(self, backoff: Duration) -> Self {
+        Self { backoff, ..self }
+    }
+
+    /// Backs off and returns true, or returns false at once if the timeout has expired.
+    #[must_use]
+    pub(crate) fn wait(&self) -> bool {
+        let has_time = !self.is_expired();
+        if has_time {
+            self.back_off();
+        }
+        has_time
+    }
+
+    pub(crate) fn is_expired(&self) -> bool {
+        self.started.elapsed() >= self.timeout
+    }
+
+    pub(crate) fn back_off(&self) {
+        std::thread::sleep(self.backoff);
+    }
+
+    /// True once, when the attempts have lasted for `delay`: time to tell the user.
+    pub(crate) fn take_notice(&mut self, delay: Duration) -> bool {
+        self.started.elapsed() >= delay && !std::mem::replace(&mut self.has_notified, true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_backs_off_until_the_timeout_and_gives_one_notice() {
+        let expired = Retry::new(Duration::ZERO).with_backoff(Duration::MAX);
+        assert!(!expired.wait());
+
+        let backoff = Duration::from_millis(2);
+        let mut retry = Retry::new(Duration::MAX).with_backoff(backoff);
+        assert!(retry.wait());
+        let notices = [Duration::MAX, backoff, backoff].map(|delay| retry.take_notice(delay));
+        assert_eq!(notices, [false, true, false]);
+    }
+}
