@@ -15,10 +15,10 @@ use futures_lite::future::or;
 use tokio::sync::SetOnce;
 use tracing::warn;
 
+use crate::observability::rate_limit::RateLimit;
 use policy::{ConnectionId, Decision, Policy};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 type Queue = tokio::sync::Mutex<()>;
 
@@ -36,7 +36,7 @@ struct State {
     evictions: HashMap<ConnectionId, (IpAddr, Eviction)>,
     /// With the number of tickets that share each.
     handshake_queues: HashMap<IpAddr, (usize, Arc<Queue>)>,
-    warned_at: Option<Instant>,
+    warnings: RateLimit<1, 10>,
 }
 
 /// Tells a connection that it has to close. Clones are the same signal.
@@ -76,7 +76,7 @@ impl Admission {
                 next_id: 0,
                 evictions: HashMap::new(),
                 handshake_queues: HashMap::new(),
-                warned_at: None,
+                warnings: RateLimit::new(),
             }),
             queue: Queue::default(),
         })
@@ -121,11 +121,8 @@ impl Admission {
         *tickets += 1;
         let handshake_queue = Arc::clone(queue);
         if let Some((address, _)) = &victim
-            && state
-                .warned_at
-                .is_none_or(|at| now >= at + WARNING_INTERVAL)
+            && state.warnings.allows()
         {
-            state.warned_at = Some(now);
             warn!(listener = self.listener.as_str(), %address,
                 "too many connections are silent or have not logged in: closing some to accept new ones");
         }

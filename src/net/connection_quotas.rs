@@ -13,9 +13,7 @@ use tracing::warn;
 use crate::config::network::ConnectionLimits;
 use crate::io::executor;
 use crate::io::ring::across_threads;
-
-/// The minimum time between two warnings about the same limit.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+use crate::observability::rate_limit::RateLimit;
 
 /// An address may have this many unidentified connections even if its limit is lower, since it may be a node's.
 const UNIDENTIFIED_PER_IP_MIN: usize = 16;
@@ -51,7 +49,8 @@ struct State {
     /// A token bucket that holds one second's worth of new connections.
     tokens: f64,
     refilled_at: Instant,
-    warned_at: HashMap<&'static str, Instant>,
+    /// By setting.
+    warnings: HashMap<&'static str, RateLimit<1, 10>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -144,11 +143,7 @@ impl ConnectionQuotas {
             Exceeded::Total => ("max.connections", "delaying"),
             Exceeded::Rate { .. } => ("max.connection.creation.rate", "delaying"),
         };
-        let mut state = self.lock();
-        let last = state.warned_at.get(setting);
-        if last.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            state.warned_at.insert(setting, Instant::now());
-            drop(state);
+        if self.lock().warnings.entry(setting).or_default().allows() {
             warn!(%address, "{action} new connections: {setting} is reached");
         }
     }
@@ -184,7 +179,7 @@ impl State {
             open_by_address: HashMap::new(),
             unidentified_by_address: HashMap::new(),
             refilled_at: now,
-            warned_at: HashMap::new(),
+            warnings: HashMap::new(),
         }
     }
 

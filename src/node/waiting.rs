@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::pki_types::DnsName;
 use tokio::sync::oneshot;
@@ -18,13 +18,12 @@ use super::NodeError;
 use super::lifecycle::Signals;
 use crate::admin::{self, AdminState};
 use crate::config::{BrokerConfig, Endpoint};
+use crate::observability::rate_limit::RateLimit;
 use crate::security::FetchFailure;
 use crate::security::node::NodeSecurity;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
-/// Of a reason that has not changed.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// A startup that takes longer answers probes meanwhile.
 const PROBES_DELAY: Duration = Duration::from_millis(200);
 /// The name under which `/readyz` shows the reason.
@@ -153,7 +152,7 @@ async fn retry(
 ) -> Result<BindAddresses, NodeError> {
     let names = Arc::new(names);
     let mut delay = FIRST_RETRY_DELAY;
-    let mut warned: Option<(String, Instant)> = None;
+    let (mut last_reason, mut warnings) = (None, RateLimit::<1, 30>::new());
     // Until the first attempt ends, which can take as long as its timeouts.
     state.health().set(
         HEALTH_PART,
@@ -168,7 +167,7 @@ async fn retry(
         });
         let reason = match attempt.await.map_err(NodeError::run)? {
             Ok(addresses) => {
-                if warned.is_some() {
+                if last_reason.is_some() {
                     info!("the wait is over; starting");
                 }
                 return Ok(addresses);
@@ -177,12 +176,13 @@ async fn retry(
             Err(FetchFailure::Outage(reason)) => format!("waiting for {reason}"),
         };
         state.health().set(HEALTH_PART, &reason);
-        let is_due =
-            |(last, at): &(String, Instant)| *last != reason || at.elapsed() >= WARNING_INTERVAL;
-        if warned.as_ref().is_none_or(is_due) {
-            warn!("not ready, {reason}; if that lasts, check the setting");
-            warned = Some((reason, Instant::now()));
+        if last_reason.as_ref() != Some(&reason) {
+            warnings = RateLimit::new();
         }
+        if warnings.allows() {
+            warn!("not ready, {reason}; if that lasts, check the setting");
+        }
+        last_reason = Some(reason);
         sleep(delay).await;
         delay = RETRY_DELAY_MAX.min(delay * 2);
     }

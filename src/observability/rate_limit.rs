@@ -1,16 +1,15 @@
-//! A limit on log lines that clients can cause at will.
+//! The limit on log lines that recur, or that clients can cause at will.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::Duration;
 
-/// Admits a number of lines in each second and counts the rest. It takes no lock, so it can be a
-/// `static` that all cores share. Use one for each kind of line, so that a flood hides no other kind.
-#[derive(Debug)]
-pub(crate) struct RateLimit {
-    per_second: u32,
-    origin: OnceLock<Instant>,
-    /// Seconds since `origin` in the high half, lines admitted in that second in the low half.
+use crate::base::time::monotonic_now;
+
+/// Admits `LINES` lines in a window of `SECONDS`, which opens with its first line, and counts the rest. It takes no
+/// lock, so it can be a `static` that all cores share. Use one for each kind of line, so that a flood hides no other kind.
+#[derive(Debug, Default)]
+pub(crate) struct RateLimit<const LINES: u16, const SECONDS: u64> {
+    /// The window's end in milliseconds, above 16 bits that count its lines.
     window: AtomicU64,
     suppressed: AtomicU64,
 }
@@ -22,23 +21,31 @@ pub(crate) struct Admitted {
     pub suppressed: Option<u64>,
 }
 
-impl RateLimit {
-    pub(crate) const fn per_second(per_second: u32) -> Self {
+impl<const LINES: u16, const SECONDS: u64> RateLimit<LINES, SECONDS> {
+    pub(crate) const fn new() -> Self {
         Self {
-            per_second,
-            origin: OnceLock::new(),
             window: AtomicU64::new(0),
             suppressed: AtomicU64::new(0),
         }
     }
 
-    pub(crate) fn admit(&self, now: Instant) -> Option<Admitted> {
-        let origin = *self.origin.get_or_init(|| now);
-        let second = now.saturating_duration_since(origin).as_secs() << 32;
-        let counted = self.window.fetch_update(Relaxed, Relaxed, |window| {
-            // Another thread may have read a later time; the window never moves back.
-            let window = window.max(second);
-            ((window as u32) < self.per_second).then_some(window + 1)
+    /// For a line that does not report how many were left out.
+    pub(crate) fn allows(&self) -> bool {
+        self.admit().is_some()
+    }
+
+    pub(crate) fn admit(&self) -> Option<Admitted> {
+        self.admit_at(monotonic_now())
+    }
+
+    /// For decision logic, which has no clock. Use either this or the other methods on one limit.
+    pub(crate) fn admit_at(&self, now: Duration) -> Option<Admitted> {
+        let now_ms = now.as_millis() as u64;
+        let counted = self.window.fetch_update(Relaxed, Relaxed, |mut window| {
+            if now_ms >= window >> 16 {
+                window = (now_ms + SECONDS * 1000) << 16;
+            }
+            ((window as u16) < LINES).then_some(window + 1)
         });
         if counted.is_err() {
             self.suppressed.fetch_add(1, Relaxed);
@@ -51,15 +58,13 @@ impl RateLimit {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn lines_over_the_limit_are_counted_and_reported_once() {
-        let (limit, start) = (RateLimit::per_second(3), Instant::now());
+        let limit = RateLimit::<3, 1>::new();
         let admit = |ms| {
-            let admitted = limit.admit(start + Duration::from_millis(ms));
+            let admitted = limit.admit_at(Duration::from_millis(ms));
             admitted.map(|admitted| admitted.suppressed)
         };
         assert_eq!([0, 0, 1].map(admit), [Some(None); 3]);
@@ -67,5 +72,13 @@ mod tests {
         assert_eq!(admit(1000), Some(Some(3)));
         // A late caller counts in the current second.
         assert_eq!([999, 1001, 999].map(admit), [Some(None), Some(None), None]);
+    }
+
+    #[test]
+    fn single_lines_are_a_whole_interval_apart() {
+        let limit = RateLimit::<1, 30>::new();
+        let mut seconds = vec![29, 31, 58, 59, 100, 129, 130];
+        seconds.retain(|it| limit.admit_at(Duration::from_secs(*it)).is_some());
+        assert_eq!(seconds, [29, 59, 100, 130]);
     }
 }

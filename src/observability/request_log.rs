@@ -1,7 +1,6 @@
 //! Rate-limited log lines for refused and slow requests.
 
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
@@ -53,8 +52,8 @@ pub(super) fn is_routine(api: ApiKey, code: i16) -> bool {
 
 /// Each code has its own limit, so that a flood of one hides no other.
 pub(super) fn refused(client: &Client, api: ApiKey, code: i16, refused: impl FnOnce() -> Refused) {
-    static LIMITS: [RateLimit; ERROR_CODES] = [const { RateLimit::per_second(1) }; ERROR_CODES];
-    let Some(admitted) = LIMITS[error_slot(code)].admit(Instant::now()) else {
+    static LIMITS: [RateLimit<1, 1>; ERROR_CODES] = [const { RateLimit::new() }; ERROR_CODES];
+    let Some(admitted) = LIMITS[error_slot(code)].admit() else {
         return;
     };
     let refused = refused();
@@ -80,8 +79,8 @@ pub(super) fn slow(
     total_ns: u64,
     stages_ns: [Option<u64>; Stage::ALL.len()],
 ) {
-    static LIMIT: RateLimit = RateLimit::per_second(5);
-    let Some(admitted) = LIMIT.admit(Instant::now()) else {
+    static LIMIT: RateLimit<5, 1> = RateLimit::new();
+    let Some(admitted) = LIMIT.admit() else {
         return;
     };
     let ms = |ns: u64| ns / 1_000_000;
@@ -106,8 +105,8 @@ pub(super) fn slow(
 
 /// For a request that can get no response, and so ends its connection.
 pub(crate) fn invalid(peer: SocketAddr, reason: &str) {
-    static LIMIT: RateLimit = RateLimit::per_second(10);
-    if let Some(admitted) = LIMIT.admit(Instant::now()) {
+    static LIMIT: RateLimit<10, 1> = RateLimit::new();
+    if let Some(admitted) = LIMIT.admit() {
         warn!(
             target: "requests",
             event = "request_invalid",

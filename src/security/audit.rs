@@ -5,7 +5,6 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::time::Instant;
 
 use tracing::{info, warn};
 
@@ -13,12 +12,12 @@ use super::acl::{Caller, Operation, ResourceType};
 use crate::base::text::{NAME_BYTES_MAX, printable, shortened_to};
 use crate::observability::rate_limit::RateLimit;
 
-const EVENTS_PER_SECOND_MAX: u32 = 100;
+const EVENTS_PER_SECOND_MAX: u16 = 100;
 const TEXT_BYTES_MAX: usize = 8192;
 
 /// One each, so that a flood of denials does not hide an attack on passwords.
-static DENIALS: RateLimit = RateLimit::per_second(EVENTS_PER_SECOND_MAX);
-static FAILED_LOGINS: RateLimit = RateLimit::per_second(EVENTS_PER_SECOND_MAX);
+static DENIALS: RateLimit<EVENTS_PER_SECOND_MAX, 1> = RateLimit::new();
+static FAILED_LOGINS: RateLimit<EVENTS_PER_SECOND_MAX, 1> = RateLimit::new();
 
 /// `via` is the API's name, or what else the caller has used.
 pub(crate) fn denied(
@@ -28,7 +27,7 @@ pub(crate) fn denied(
     resource: ResourceType,
     name: &str,
 ) {
-    if let Some(admitted) = DENIALS.admit(Instant::now()) {
+    if let Some(admitted) = DENIALS.admit() {
         warn!(
             target: "audit",
             principal = shorten(caller.principal),
@@ -50,7 +49,7 @@ pub(crate) fn login_failed(
     user: Option<&str>,
     reason: &str,
 ) {
-    if let Some(admitted) = FAILED_LOGINS.admit(Instant::now()) {
+    if let Some(admitted) = FAILED_LOGINS.admit() {
         warn!(
             target: "audit",
             user = user.map(shorten),

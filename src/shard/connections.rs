@@ -25,15 +25,12 @@ use crate::io::socket::{Listener, Socket};
 use crate::net::connection_quotas::{ConnectionPermit, ConnectionQuotas};
 use crate::net::request_quotas::RequestQuotas;
 use crate::net::{ConnectionUnsent, RequestBudget, Service};
+use crate::observability::rate_limit::RateLimit;
 use crate::security::listener::ListenerSecurity;
 pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
 pub(crate) use console::{ConsoleLink, StatsQuery};
 pub(super) use session::Established;
-
-/// Where nobody can be connected for want of files, or somebody has to go for it, the log says so, but
-/// not more often than this.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The connections that the process may have, on all shards together. Clones are the same.
 #[derive(Clone)]
@@ -102,7 +99,7 @@ pub struct Connections<S> {
     /// Without those that were told to go.
     open: RefCell<BTreeMap<u64, Connection>>,
     next_id: Cell<u64>,
-    warned_at: Cell<Option<Instant>>,
+    open_files_warnings: RateLimit<1, 10>,
 }
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
@@ -120,7 +117,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             places,
             open: RefCell::default(),
             next_id: Cell::new(0),
-            warned_at: Cell::new(None),
+            open_files_warnings: RateLimit::new(),
         })
     }
 
@@ -259,9 +256,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     }
 
     fn warn_of_open_files(&self, reason: &str) {
-        let is_due = |at: Instant| at.elapsed() >= WARNING_INTERVAL;
-        if self.warned_at.get().is_none_or(is_due) {
-            self.warned_at.set(Some(Instant::now()));
+        if self.open_files_warnings.allows() {
             warn!(
                 reason,
                 connections_max = self.places.count,

@@ -1,7 +1,5 @@
 //! The event log's lines for what happens on a core: rebalances, fenced producers and deleted records.
 
-use std::time::Instant;
-
 use tracing::info;
 
 use super::messages::PartitionKey;
@@ -13,13 +11,13 @@ use crate::observability::rate_limit::RateLimit;
 use crate::storage::log::Expiry;
 
 /// For the node. One client can cause a rebalance or a fencing with each request.
-const LINES_PER_SECOND_MAX: u32 = 1000;
+const LINES_PER_SECOND_MAX: u16 = 1000;
 
-static REBALANCES: RateLimit = RateLimit::per_second(LINES_PER_SECOND_MAX);
-static FENCINGS: RateLimit = RateLimit::per_second(LINES_PER_SECOND_MAX);
+static REBALANCES: RateLimit<LINES_PER_SECOND_MAX, 1> = RateLimit::new();
+static FENCINGS: RateLimit<LINES_PER_SECOND_MAX, 1> = RateLimit::new();
 
 pub(super) fn log_rebalance(rebalance: Rebalance) {
-    if let Some(admitted) = REBALANCES.admit(Instant::now()) {
+    if let Some(admitted) = REBALANCES.admit() {
         info!(
             target: "events::groups",
             event = "group_rebalance",
@@ -36,7 +34,7 @@ pub(super) fn log_rebalance(rebalance: Rebalance) {
 }
 
 pub(super) fn log_fencing(fencing: Fencing) {
-    if let Some(admitted) = FENCINGS.admit(Instant::now()) {
+    if let Some(admitted) = FENCINGS.admit() {
         info!(
             target: "events::transactions",
             event = "producer_fenced",

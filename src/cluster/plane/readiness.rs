@@ -10,10 +10,10 @@ use crate::cluster::image::ELECTION_SETTINGS;
 use crate::cluster::store::MetadataFiles;
 use crate::config::cluster::format_voters;
 use crate::config::{BrokerSettings, Entries, replicas};
+use crate::observability::rate_limit::RateLimit;
 
-/// A reason is logged once it has lasted from one check to the next, and again at the longer interval.
+/// A reason is logged once it has lasted from one check to the next.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
@@ -23,7 +23,8 @@ pub(super) struct Readiness {
     compared_voters: Vec<NodeId>,
     next_check: Duration,
     reason: Option<String>,
-    next_log: Duration,
+    /// Of the current reason.
+    warnings: RateLimit<1, 30>,
 }
 
 impl<F: MetadataFiles> ControlPlane<F> {
@@ -98,12 +99,11 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
         if reason != self.readiness.reason {
             self.readiness.reason = reason;
-            self.readiness.next_log = self.now;
+            self.readiness.warnings = RateLimit::new();
         } else if let Some(reason) = reason
-            && self.now >= self.readiness.next_log
+            && self.readiness.warnings.admit_at(self.now).is_some()
         {
             warn!("not ready: {reason}");
-            self.readiness.next_log = self.now + REPEAT_INTERVAL;
         }
     }
 

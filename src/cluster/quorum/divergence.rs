@@ -18,12 +18,12 @@ use crate::base::NodeId;
 use crate::cluster::addressing::Destination;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
+use crate::observability::rate_limit::RateLimit;
 
 /// A conflict further back is found by the node that is ahead, which has its whole history to compare with.
 const TERMS_PER_MESSAGE: usize = 3;
 /// What a peer has reported counts for so many election timeouts.
 const REPORT_TIMEOUTS: u32 = 4;
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Position {
@@ -41,7 +41,7 @@ pub(super) struct Position {
 pub(super) struct Reports {
     /// The last one of each peer.
     by_peer: BTreeMap<RaftId, Report>,
-    next_warning: Duration,
+    warnings: RateLimit<1, 30>,
 }
 
 struct Report {
@@ -195,8 +195,7 @@ impl<F: MetadataFiles> Quorum<F> {
         if self.state().recovery.count == 0 {
             return true;
         }
-        if self.now >= self.reports.next_warning {
-            self.reports.next_warning = self.now + WARNING_INTERVAL;
+        if self.reports.warnings.admit_at(self.now).is_some() {
             error!(node = %from.node, "a node of an earlier release cannot join a recovered quorum, and may form one of its own; stop and upgrade it");
         }
         if let Body::Join { to: asked, .. } = *body {

@@ -25,6 +25,7 @@ use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
 use crate::config::Endpoint;
 use crate::config::cluster::format_voters;
+use crate::observability::rate_limit::RateLimit;
 
 const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 /// A voter that has not replied for longer counts as unreachable.
@@ -33,12 +34,11 @@ pub(super) const REPLY_AGE_MAX: Duration = Duration::from_secs(2);
 const ECHO_WAIT: Duration = Duration::from_secs(5);
 /// How long a node that has moved tries only its list.
 const LIST_WAIT: Duration = Duration::from_secs(5);
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Joining {
     next_request: Duration,
-    next_warning: Duration,
+    warnings: RateLimit<1, 10>,
     pub hears_itself: bool,
     /// `None` while this node has a leader.
     asking_since: Option<Duration>,
@@ -425,9 +425,8 @@ impl<F: MetadataFiles> Quorum<F> {
             reason = reason.or(self.admit(from));
         }
         if let Some(reason) = &reason
-            && self.now >= self.joining.next_warning
+            && self.joining.warnings.admit_at(self.now).is_some()
         {
-            self.joining.next_warning = self.now + WARNING_INTERVAL;
             warn!(
                 reason = printable(reason),
                 "a node does not fit this cluster"

@@ -154,9 +154,9 @@ impl Nodes {
             self.probes().insert(node, (Instant::now(), false));
             return silent(node);
         }
-        static WARNINGS: RateLimit = RateLimit::per_second(1);
+        static WARNINGS: RateLimit<1, 1> = RateLimit::new();
         // Pages that work around a missing node do not show why it is missing.
-        if !matches!(error, PeerError::Io(_)) && WARNINGS.admit(Instant::now()).is_some() {
+        if !matches!(error, PeerError::Io(_)) && WARNINGS.allows() {
             warn!(%node, %error, "the console cannot use another node");
         }
         match error {

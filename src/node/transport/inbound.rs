@@ -47,7 +47,7 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut incoming = Incoming::new(listener, security.controller().name());
-    let mut accept_log = LogLimit::default();
+    let accept_log = LogLimit::default();
     let mut close_logs: HashMap<_, LogLimit> = HashMap::new();
     loop {
         let (peer, error) = tokio::select! {

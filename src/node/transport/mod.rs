@@ -14,13 +14,14 @@ mod secure;
 mod tests;
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 use crate::cluster::addressing::Destination;
 use crate::config::Endpoint;
+use crate::observability::rate_limit::RateLimit;
 pub(super) use inbound::accept;
 pub(super) use outbound::Outbound;
 
@@ -31,6 +32,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The sender closes a connection that it has not used for this long.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+
+type LogLimit = RateLimit<1, 30>;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum PeerEvent<M> {
@@ -47,21 +50,6 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, PEER_TIMEOUT)?;
     sockopt::set_tcp_keepintvl(stream, PEER_TIMEOUT)?;
     Ok(sockopt::set_socket_keepalive(stream, true)?)
-}
-
-/// Limits a recurring log message.
-#[derive(Default)]
-struct LogLimit(Option<Instant>);
-
-impl LogLimit {
-    fn allows(&mut self) -> bool {
-        const INTERVAL: Duration = Duration::from_secs(30);
-        let is_due = self.0.is_none_or(|last| last.elapsed() >= INTERVAL);
-        if is_due {
-            self.0 = Some(Instant::now());
-        }
-        is_due
-    }
 }
 
 #[cfg(fuzzing)]

@@ -21,7 +21,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::connections::ConsoleLink;
 use super::contacts::{Contacts, SharedQuorumContact};
@@ -30,6 +30,7 @@ use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use crate::io::local::{Gate, Notify, Semaphore};
+use crate::observability::rate_limit::RateLimit;
 use crate::partition::replication::MarkerSerial;
 use crate::security::node::NodeSecurity;
 
@@ -40,6 +41,8 @@ pub(super) use upkeep::replicate;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections from other brokers that one core serves; further ones are refused. Each core of a peer opens two.
 const PEER_CONNECTIONS_PER_CORE_MAX: usize = 1024;
+
+type LogLimit = RateLimit<1, 10>;
 
 /// Ties the shards to their node's control plane.
 #[derive(Clone)]
@@ -133,21 +136,4 @@ impl Shard {
 fn live_epoch(image: &MetadataImage, node: NodeId) -> Option<BrokerEpoch> {
     image.broker(node).filter(|broker| !broker.fenced)?;
     Some(image.registration(node)?.epoch)
-}
-
-/// Lets one log line through every ten seconds.
-#[derive(Default)]
-struct LogLimit(Cell<Option<Instant>>);
-
-impl LogLimit {
-    fn allows(&self) -> bool {
-        let is_due = self
-            .0
-            .get()
-            .is_none_or(|last| last.elapsed() >= Duration::from_secs(10));
-        if is_due {
-            self.0.set(Some(Instant::now()));
-        }
-        is_due
-    }
 }
