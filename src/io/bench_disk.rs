@@ -15,6 +15,8 @@ use core_affinity::CoreId;
 use hdrhistogram::Histogram;
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode, squeue};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, SeedableRng};
 
 use crate::base::limits::DISK_BLOCK_BYTES;
 
@@ -368,12 +370,9 @@ fn check(result: i32, wanted: usize) -> io::Result<()> {
 /// Bytes that a device can neither compress nor recognise as zeros.
 fn filled(len: usize, seed: u64) -> Vec<Block> {
     let mut blocks = vec![Block([0; DISK_BLOCK_BYTES]); len / DISK_BLOCK_BYTES];
-    let mut state = seed.wrapping_mul(2).wrapping_add(0x9e37_79b9_7f4a_7c15);
-    for chunk in blocks.iter_mut().flat_map(|block| block.0.chunks_mut(8)) {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        chunk.copy_from_slice(&state.to_ne_bytes()[..chunk.len()]);
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+    for block in &mut blocks {
+        random.fill_bytes(&mut block.0);
     }
     blocks
 }

@@ -157,6 +157,9 @@ impl<'a> BatchView<'a> {
 /// Makes batches for the tests of this folder.
 #[cfg(test)]
 pub(super) mod testing {
+    use rand::rngs::Xoshiro256PlusPlus;
+    use rand::{Rng, SeedableRng};
+
     use super::*;
 
     /// A batch of `records` offsets from `base` whose records are `payload_bytes` of a pattern
@@ -179,13 +182,7 @@ pub(super) mod testing {
         bytes[35..43].copy_from_slice(&max_timestamp.0.to_be_bytes());
         bytes[43..51].copy_from_slice(&(-1i64).to_be_bytes());
         bytes[57..61].copy_from_slice(&records.to_be_bytes());
-        let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        for byte in &mut bytes[BATCH_HEADER_BYTES..] {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            *byte = (state >> 32) as u8;
-        }
+        Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut bytes[BATCH_HEADER_BYTES..]);
         let checksum = crc32c::crc32c(&bytes[CRC_START..]);
         bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
         bytes

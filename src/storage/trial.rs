@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
 
 use super::commit::CommitLog;
 use super::commit::format::FileHeader;
@@ -151,12 +153,9 @@ struct Load<D: Disk> {
 
 /// Appends to one partition after the other, in an order that looks random.
 async fn append_until_end<D: Disk>(load: Rc<Load<D>>, number: u64) -> io::Result<()> {
-    let mut state = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(number);
     while !load.ends.get() {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        let log = &load.logs[(state % load.logs.len() as u64) as usize];
+        let log = &load.logs[random.random_range(0..load.logs.len())];
         let began = Instant::now();
         log.wait_for_room().await.map_err(io::Error::other)?;
         let offset = log.log_end_offset();

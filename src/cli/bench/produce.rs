@@ -7,6 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use kafka_protocol::messages::ApiKey;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, SeedableRng};
 
 use super::TargetArgs;
 use super::load::{Goal, drive};
@@ -269,8 +271,8 @@ fn build_batch(args: &ProduceArgs) -> Result<(Bytes, u64), String> {
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |since| since.as_millis() as i64);
     let mut builder = BatchBuilder::new(TimestampMs(now));
-    let mut seed = 0x9e37_79b9_7f4a_7c15;
-    let mut value = record_value(args.record_size as usize, &mut seed);
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(0);
+    let mut value = record_value(args.record_size as usize, &mut random);
     let header_bytes = builder.size_bytes();
     loop {
         builder.push(TimestampMs(now), None, Some(&value), &[]);
@@ -278,21 +280,18 @@ fn build_batch(args: &ProduceArgs) -> Result<(Bytes, u64), String> {
         if (builder.size_bytes() + record_bytes + 4) as u64 > args.batch_bytes {
             break;
         }
-        value = record_value(args.record_size as usize, &mut seed);
+        value = record_value(args.record_size as usize, &mut random);
     }
     let count = builder.record_count() as u64;
     Ok((builder.build(args.compression.compression()), count))
 }
 
 /// Text of which compression takes away about half: random digits between repeated words.
-fn record_value(len: usize, seed: &mut u64) -> Vec<u8> {
+fn record_value(len: usize, random: &mut Xoshiro256PlusPlus) -> Vec<u8> {
     let mut value = Vec::with_capacity(len + 32);
     while value.len() < len {
-        // xorshift64: any cheap sequence that compressors cannot guess.
-        *seed ^= *seed << 13;
-        *seed ^= *seed >> 7;
-        *seed ^= *seed << 17;
-        value.extend_from_slice(format!("{{\"reading\":\"{seed:016x}\"}}").as_bytes());
+        let reading = random.next_u64();
+        value.extend_from_slice(format!("{{\"reading\":\"{reading:016x}\"}}").as_bytes());
     }
     value.truncate(len);
     value

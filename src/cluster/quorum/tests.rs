@@ -10,10 +10,11 @@ use crate::base::ProducerId;
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::identity::write_identity;
 use crate::cluster::records::MetadataRecord;
-use crate::cluster::store::sim::{Faults, Random, SimFiles};
+use crate::cluster::store::sim::{Faults, SimFiles};
 use crate::cluster::store::{LocalMetadataStore, MetadataStore};
 use crate::config::cluster::ControllerListener;
 use crate::config::{BrokerConfig, Overrides};
+use crate::io::sim_disk::SimRandom;
 
 const DATA: &str = "/data";
 const STEP: Duration = Duration::from_millis(25);
@@ -93,7 +94,7 @@ struct Node {
 
 struct Network {
     nodes: Vec<Node>,
-    random: Random,
+    random: SimRandom,
     now: Duration,
     in_flight: Vec<(Endpoint, Vec<u8>)>,
     is_lossy: bool,
@@ -105,7 +106,7 @@ impl Network {
     fn new(seed: u64) -> Self {
         Self {
             nodes: Vec::new(),
-            random: Random(seed),
+            random: SimRandom::new(seed),
             now: Duration::ZERO,
             in_flight: Vec::new(),
             is_lossy: false,
@@ -137,7 +138,7 @@ impl Network {
     fn restart(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.files.power_cut();
-        node.settings.seed = self.random.next();
+        node.settings.seed = self.random.next_u64();
         let before = node.quorum.as_ref().map_or(0, count);
         let quorum = Quorum::open(node.files.clone(), node.settings.clone(), self.now).unwrap();
         assert!(
@@ -149,7 +150,7 @@ impl Network {
 
     fn wipe(&mut self, index: usize) {
         (self.nodes[index].files, self.nodes[index].quorum) =
-            (empty_files(self.random.next()), Err(String::new()));
+            (empty_files(self.random.next_u64()), Err(String::new()));
         self.restart(index);
     }
 

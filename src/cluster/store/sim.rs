@@ -12,30 +12,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::files::{MetadataFile, MetadataFiles};
+use crate::io::sim_disk::SimRandom;
 
 const SECTOR_BYTES: usize = 512;
-
-/// A small generator (SplitMix64): the same seed gives the same run, for good.
-#[derive(Debug, Clone)]
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = self.0;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
-    }
-
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    pub fn coin(&mut self) -> bool {
-        self.next() & 1 == 1
-    }
-}
 
 /// What goes wrong, and when.
 #[derive(Debug, Clone, Default)]
@@ -70,7 +49,7 @@ struct State {
     faults: Faults,
     operations: u64,
     is_dead: bool,
-    random: Random,
+    random: SimRandom,
 }
 
 #[derive(Debug, Default)]
@@ -152,7 +131,7 @@ impl SimFiles {
             faults: Faults::default(),
             operations: 0,
             is_dead: false,
-            random: Random(seed),
+            random: SimRandom::new(seed),
         })))
     }
 
@@ -189,7 +168,7 @@ impl SimFiles {
             // Now and then all or nothing, which coins alone would hardly ever give.
             let keep = random.below(4);
             for piece in inode.changes.drain(..).flat_map(|change| change.pieces()) {
-                if keep == 0 || (keep > 1 && random.coin()) {
+                if keep == 0 || (keep > 1 && random.below(2) == 1) {
                     piece.apply(&mut inode.durable);
                 }
             }
@@ -198,7 +177,7 @@ impl SimFiles {
         for directory in directories.values_mut() {
             let keep = random.below(4);
             for change in directory.changes.drain(..) {
-                if keep == 0 || (keep > 1 && random.coin()) {
+                if keep == 0 || (keep > 1 && random.below(2) == 1) {
                     change.apply(&mut directory.durable);
                 }
             }
@@ -233,7 +212,7 @@ impl State {
     /// Runs a change: always in life, by chance in the moment of death.
     fn change(&mut self, change: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         let dies = self.step()?;
-        if !dies || self.random.coin() {
+        if !dies || self.random.below(2) == 1 {
             change(self)?;
         }
         if dies {

@@ -5,9 +5,10 @@ use uuid::Uuid;
 
 use super::super::image::PartitionImage;
 use super::frame::{FRAME_HEADER_BYTES, contains_frame, decode_frame};
-use super::sim::{Faults, Random, SimFiles};
+use super::sim::{Faults, SimFiles};
 use super::*;
 use crate::base::{NodeId, ProducerId, TopicId};
+use crate::io::sim_disk::SimRandom;
 
 const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";
 const DATA_DIR: &str = "/data";
@@ -35,13 +36,13 @@ fn created(number: u128, partitions: usize) -> MetadataRecord {
 }
 
 /// A batch that fits the image: topics of up to several sectors, a deletion, producer ids.
-fn next_batch(image: &MetadataImage, random: &mut Random) -> Vec<MetadataRecord> {
+fn next_batch(image: &MetadataImage, random: &mut SimRandom) -> Vec<MetadataRecord> {
     let mut batch = Vec::new();
     for index in 0..random.below(3) {
         let number = image.version() as u128 * 10 + u128::from(index);
         batch.push(created(number, random.below(150) as usize));
     }
-    if random.coin()
+    if random.below(2) == 1
         && let Some(topic) = image.topics().next()
     {
         batch.push(MetadataRecord::TopicDeleted { id: topic.id });
@@ -61,7 +62,7 @@ struct History {
 
 /// Opens, appends and takes snapshots as the control loop does, restarts now and then; until all
 /// is done or an operation fails.
-fn live(files: &SimFiles, history: &mut History, random: &mut Random, batches: usize) {
+fn live(files: &SimFiles, history: &mut History, random: &mut SimRandom, batches: usize) {
     let Ok((mut store, mut image)) = open(files) else {
         return;
     };
@@ -94,7 +95,7 @@ fn live(files: &SimFiles, history: &mut History, random: &mut Random, batches: u
 /// One life, ended in operation `crash_at`, and what its successor finds.
 fn crash_and_recover(seed: u64, crash_at: u64, faults: &Faults) -> Result<(), String> {
     let files = SimFiles::new(seed ^ crash_at.rotate_left(32));
-    let mut random = Random(seed);
+    let mut random = SimRandom::new(seed);
     let mut history = History {
         acknowledged: MetadataImage::empty(CLUSTER_ID),
         in_doubt: None,
@@ -105,7 +106,7 @@ fn crash_and_recover(seed: u64, crash_at: u64, faults: &Faults) -> Result<(), St
     };
     files.set_faults(with_crash(Some(crash_at)));
     live(&files, &mut history, &mut random, 25);
-    let mut fate = Random(seed ^ crash_at);
+    let mut fate = SimRandom::new(seed ^ crash_at);
     let mut end = || {
         if fate.below(3) == 0 {
             files.kill();
@@ -152,7 +153,7 @@ fn crash_everywhere(seeds: std::ops::Range<u64>, faults: &Faults) -> Result<(), 
             acknowledged: MetadataImage::empty(CLUSTER_ID),
             in_doubt: None,
         };
-        live(&files, &mut history, &mut Random(seed), 25);
+        live(&files, &mut history, &mut SimRandom::new(seed), 25);
         for crash_at in 1..=files.operations() {
             crash_and_recover(seed, crash_at, faults)
                 .map_err(|error| format!("seed {seed}, operation {crash_at}: {error}"))?;
@@ -506,7 +507,7 @@ fn the_real_file_system_does_as_the_simulated_one() {
     let directory = tempfile::tempdir().unwrap();
     let open = || LocalMetadataStore::open_on(RealFiles, directory.path(), CLUSTER_ID, POLICY);
     let (mut store, mut image) = open().unwrap();
-    let mut random = Random(1);
+    let mut random = SimRandom::new(1);
     for _ in 0..20 {
         let batch = next_batch(&image, &mut random);
         image = image.with(&batch).unwrap();

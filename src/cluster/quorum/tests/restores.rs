@@ -95,7 +95,7 @@ impl Network {
     fn recover(&mut self, index: usize) {
         let survivor = survivor_in(&self.nodes[index].files);
         let plan = recovery::plan(survivor.image(), &Default::default());
-        let random = self.random.next();
+        let random = self.random.next_u64();
         (survivor.recover(&self.nodes[index].files, &plan, random)).unwrap();
         self.won.clear();
     }
