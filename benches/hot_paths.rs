@@ -31,6 +31,7 @@ use ringmain::protocol::frame::RequestHeader;
 use ringmain::protocol::produce::ProduceRequest;
 use ringmain::protocol::records::{ValidationRules, validate};
 use ringmain::shard::mailbox::{self, Router};
+#[allow(deprecated)]
 use ringmain::shard::messages::{Answer, Call, CallReply, Request};
 use ringmain::storage::index::{IndexedBatch, SegmentIndex};
 
@@ -403,7 +404,8 @@ fn mailboxes(criterion: &mut Criterion) {
     });
 }
 
-/// How long `count` calls took, one after the other.
+/// How long `count` calls took, one after the other. The typed calls are not public; these share their permits.
+#[allow(deprecated)]
 fn call_and_answer(caller_core: usize, callee_core: usize, count: u64) -> Duration {
     const CALLEE: ShardId = ShardId(1);
     let on = |name: &str, core| ExecutorSettings {

@@ -110,7 +110,7 @@ const _: () = assert!(UNSENT_REPLY_BYTES_MAX <= UNSENT_REPLY_BYTES_PER_CORE_MAX)
 const _: () = assert!(SOCKET_READ_BYTES_MIN <= SOCKET_READ_BYTES_MAX);
 const _: () = assert!(SMALL_FRAME_BYTES_MAX <= SOCKET_READ_BYTES_MAX);
 
-/// Calls of one shard to one other that may be unanswered. Beyond it callers wait, and with them
+/// Calls of one shard to one other that may be unanswered in each lane. Beyond it callers wait, and with them
 /// their connections. Enough for 64 connections with 16 requests each.
 pub const CALLS_IN_FLIGHT_MAX: usize = 1024;
 

@@ -395,7 +395,7 @@ async fn read_once(
         watcher,
         is_debugging: terms.is_debugging,
     };
-    let mut answers = broker.shard.read_all(call, items).await.into_iter();
+    let mut answers = broker.shard.call_retrying(call, items).await.into_iter();
     let mut room = terms.bytes_max as u64;
     let mut is_first = true;
     let (image, node) = (broker.image(), broker.node_id());

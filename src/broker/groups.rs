@@ -16,11 +16,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code, text};
-use crate::base::ShardId;
 use crate::cluster::BrokerImage;
 use crate::coordinator::{GroupError, Reply, Request, Text, messages};
 use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_of_group};
-use crate::shard::messages::{Call, CallReply};
 
 /// What the anonymous principal may do with a group without an authorizer: READ, DELETE, DESCRIBE,
 /// DESCRIBE_CONFIGS, ALTER_CONFIGS (KIP-430).
@@ -99,21 +97,13 @@ pub async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGro
         filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
     };
     let response = ListGroupsResponse::default();
-    let shard = broker.shard();
-    let mut groups = Vec::new();
-    for owner in 0..shard.shard_count() {
-        let call = shard.call(ShardId(owner), Call::ListGroups).await;
-        match call.finish().await {
-            Ok(CallReply::ListGroups(Ok(listed))) => groups.extend(listed),
-            Ok(CallReply::ListGroups(Err(error))) => {
-                return response.with_error_code(group_code(error).code());
-            }
-            Ok(_) | Err(_) => {
-                let error = ResponseError::CoordinatorNotAvailable;
-                return response.with_error_code(error.code());
-            }
-        }
-    }
+    let listed = broker
+        .shard()
+        .list_on_all(|it| it.coordinators().list(), GroupError::NotAvailable);
+    let groups = match listed.await {
+        Ok(groups) => groups,
+        Err(error) => return response.with_error_code(group_code(error).code()),
+    };
     let listed = groups.into_iter();
     let listed = listed.filter(|group| {
         is_wanted(&request.types_filter, group.kind.name())

@@ -18,8 +18,9 @@ use tracing::warn;
 use super::Broker;
 use super::errors::{ResponseError, text};
 use crate::base::PartitionIndex;
-use crate::shard::messages::{Call, CallReply, PartitionKey};
-use crate::shard::scatter::ask_all;
+use crate::partition::Partition;
+use crate::shard::messages::PartitionKey;
+use crate::shard::offsets::Inspect;
 
 /// The data directory as clients see it.
 fn log_dir(broker: &Broker) -> PathBuf {
@@ -83,19 +84,9 @@ async fn partition_sizes(
             }
         }
     }
-    let keys: Vec<PartitionKey> = wanted.iter().map(|(_, key)| *key).collect();
-    let open = |reply| match reply {
-        CallReply::LogSizes(sizes) => Some(sizes),
-        _ => None,
-    };
-    let sizes = ask_all(
-        broker.shard(),
-        || keys.clone(),
-        |key| *key,
-        Call::LogSizes,
-        open,
-    )
-    .await;
+    let keys = || wanted.iter().map(|(_, key)| *key).collect();
+    let call = Inspect(Partition::size_bytes);
+    let sizes = broker.shard().call_retrying(call, keys).await;
     let mut topics: BTreeMap<TopicName, BTreeMap<PartitionIndex, u64>> = BTreeMap::new();
     for ((topic, key), size) in wanted.into_iter().zip(sizes) {
         if let Ok(size_bytes) = size {

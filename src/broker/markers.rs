@@ -11,7 +11,7 @@ use super::errors::partition_code;
 use super::offsets::ask;
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession};
 use crate::protocol::marker::{EndMarker, TransactionResult};
-use crate::shard::messages::{Call, CallReply};
+use crate::shard::markers::EndTransactions;
 
 pub async fn write_txn_markers(
     broker: &Broker,
@@ -36,12 +36,7 @@ pub async fn write_txn_markers(
             questions.extend(keys.map(|key| Some((key?, marker))));
         }
     }
-    let open = |reply| match reply {
-        CallReply::EndTransactions(answers) => Some(answers),
-        _ => None,
-    };
-    let answers = ask(broker, questions, |it| it.0, Call::EndTransactions, open).await;
-    let mut answers = answers.into_iter();
+    let mut answers = ask(broker, EndTransactions, &questions).await.into_iter();
     let markers = request.markers.into_iter().map(|asked| {
         let topics = asked.topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().zip(&mut answers);

@@ -21,28 +21,26 @@ use super::{Broker, repeated};
 use crate::base::{LeaderEpoch, Offset};
 use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
+use crate::shard::calls::PartitionCall;
 use crate::shard::commits::deadline_after;
-use crate::shard::messages::{Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey};
-use crate::shard::scatter::{Open, ask_all};
+use crate::shard::messages::{EpochQuestion, OffsetQuestion};
+use crate::shard::offsets::{DeleteRecords, EndOfEpochs, ListOffsets};
 
 /// Asks the owners of all partitions that exist; the others get the error of a partition that is
 /// not here. Answers come in the order of the questions.
-pub(super) async fn ask<Question: Clone, Answer>(
+pub(super) async fn ask<T, C: PartitionCall<Item: Clone, Reply = Result<T, PartitionError>>>(
     broker: &Broker,
-    questions: Vec<Option<Question>>,
-    key_of: impl Fn(&Question) -> PartitionKey,
-    close: impl Fn(Vec<Question>) -> Call,
-    open: Open<Answer>,
-) -> Vec<Result<Answer, PartitionError>> {
-    let known: Vec<bool> = questions.iter().map(Option::is_some).collect();
-    let present: Vec<Question> = questions.into_iter().flatten().collect();
-    let answers = ask_all(broker.shard(), || present.clone(), key_of, close, open).await;
+    call: C,
+    questions: &[Option<C::Item>],
+) -> Vec<C::Reply> {
+    let present = || questions.iter().flatten().cloned().collect();
+    let answers = broker.shard().call_retrying(call, present).await;
     let mut answers = answers.into_iter();
-    known
-        .into_iter()
-        .map(|is_known| match is_known {
-            true => answers.next().unwrap_or(Err(PartitionError::Stopping)),
-            false => Err(PartitionError::NotHere),
+    questions
+        .iter()
+        .map(|question| match question {
+            Some(_) => answers.next().unwrap_or_else(C::stopping),
+            None => Err(PartitionError::NotHere),
         })
         .collect()
 }
@@ -79,19 +77,7 @@ pub async fn list_offsets(
             }));
         }
     }
-    let open = |reply| match reply {
-        CallReply::ListOffsets(answers) => Some(answers),
-        _ => None,
-    };
-    let answers = ask(
-        broker,
-        questions,
-        |question| question.key,
-        Call::ListOffsets,
-        open,
-    )
-    .await;
-    let mut answers = answers.into_iter();
+    let mut answers = ask(broker, ListOffsets, &questions).await.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
@@ -143,19 +129,7 @@ pub async fn offset_for_leader_epoch(
             }));
         }
     }
-    let open = |reply| match reply {
-        CallReply::EndOfEpochs(answers) => Some(answers),
-        _ => None,
-    };
-    let answers = ask(
-        broker,
-        questions,
-        |question| question.key,
-        Call::EndOfEpochs,
-        open,
-    )
-    .await;
-    let mut answers = answers.into_iter();
+    let mut answers = ask(broker, EndOfEpochs, &questions).await.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
@@ -194,18 +168,7 @@ pub async fn delete_records(
             questions.push(key.map(|key| (key, before)));
         }
     }
-    let open = |reply| match reply {
-        CallReply::DeleteRecords(answers) => Some(answers),
-        _ => None,
-    };
-    let answers = ask(
-        broker,
-        questions.clone(),
-        |question| question.0,
-        Call::DeleteRecords,
-        open,
-    )
-    .await;
+    let answers = ask(broker, DeleteRecords, &questions).await;
     let mut replicated = Vec::with_capacity(answers.len());
     for (question, answer) in questions.into_iter().zip(answers) {
         replicated.push(match (question, answer) {

@@ -18,8 +18,8 @@ use super::transactions::init_producer;
 use crate::base::{Offset, ProducerEpoch, ProducerId, ProducerSession};
 use crate::cluster::controller::{ProducerIdBlock, validate_topic_name};
 use crate::cluster::{Command, Reply};
-use crate::partition::ActiveProducer;
-use crate::shard::messages::{Call, CallReply};
+use crate::partition::{ActiveProducer, Partition};
+use crate::shard::offsets::Inspect;
 
 /// What is left of this shard's block.
 #[derive(Debug, Default)]
@@ -102,11 +102,7 @@ pub async fn describe_producers(
         let partitions = topic.partition_indexes.iter();
         questions.extend(partitions.map(|it| broker.key_by_name(&topic.name, *it)));
     }
-    let open = |reply| match reply {
-        CallReply::Producers(answers) => Some(answers),
-        _ => None,
-    };
-    let answers = ask(broker, questions, |key| *key, Call::Producers, open).await;
+    let answers = ask(broker, Inspect(Partition::active_producers), &questions).await;
     let mut answers = answers.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let refusal = validate_topic_name(&topic.name).err();

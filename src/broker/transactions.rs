@@ -20,9 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
 use super::producer_ids::next_id;
-use crate::base::{
-    ProducerEpoch, ProducerId, ProducerSession, ShardId, TimestampMs, TopicPartition,
-};
+use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use crate::coordinator::Text;
 use crate::coordinator::transaction::messages::{
     AddPartitions, DescribedTransaction, EndTransaction, InitProducer, ListedTransaction,
@@ -32,7 +30,6 @@ use crate::coordinator::transaction::{Reply, Request, TransactionError};
 use crate::protocol::marker::TransactionResult;
 use crate::protocol::pattern::Subject;
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
-use crate::shard::messages::{Call, CallReply};
 use crate::shard::patterns;
 
 /// From here on clients know PRODUCER_FENCED, in InitProducerId and in the others.
@@ -327,21 +324,14 @@ pub async fn list_transactions(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let response = ListTransactionsResponse::default();
-    let shard = broker.shard();
-    let mut transactions = Vec::new();
-    for owner in 0..shard.shard_count() {
-        let call = shard.call(ShardId(owner), Call::ListTransactions).await;
-        match call.finish().await {
-            Ok(CallReply::ListTransactions(Ok(listed))) => transactions.extend(listed),
-            Ok(CallReply::ListTransactions(Err(error))) => {
-                return response.with_error_code(transaction_code(error).code());
-            }
-            Ok(_) | Err(_) => {
-                let error = ResponseError::CoordinatorNotAvailable;
-                return response.with_error_code(error.code());
-            }
-        }
-    }
+    let listed = broker.shard().list_on_all(
+        |it| it.transactions().list(),
+        TransactionError::NotAvailable,
+    );
+    let mut transactions = match listed.await {
+        Ok(transactions) => transactions,
+        Err(error) => return response.with_error_code(transaction_code(error).code()),
+    };
     let now = TimestampMs::now();
     transactions.retain(|transaction| is_wanted(&request, transaction, now));
     let pattern = request.transactional_id_pattern.as_deref();

@@ -1,10 +1,14 @@
-//! Typed calls between shards: the type of a call fixes its reply.
+//! Calls between shards: the type of a call fixes its reply. Calls and replies share one queue per shard.
 //!
-//! A caller holds one of [`CALLS_IN_FLIGHT_MAX`] permits of the call's [`Lane`] until the reply, which bounds the
-//! callee's queue. Each lane has its own, since produces wait for the fetches of followers.
+//! A caller holds one of [`CALLS_IN_FLIGHT_MAX`] permits of the call's [`Lane`] until the reply. That bounds the
+//! callee's queue, so a busy callee shows as waiting callers, and whoever replies never waits. Each lane has its own
+//! permits, so calls that wait for other calls cannot starve them.
+//!
+//! Types are erased in [`Callee::call`], so that the rest is compiled once.
 
 use std::any::Any;
 use std::cell::RefCell;
+use std::future::ready;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 
@@ -16,17 +20,40 @@ use super::messages::PartitionKey;
 use crate::base::ShardId;
 use crate::base::limits::CALLS_IN_FLIGHT_MAX;
 use crate::io::executor;
-use crate::io::local::{OneshotSender, Permit, Semaphore, oneshot};
+use crate::io::local::{Acquire, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::ring::across_threads;
+use crate::partition::PartitionError;
 
-/// Runs on the shard that it is sent to.
-pub(super) type Job = Box<dyn FnOnce(&Rc<Shard>) + Send>;
-pub(crate) type Replies<T> = Pin<Box<dyn Future<Output = Vec<T>>>>;
+/// The rest of a call that has been started or queued.
+pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
+pub(crate) type Replies<T> = Pending<Vec<T>>;
+
+type AnyReply = Box<dyn Any + Send>;
+type Work<T> = Box<dyn FnOnce(&Rc<Shard>) -> T + Send>;
+
+/// What the queue of a shard carries.
+pub(super) enum Job {
+    Call {
+        from: ShardId,
+        id: usize,
+        start: Work<Pending<AnyReply>>,
+    },
+    Reply {
+        id: usize,
+        reply: AnyReply,
+    },
+    /// Has no reply and no permit: the sender bounds their number.
+    Run(Work<()>),
+}
 
 /// A call may wait only for calls of later lanes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Lane {
     Client,
+    /// Requests to coordinators and about offsets, which must not queue behind produces.
+    Request,
+    /// Adds partitions to a transaction, or verifies them, which a produce may wait for.
+    Verification,
     Marker,
     Commit,
     Read,
@@ -50,18 +77,12 @@ pub(crate) trait PartitionCall: Clone + Send + 'static {
     fn stopping() -> Self::Reply;
 }
 
-struct Waiting {
-    reply: OneshotSender<Box<dyn Any + Send>>,
-    _permit: Permit,
-}
-
-/// One shard's calls, in both directions.
+/// One shard's calls to the others.
 pub(super) struct Calls {
     /// By callee.
     permits: Vec<[Semaphore; LANE_COUNT]>,
-    waiting: RefCell<Slab<Waiting>>,
-    /// Gone once the shard stops.
-    jobs: RefCell<Option<(flume::Receiver<Job>, executor::Task<()>)>>,
+    /// The permit stays until the reply, even if the caller gives up.
+    waiting: RefCell<Slab<(OneshotSender<AnyReply>, Permit)>>,
 }
 
 impl Calls {
@@ -70,44 +91,112 @@ impl Calls {
         Self {
             permits: (0..shard_count).map(lanes).collect(),
             waiting: RefCell::default(),
-            jobs: RefCell::default(),
+        }
+    }
+
+    pub fn permit(&self, to: ShardId, lane: Lane) -> Acquire {
+        self.permits[usize::from(to.0)][lane as usize].acquire(1)
+    }
+
+    /// Returns the id of a new call, and where its reply will be.
+    pub fn begin(&self, permit: Permit) -> (usize, OneshotReceiver<AnyReply>) {
+        let (sender, reply) = oneshot();
+        (self.waiting.borrow_mut().insert((sender, permit)), reply)
+    }
+
+    /// Ends a call. It has no reply if the callee has stopped.
+    pub fn complete(&self, id: usize, reply: Option<AnyReply>) {
+        let waiting = self.waiting.borrow_mut().try_remove(id);
+        if let Some(((sender, _permit), reply)) = waiting.zip(reply) {
+            // The connection may have gone.
+            let _ = sender.send(reply);
         }
     }
 }
 
+/// A shard that has capacity for one call.
+pub(super) struct Callee<'a> {
+    caller: &'a Shard,
+    /// `None` if the caller calls itself.
+    remote: Option<(ShardId, Permit)>,
+}
+
+impl Callee<'_> {
+    /// Runs `start` on the callee, in the order of the calls. `stopping` makes the reply if the callee has stopped.
+    pub fn call<T: Send + 'static>(
+        self,
+        start: impl FnOnce(&Rc<Shard>) -> Pending<T> + Send + 'static,
+        stopping: impl FnOnce() -> T + 'static,
+    ) -> Pending<T> {
+        let Some((to, permit)) = self.remote else {
+            return start(&self.caller.strong());
+        };
+        let start = move |shard: &Rc<Shard>| erase(start(shard));
+        let reply = self.caller.send_call(to, permit, Box::new(start));
+        Box::pin(async {
+            match reply.await.map(|reply| reply.downcast()) {
+                Ok(Ok(reply)) => *reply,
+                _ => stopping(),
+            }
+        })
+    }
+
+    fn call_owner<C: PartitionCall>(self, call: C, items: Vec<C::Item>) -> Replies<C::Reply> {
+        let count = items.len();
+        self.call(
+            move |shard| call.start(shard, items),
+            move || (0..count).map(|_| C::stopping()).collect(),
+        )
+    }
+}
+
+fn erase<T: Send + 'static>(reply: Pending<T>) -> Pending<AnyReply> {
+    Box::pin(async { Box::new(reply.await) as AnyReply })
+}
+
+/// The replies of a call that does not wait.
+pub(super) fn replies_now<T: 'static>(replies: impl Iterator<Item = T>) -> Replies<T> {
+    Box::pin(ready(replies.collect()))
+}
+
 impl Shard {
+    /// Waits for a permit, unless `to` is this shard.
+    pub(super) async fn callee(&self, to: ShardId, lane: Lane) -> Callee<'_> {
+        let remote = match to == self.id() {
+            true => None,
+            false => Some((to, self.router().calls.permit(to, lane).await)),
+        };
+        Callee {
+            caller: self,
+            remote,
+        }
+    }
+
     /// Sends the items to their owners. Resolves when all calls are started or queued, so that two requests keep their
     /// order in each partition. The future returned yields the replies in the order of the items.
     pub(crate) async fn fan_out<C: PartitionCall>(
-        self: &Rc<Self>,
+        &self,
         call: C,
         items: Vec<C::Item>,
     ) -> Replies<C::Reply> {
-        let _sending = self
-            .router()
-            .routes()
-            .send(|moving| items.iter().any(|item| C::key(item) == moving))
-            .await;
+        let names: &dyn Fn(PartitionKey) -> bool =
+            &|moving| items.iter().any(|item| C::key(item) == moving);
+        let _sending = self.router().routes().send(names).await;
         let mut owners = items.iter().map(|item| self.owner_of(C::key(item)));
         let Some(first) = owners.next() else {
-            return Box::pin(async { Vec::new() });
+            return Box::pin(ready(Vec::new()));
         };
         if owners.all(|owner| owner == first) {
-            return self.call_owner(first, call, items).await;
+            return self.callee(first, C::LANE).await.call_owner(call, items);
         }
-        let owners: Vec<ShardId> = items
-            .iter()
-            .map(|item| self.owner_of(C::key(item)))
-            .collect();
-        let mut groups: Vec<Vec<C::Item>> = (0..self.shard_count()).map(|_| Vec::new()).collect();
-        for (item, owner) in items.into_iter().zip(&owners) {
-            groups[usize::from(owner.0)].push(item);
-        }
+        let (owners, groups) = self.split_by_owner(items, C::key);
         let mut started = Vec::with_capacity(groups.len());
         for (items, owner) in groups.into_iter().zip(0..) {
-            started.push(match items.is_empty() {
-                true => None,
-                false => Some(self.call_owner(ShardId(owner), call.clone(), items).await),
+            started.push(if items.is_empty() {
+                None
+            } else {
+                let callee = self.callee(ShardId(owner), C::LANE).await;
+                Some(callee.call_owner(call.clone(), items))
             });
         }
         Box::pin(async move {
@@ -118,113 +207,160 @@ impl Shard {
                     None => Vec::new().into_iter(),
                 });
             }
-            owners
-                .iter()
-                .map(|owner| {
-                    replies[usize::from(owner.0)]
-                        .next()
-                        .unwrap_or_else(C::stopping)
-                })
-                .collect()
+            merge(&owners, replies, C::stopping)
         })
     }
 
     /// [`Shard::fan_out`] of one item, to its reply.
-    pub(crate) async fn call_one<C: PartitionCall>(
-        self: &Rc<Self>,
-        call: C,
-        item: C::Item,
-    ) -> C::Reply {
-        self.fan_out(call, vec![item])
-            .await
-            .await
-            .pop()
-            .unwrap_or_else(C::stopping)
+    pub(crate) async fn call_one<C: PartitionCall>(&self, call: C, item: C::Item) -> C::Reply {
+        let mut replies = self.fan_out(call, vec![item]).await.await;
+        replies.pop().unwrap_or_else(C::stopping)
     }
 
-    async fn call_owner<C: PartitionCall>(
-        self: &Rc<Self>,
-        owner: ShardId,
+    /// [`Shard::fan_out`] of items whose order does not matter, to their replies, with [`retry_after_moves`].
+    pub(crate) fn call_retrying<T, C: PartitionCall<Reply = Result<T, PartitionError>>>(
+        &self,
         call: C,
-        items: Vec<C::Item>,
-    ) -> Replies<C::Reply> {
-        if owner == self.id() {
-            return call.start(self, items);
-        }
-        let calls = self.calls();
-        let permit = calls.permits[usize::from(owner.0)][C::LANE as usize]
-            .acquire(1)
-            .await;
-        let (reply, receiver) = oneshot();
-        let id = calls.waiting.borrow_mut().insert(Waiting {
-            reply,
-            _permit: permit,
-        });
-        let (caller, count) = (self.id(), items.len());
-        let job = move |shard: &Rc<Shard>| {
-            let (replies, shard) = (call.start(shard, items), Rc::clone(shard));
-            executor::spawn_local(async move {
-                let replies = replies.await;
-                // A caller that has stopped needs no reply.
-                let _ = shard.run_on(caller, move |caller| caller.complete(id, Box::new(replies)));
-            })
-            .detach();
-        };
-        if self.run_on(owner, job).is_err() {
-            drop(calls.waiting.borrow_mut().remove(id));
-        }
-        Box::pin(async move {
-            match receiver
-                .await
-                .ok()
-                .and_then(|replies| replies.downcast().ok())
-            {
-                Some(replies) => *replies,
-                None => (0..count).map(|_| C::stopping()).collect(),
-            }
+        items: impl Fn() -> Vec<C::Item>,
+    ) -> impl Future<Output = Vec<C::Reply>> {
+        retry_after_moves(self, items, async move |items| {
+            self.fan_out(call.clone(), items).await.await
         })
     }
 
-    fn complete(&self, id: usize, replies: Box<dyn Any + Send>) {
-        let waiting = self.calls().waiting.borrow_mut().try_remove(id);
-        if let Some(waiting) = waiting {
-            // The connection may have gone.
-            let _ = waiting.reply.send(replies);
+    /// Joins the lists of all shards. `stopping` is the error for one that has stopped.
+    pub(crate) async fn list_on_all<T: Send + 'static, E: Copy + Send + 'static>(
+        &self,
+        list: fn(&Shard) -> Result<Vec<T>, E>,
+        stopping: E,
+    ) -> Result<Vec<T>, E> {
+        let mut all = Vec::new();
+        for shard in 0..self.shard_count() {
+            let listed = self.callee(ShardId(shard), Lane::Request).await.call(
+                move |shard| Box::pin(ready(list(shard))),
+                move || Err(stopping),
+            );
+            all.extend(listed.await?);
         }
+        Ok(all)
     }
 
-    /// Queues a job. The caller bounds their number.
+    /// Returns the owner of each item, and the items of each shard.
+    pub(super) fn split_by_owner<Item>(
+        &self,
+        items: Vec<Item>,
+        key_of: impl Fn(&Item) -> PartitionKey,
+    ) -> (Vec<ShardId>, Vec<Vec<Item>>) {
+        let mut owners = Vec::with_capacity(items.len());
+        let mut groups: Vec<Vec<Item>> = (0..self.shard_count()).map(|_| Vec::new()).collect();
+        for item in items {
+            let owner = self.owner_of(key_of(&item));
+            owners.push(owner);
+            groups[usize::from(owner.0)].push(item);
+        }
+        (owners, groups)
+    }
+
+    fn send_call(
+        &self,
+        to: ShardId,
+        permit: Permit,
+        start: Work<Pending<AnyReply>>,
+    ) -> OneshotReceiver<AnyReply> {
+        let (router, from) = (self.router(), self.id());
+        let (id, reply) = router.calls.begin(permit);
+        let call = Job::Call { from, id, start };
+        if router.address(to).send_job(call).is_err() {
+            router.calls.complete(id, None);
+        }
+        reply
+    }
+
+    /// Queues a job without a reply. The caller bounds their number.
     pub(super) fn run_on(
         &self,
         shard: ShardId,
         job: impl FnOnce(&Rc<Shard>) + Send + 'static,
     ) -> Result<(), Stopping> {
-        self.router().address(shard).send_job(Box::new(job))
+        let job = Job::Run(Box::new(job));
+        self.router().address(shard).send_job(job)
     }
+}
 
+/// Undoes [`Shard::split_by_owner`] for the replies of each shard.
+pub(super) fn merge<T>(
+    owners: &[ShardId],
+    mut replies: Vec<std::vec::IntoIter<T>>,
+    missing: fn() -> T,
+) -> Vec<T> {
+    let reply_of = |owner: &ShardId| replies[usize::from(owner.0)].next().unwrap_or_else(missing);
+    owners.iter().map(reply_of).collect()
+}
+
+/// Asks for all items, and again for those that have failed while a partition migrated.
+pub(super) async fn retry_after_moves<Item, Answer>(
+    shard: &Shard,
+    items: impl Fn() -> Vec<Item>,
+    ask: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, PartitionError>>,
+) -> Vec<Result<Answer, PartitionError>> {
+    let routes = shard.router().routes();
+    let mut holds = routes.holds();
+    let mut answers = ask(items()).await;
+    while routes.holds() != holds && answers.iter().any(Result::is_err) {
+        holds = routes.holds();
+        let asked = items().into_iter().zip(&answers);
+        let failed = asked.filter(|(_, answer)| answer.is_err());
+        let again = ask(failed.map(|(item, _)| item).collect()).await;
+        let places = answers.iter_mut().filter(|answer| answer.is_err());
+        for (place, answer) in places.zip(again) {
+            *place = answer;
+        }
+    }
+    answers
+}
+
+/// The receiving end of a shard's queue. Empty once the shard stops.
+#[derive(Default)]
+pub(super) struct Jobs(RefCell<Option<(flume::Receiver<Job>, executor::Task<()>)>>);
+
+impl Shard {
     pub(super) fn start_jobs(&self) {
         if let Some(jobs) = self.router().address(self.id()).take_jobs() {
             let task = executor::spawn_local(run_jobs(self.weak(), jobs.clone()));
-            *self.calls().jobs.borrow_mut() = Some((jobs, task));
+            *self.jobs().0.borrow_mut() = Some((jobs, task));
         }
     }
 
-    /// Starts the jobs that are queued, so that a message in the other mailbox does not overtake them.
+    /// Starts the jobs that are queued, so that a control message does not overtake them.
     pub(super) fn drain_jobs(self: &Rc<Self>) {
-        let queued: Vec<Job> = self
-            .calls()
-            .jobs
-            .borrow()
-            .iter()
-            .flat_map(|(jobs, _)| jobs.drain())
-            .collect();
-        queued.into_iter().for_each(|job| job(self));
+        let queued: Vec<Job> = match &*self.jobs().0.borrow() {
+            Some((jobs, _)) => jobs.drain().collect(),
+            None => return,
+        };
+        queued.into_iter().for_each(|job| self.run_job(job));
     }
 
     pub(super) async fn stop_jobs(&self) {
-        if let Some((jobs, task)) = self.calls().jobs.take() {
+        if let Some((jobs, task)) = self.jobs().0.take() {
             task.cancel().await;
             jobs.drain().for_each(drop);
+        }
+    }
+
+    fn run_job(self: &Rc<Self>, job: Job) {
+        match job {
+            Job::Call { from, id, start } => {
+                let (reply, shard) = (start(self), Rc::clone(self));
+                executor::spawn_local(async move {
+                    let reply = reply.await;
+                    let caller = shard.router().address(from);
+                    // A caller that has stopped needs no reply.
+                    let _ = caller.send_job(Job::Reply { id, reply });
+                })
+                .detach();
+            }
+            Job::Reply { id, reply } => self.router().calls.complete(id, Some(reply)),
+            Job::Run(run) => run(self),
         }
     }
 }
@@ -233,10 +369,10 @@ async fn run_jobs(shard: Weak<Shard>, jobs: flume::Receiver<Job>) {
     while let Ok(job) = across_threads(jobs.recv_async()).await
         && let Some(shard) = shard.upgrade()
     {
-        job(&shard);
+        shard.run_job(job);
         executor::yield_if_needed().await;
         while let Ok(job) = jobs.try_recv() {
-            job(&shard);
+            shard.run_job(job);
             executor::yield_if_needed().await;
         }
     }

@@ -1,8 +1,336 @@
-//! Auto traits that public types had in release 0.1.0, and that their private fields no longer give them.
+//! Released names that the broker no longer uses, as adapters over the live code.
+#![allow(deprecated)]
 
+use std::future::ready;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
+use super::calls::{Lane, PartitionCall, Pending, merge, retry_after_moves};
+use super::commits::{Produce, deadline_after};
 use super::connections::Places;
+use super::core::Shard;
+use super::mailbox::{Router, Stopping};
+use super::markers::EndTransactions;
+use super::messages::{
+    Answer, EpochQuestion, OffsetQuestion, PartitionKey, PartitionRead, ProduceItem, ReadItem,
+    Request, Watcher,
+};
+use super::offsets::{DeleteRecords, EndOfEpochs, Inspect, ListOffsets};
+use super::reads::{Read, Unwatch};
+use crate::base::{Offset, ShardId};
+use crate::coordinator::messages::ListedGroup;
+use crate::coordinator::transaction::messages::ListedTransaction;
+use crate::coordinator::transaction::{self, TransactionError};
+use crate::coordinator::{Caller, GroupError, Request as GroupRequest, Text};
+use crate::io::executor;
+use crate::partition::{
+    ActiveProducer, EpochEnd, ListedOffset, Partition, PartitionError, Produced,
+};
+use crate::protocol::marker::EndMarker;
 
+// Auto traits that the type had in release 0.1.0, and that its private fields no longer give it.
 impl UnwindSafe for Places {}
 impl RefUnwindSafe for Places {}
+
+/// Work for the shard that owns the partitions named.
+#[deprecated(note = "the broker uses typed calls")]
+#[derive(Debug)]
+pub enum Call {
+    /// Appends batches. Answered when all of them are committed, or failed.
+    Produce(Vec<ProduceItem>),
+    /// The same for a producer with a transactional id; the reply is that of `Produce`.
+    ProduceTransactional {
+        transactional_id: Text,
+        items: Vec<ProduceItem>,
+    },
+    Read(ReadCall),
+    /// Forgets the wish of a parked fetch to be woken.
+    Unwatch {
+        watch: Watcher,
+        keys: Vec<PartitionKey>,
+    },
+    ListOffsets(Vec<OffsetQuestion>),
+    EndOfEpochs(Vec<EpochQuestion>),
+    /// Moves log starts up; `None` means up to the high watermark.
+    DeleteRecords(Vec<(PartitionKey, Option<Offset>)>),
+    /// How many bytes the logs have.
+    LogSizes(Vec<PartitionKey>),
+    /// Who writes with sequence numbers.
+    Producers(Vec<PartitionKey>),
+    /// For the coordinator that a partition of the offsets topic has. Its reply goes to `from` by
+    /// itself, whenever that may be.
+    Coordinate {
+        key: PartitionKey,
+        from: Caller,
+        request: GroupRequest,
+    },
+    /// All groups of the shard.
+    ListGroups,
+    /// For the transaction coordinator that a partition of the transaction topic has.
+    Transact {
+        key: PartitionKey,
+        request: transaction::Request,
+    },
+    /// All transactional ids of the shard.
+    ListTransactions,
+    /// Ends transactions in the partitions' logs. Answered when the markers are committed.
+    EndTransactions(Vec<(PartitionKey, EndMarker)>),
+}
+
+impl Call {
+    /// Whether it may be made in order to answer another call.
+    pub fn is_nested(&self) -> bool {
+        use transaction::Request::AddPartitions;
+        matches!(self, Self::Transact { request, .. } if matches!(request, AddPartitions(_)))
+    }
+}
+
+/// The answer to a [`Call`], of the same name and in the order of its items.
+#[deprecated(note = "the broker uses typed calls")]
+#[derive(Debug)]
+pub enum CallReply {
+    Produce(Vec<Result<Produced, PartitionError>>),
+    Read(Vec<Result<PartitionRead, PartitionError>>),
+    Unwatch,
+    ListOffsets(Vec<Result<ListedOffset, PartitionError>>),
+    EndOfEpochs(Vec<Result<EpochEnd, PartitionError>>),
+    DeleteRecords(Vec<Result<Offset, PartitionError>>),
+    LogSizes(Vec<Result<u64, PartitionError>>),
+    Producers(Vec<Result<Vec<ActiveProducer>, PartitionError>>),
+    /// The coordinator has the request.
+    Coordinate,
+    ListGroups(Result<Vec<ListedGroup>, GroupError>),
+    Transact(transaction::Reply),
+    ListTransactions(Result<Vec<ListedTransaction>, TransactionError>),
+    EndTransactions(Vec<Result<(), PartitionError>>),
+}
+
+/// Reads several partitions in one go.
+#[deprecated(note = "the broker uses typed calls")]
+#[derive(Debug)]
+pub struct ReadCall {
+    pub partitions: Vec<ReadItem>,
+    /// Bytes for the whole call; the first batch found is returned even if it is larger (KIP-74).
+    pub bytes_max: usize,
+    /// Who is to hear of the next commit to these partitions after the read has begun, until
+    /// [`Call::Unwatch`].
+    pub watcher: Option<Watcher>,
+}
+
+/// A call that was started: what must happen in the order of the calls has happened.
+#[deprecated(note = "the broker uses typed calls")]
+pub struct StartedCall(Pending<Result<CallReply, Stopping>>);
+
+impl StartedCall {
+    fn new<T: 'static>(reply: Pending<T>, wrap: fn(T) -> CallReply) -> Self {
+        Self(Box::pin(async move { Ok(wrap(reply.await)) }))
+    }
+
+    fn done(reply: CallReply) -> Self {
+        Self(Box::pin(ready(Ok(reply))))
+    }
+
+    /// The reply, when all of the call is done.
+    ///
+    /// # Errors
+    /// The owner is gone.
+    pub async fn finish(self) -> Result<CallReply, Stopping> {
+        self.0.await
+    }
+}
+
+impl Router {
+    /// Sends a call to another shard. Resolves when it is in the callee's mailbox, in the order of
+    /// the calls to that shard; the future returned resolves with the reply.
+    #[deprecated(note = "the broker uses typed calls")]
+    pub async fn call(
+        &self,
+        to: ShardId,
+        call: Call,
+    ) -> Result<impl Future<Output = Result<CallReply, Stopping>> + 'static, Stopping> {
+        let lane = match call.is_nested() {
+            true => Lane::Verification,
+            false => Lane::Request,
+        };
+        let (call_id, reply) = self.calls.begin(self.calls.permit(to, lane).await);
+        let from = self.shard();
+        // Not in the queue of the typed calls: the callee may be any reader of a public `Inbox`.
+        let request = Request::Call {
+            from,
+            call_id,
+            call,
+        };
+        if self.address(to).requests.try_send(request).is_err() {
+            self.calls.complete(call_id, None);
+            return Err(Stopping);
+        }
+        Ok(async move {
+            let reply = reply.await.ok().and_then(|reply| reply.downcast().ok());
+            reply.map(|reply| *reply).ok_or(Stopping)
+        })
+    }
+}
+
+impl Shard {
+    /// Has a call carried out by the owner. Resolves when the call is started there, or is in the
+    /// owner's mailbox in the order of the calls.
+    #[deprecated(note = "the broker uses typed calls")]
+    pub async fn call(&self, to: ShardId, call: Call) -> StartedCall {
+        if to == self.id() {
+            return self.start(call);
+        }
+        let reply = self.router().call(to, call).await;
+        StartedCall(Box::pin(async { reply?.await }))
+    }
+
+    /// Starts a call on this shard.
+    #[deprecated(note = "the broker uses typed calls")]
+    pub fn start(&self, call: Call) -> StartedCall {
+        use {CallReply as Reply, StartedCall as Started};
+        let shard = &self.strong();
+        let produce = |transactional_id, items| {
+            let call = Produce {
+                transactional_id,
+                deadline: deadline_after(i32::MAX),
+                refused: Vec::new(),
+            };
+            Started::new(call.start(shard, items), |replies| {
+                let results = replies.into_iter().map(|it| it.result.map_err(Into::into));
+                Reply::Produce(results.collect())
+            })
+        };
+        match call {
+            Call::Produce(items) => produce(None, items),
+            Call::ProduceTransactional {
+                transactional_id,
+                items,
+            } => produce(Some(transactional_id), items),
+            Call::Read(read) => {
+                let call = Read {
+                    bytes_max: read.bytes_max,
+                    watcher: read.watcher,
+                    is_debugging: false,
+                };
+                Started::new(call.start(shard, read.partitions), |replies| {
+                    Reply::Read(replies.into_iter().map(|it| Ok(it?.read)).collect())
+                })
+            }
+            Call::Unwatch { watch, keys } => {
+                Started::new(Unwatch(watch).start(shard, keys), |_| Reply::Unwatch)
+            }
+            Call::ListOffsets(it) => Started::new(ListOffsets.start(shard, it), Reply::ListOffsets),
+            Call::EndOfEpochs(it) => Started::new(EndOfEpochs.start(shard, it), Reply::EndOfEpochs),
+            Call::DeleteRecords(it) => {
+                Started::new(DeleteRecords.start(shard, it), Reply::DeleteRecords)
+            }
+            Call::LogSizes(keys) => {
+                let call = Inspect(Partition::size_bytes);
+                Started::new(call.start(shard, keys), Reply::LogSizes)
+            }
+            Call::Producers(keys) => {
+                let call = Inspect(Partition::active_producers);
+                Started::new(call.start(shard, keys), Reply::Producers)
+            }
+            Call::Coordinate { key, from, request } => {
+                self.coordinators().take(key, from, request);
+                Started::done(Reply::Coordinate)
+            }
+            Call::ListGroups => Started::done(Reply::ListGroups(self.coordinators().list())),
+            Call::Transact { key, request } => {
+                Started::new(self.start_transact(key, request), Reply::Transact)
+            }
+            Call::ListTransactions => {
+                Started::done(Reply::ListTransactions(self.transactions().list()))
+            }
+            Call::EndTransactions(it) => {
+                Started::new(EndTransactions.start(shard, it), Reply::EndTransactions)
+            }
+        }
+    }
+
+    /// The callee's side of [`Router::call`].
+    pub(super) fn serve_call(&self, from: ShardId, call_id: usize, call: Call) {
+        let started = self.start(call);
+        let address = self.router().address(from).clone();
+        executor::spawn_local(async move {
+            if let Ok(reply) = started.finish().await {
+                address.answer(Answer::Reply { call_id, reply });
+            }
+        })
+        .detach();
+    }
+}
+
+/// Unwraps a reply of the kind that was asked for.
+#[deprecated(note = "the broker uses typed calls")]
+pub type Open<Answer> = fn(CallReply) -> Option<Vec<Result<Answer, PartitionError>>>;
+
+/// Calls that are under way.
+#[deprecated(note = "the broker uses typed calls")]
+pub struct Scattered<Answer> {
+    /// By item.
+    owners: Vec<ShardId>,
+    /// By shard.
+    calls: Vec<Option<StartedCall>>,
+    open: Open<Answer>,
+}
+
+impl<Answer> Scattered<Answer> {
+    /// All answers, in the order of the items.
+    pub async fn gather(self) -> Vec<Result<Answer, PartitionError>> {
+        let mut replies = Vec::new();
+        for call in self.calls {
+            let reply = match call {
+                Some(call) => call.finish().await.ok().and_then(self.open),
+                None => None,
+            };
+            replies.push(reply.unwrap_or_default().into_iter());
+        }
+        merge(&self.owners, replies, || Err(PartitionError::Stopping))
+    }
+}
+
+/// Starts the calls. Resolves when every one is in its owner's mailbox, so that the order of two
+/// requests holds for each partition.
+///
+/// `close` wraps the items of one owner into a call, `open` unwraps its reply.
+#[deprecated(note = "the broker uses typed calls")]
+pub async fn scatter<Item, Answer>(
+    shard: &Shard,
+    items: Vec<Item>,
+    key_of: impl Fn(&Item) -> PartitionKey,
+    close: impl Fn(Vec<Item>) -> Call,
+    open: Open<Answer>,
+) -> Scattered<Answer> {
+    let names = |moving| items.iter().any(|item| key_of(item) == moving);
+    let _sending = shard.router().routes().send(names).await;
+    let (owners, groups) = shard.split_by_owner(items, key_of);
+    let mut calls = Vec::new();
+    for (items, owner) in groups.into_iter().zip(0..) {
+        calls.push(match items.is_empty() {
+            true => None,
+            false => Some(shard.call(ShardId(owner), close(items)).await),
+        });
+    }
+    Scattered {
+        owners,
+        calls,
+        open,
+    }
+}
+
+/// [`scatter`]s questions whose order does not matter and gathers the answers. Those that a partition could not
+/// answer because it moved meanwhile are asked again.
+#[deprecated(note = "the broker uses typed calls")]
+pub async fn ask_all<Item, Answer>(
+    shard: &Shard,
+    items: impl Fn() -> Vec<Item>,
+    key_of: impl Fn(&Item) -> PartitionKey,
+    close: impl Fn(Vec<Item>) -> Call,
+    open: Open<Answer>,
+) -> Vec<Result<Answer, PartitionError>> {
+    let ask = async |items| {
+        let scattered = scatter(shard, items, &key_of, &close, open).await;
+        scattered.gather().await
+    };
+    retry_after_moves(shard, items, ask).await
+}

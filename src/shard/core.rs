@@ -1,70 +1,41 @@
-//! The shard itself: what it owns, and how calls are carried out on it.
+//! The shard itself: what it owns, and how requests reach coordinators.
 
 use std::cell::{OnceCell, Ref, RefCell};
-use std::future::Future;
-use std::pin::Pin;
+use std::future::{Future, ready};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::appends::AppendQueues;
-use super::calls::{Calls, PartitionCall};
-use super::commits::{Produce, deadline_after};
+use super::calls::{Jobs, Lane, Pending};
 use super::coordinators::{
     GroupCoordinators, OFFSETS_TOPIC, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat,
     TransactionCoordinators, partition_of_group,
 };
-use super::events;
-use super::mailbox::{Router, Stopping};
+use super::mailbox::Router;
 use super::markers::key_of;
-use super::messages::{
-    Call, CallReply, EpochQuestion, OffsetQuestion, PartitionKey, ProduceItem, ShardDisk,
-};
+use super::messages::{PartitionKey, ShardDisk};
 use super::openings::Openings;
 use super::partitions::{Found, Partitions};
-use super::reads::Read;
 use super::replication::Peers;
-use crate::base::{Offset, ShardId};
+use crate::base::ShardId;
 use crate::cluster::MetadataImage;
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::transaction::{self, TransactionError};
-use crate::coordinator::{GroupError, MemoryBudget, Reply, Request, Text};
+use crate::coordinator::{GroupError, MemoryBudget, Reply, Request};
 use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::observability::request_trace::RequestObserver;
 use crate::partition::{Partition, PartitionError, Produced};
-use crate::protocol::marker::EndMarker;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
+#[allow(deprecated)]
+pub use super::compat::StartedCall;
+
 /// A batch in its log, which is to be waited for.
 pub type Appended = Result<(Rc<Partition<ShardDisk>>, Produced), PartitionError>;
-
-/// A call that was started: what must happen in the order of the calls has happened.
-pub struct StartedCall(Pin<Box<dyn Future<Output = Result<CallReply, Stopping>>>>);
-
-impl StartedCall {
-    fn new(reply: impl Future<Output = Result<CallReply, Stopping>> + 'static) -> Self {
-        Self(Box::pin(reply))
-    }
-
-    fn local(reply: impl Future<Output = CallReply> + 'static) -> Self {
-        Self::new(async move { Ok(reply.await) })
-    }
-
-    fn done(reply: CallReply) -> Self {
-        Self::local(std::future::ready(reply))
-    }
-
-    /// The reply, when all of the call is done.
-    ///
-    /// # Errors
-    /// The owner is gone.
-    pub async fn finish(self) -> Result<CallReply, Stopping> {
-        self.0.await
-    }
-}
 
 /// Everything that one core owns. Lives on its executor, behind an `Rc`.
 pub struct Shard {
@@ -76,7 +47,7 @@ pub struct Shard {
     transactions: TransactionCoordinators,
     openings: Openings,
     append_queues: AppendQueues,
-    calls: Calls,
+    jobs: Jobs,
     peers: Peers,
     security: OnceCell<Arc<NodeSecurity>>,
     metrics: Arc<ShardMetrics>,
@@ -119,7 +90,7 @@ impl Shard {
             transactions,
             openings: Openings::default(),
             append_queues: AppendQueues::new(budgets.queued_batches),
-            calls: Calls::new(router.shard_count()),
+            jobs: Jobs::default(),
             peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
             router,
@@ -140,12 +111,12 @@ impl Shard {
         self.this.clone()
     }
 
-    fn strong(&self) -> Rc<Self> {
+    pub(super) fn strong(&self) -> Rc<Self> {
         self.this.upgrade().expect("a shard lives in its Rc")
     }
 
-    pub(super) fn calls(&self) -> &Calls {
-        &self.calls
+    pub(super) fn jobs(&self) -> &Jobs {
+        &self.jobs
     }
 
     pub(super) fn peers(&self) -> &Peers {
@@ -255,18 +226,21 @@ impl Shard {
         let mut expected = None;
         if let Some(key) = self.partition_of(request.group()) {
             let (from, reply) = self.router.expect_reply();
-            let call = Call::Coordinate { key, from, request };
-            let started = self.call(self.owner_of(key), call).await;
-            expected = Some((started, reply));
+            let take = move |shard: &Rc<Self>| -> Pending<bool> {
+                shard.coordinators.take(key, from, request);
+                Box::pin(ready(true))
+            };
+            let callee = self.callee(self.owner_of(key), Lane::Request).await;
+            expected = Some((callee.call(take, || false), reply));
         }
         async move {
-            let Some((started, reply)) = expected else {
+            let Some((is_taken, reply)) = expected else {
                 return refusal;
             };
             // Who is gone answers nothing more.
-            match started.finish().await {
-                Ok(_) => reply.await.unwrap_or(refusal),
-                Err(Stopping) => refusal,
+            match is_taken.await {
+                true => reply.await.unwrap_or(refusal),
+                false => refusal,
             }
         }
     }
@@ -323,91 +297,20 @@ impl Shard {
             }
         });
         let Some(key) = key else { return refusal };
-        let call = Call::Transact { key, request };
-        match self.call(self.owner_of(key), call).await.finish().await {
-            Ok(CallReply::Transact(reply)) => reply,
-            Ok(_) | Err(Stopping) => refusal,
-        }
+        let callee = self.callee(self.owner_of(key), lane_of(&request)).await;
+        let start = move |shard: &Rc<Self>| shard.start_transact(key, request);
+        callee.call(start, || refusal).await
     }
 
-    /// Has a call carried out by the owner. Resolves when the call is started there, or is in the
-    /// owner's mailbox in the order of the calls.
-    pub async fn call(&self, to: ShardId, call: Call) -> StartedCall {
-        if to == self.id() {
-            return self.start(call);
-        }
-        match self.router.call(to, call).await {
-            Ok(reply) => StartedCall::new(reply),
-            Err(stopping) => StartedCall::new(std::future::ready(Err(stopping))),
-        }
-    }
-
-    /// Starts a call on this shard.
-    pub fn start(&self, call: Call) -> StartedCall {
-        let partitions = self.partitions.clone();
-        match call {
-            Call::Produce(items) => self.start_produce(None, items),
-            Call::ProduceTransactional {
-                transactional_id,
-                items,
-            } => self.start_produce(Some(transactional_id), items),
-            Call::Read(read) => {
-                let call = Read {
-                    bytes_max: read.bytes_max,
-                    watcher: read.watcher,
-                    is_debugging: false,
-                };
-                let replies = call.start(&self.strong(), read.partitions);
-                StartedCall::local(async {
-                    let replies = replies.await.into_iter();
-                    CallReply::Read(replies.map(|reply| Ok(reply?.read)).collect())
-                })
-            }
-            Call::Unwatch { watch, keys } => {
-                partitions.unwatch(watch, &keys);
-                StartedCall::done(CallReply::Unwatch)
-            }
-            Call::ListOffsets(questions) => StartedCall::local(async move {
-                CallReply::ListOffsets(list_offsets(&partitions, questions).await)
-            }),
-            Call::EndOfEpochs(questions) => {
-                let answer = |question: EpochQuestion| {
-                    partitions
-                        .get(question.key)?
-                        .end_of_epoch(question.current_epoch, question.asked_epoch)
-                };
-                StartedCall::done(CallReply::EndOfEpochs(
-                    questions.into_iter().map(answer).collect(),
-                ))
-            }
-            Call::DeleteRecords(questions) => StartedCall::local(async move {
-                CallReply::DeleteRecords(delete_records(&partitions, questions).await)
-            }),
-            Call::LogSizes(keys) => {
-                let answer = |key| Ok(partitions.get(key)?.size_bytes());
-                StartedCall::done(CallReply::LogSizes(keys.into_iter().map(answer).collect()))
-            }
-            Call::Producers(keys) => {
-                let answer = |key| Ok(partitions.get(key)?.active_producers());
-                StartedCall::done(CallReply::Producers(keys.into_iter().map(answer).collect()))
-            }
-            Call::Coordinate { key, from, request } => {
-                self.coordinators.take(key, from, request);
-                StartedCall::done(CallReply::Coordinate)
-            }
-            Call::ListGroups => StartedCall::done(CallReply::ListGroups(self.coordinators.list())),
-            Call::Transact { key, request } => {
-                if !self.knows_partitions(&request) {
-                    let refusal = request.refuse(TransactionError::NotAvailable);
-                    return StartedCall::done(CallReply::Transact(refusal));
-                }
-                let reply = self.transactions.take(key, request);
-                StartedCall::local(async { CallReply::Transact(reply.await) })
-            }
-            Call::ListTransactions => {
-                StartedCall::done(CallReply::ListTransactions(self.transactions.list()))
-            }
-            Call::EndTransactions(markers) => self.start_end_transactions(markers),
+    /// Hands a request to the transaction coordinator of a partition of this shard.
+    pub(super) fn start_transact(
+        &self,
+        key: PartitionKey,
+        request: transaction::Request,
+    ) -> Pending<transaction::Reply> {
+        match self.knows_partitions(&request) {
+            true => Box::pin(self.transactions.take(key, request)),
+            false => Box::pin(ready(request.refuse(TransactionError::NotAvailable))),
         }
     }
 
@@ -421,100 +324,11 @@ impl Shard {
         let is_known = |it| key_of(&image, it).is_some();
         request.partitions.iter().all(is_known)
     }
-
-    fn start_produce(
-        &self,
-        transactional_id: Option<Text>,
-        items: Vec<ProduceItem>,
-    ) -> StartedCall {
-        let call = Produce {
-            transactional_id,
-            deadline: deadline_after(i32::MAX),
-            refused: Vec::new(),
-        };
-        let replies = call.start(&self.strong(), items);
-        StartedCall::local(async {
-            CallReply::Produce(
-                replies
-                    .await
-                    .into_iter()
-                    .map(|reply| reply.result.map_err(Into::into))
-                    .collect(),
-            )
-        })
-    }
-
-    /// Appends the markers at once; the reply waits for the commits.
-    fn start_end_transactions(&self, markers: Vec<(PartitionKey, EndMarker)>) -> StartedCall {
-        let shard = self.strong();
-        let append = |(key, marker)| shard.append_marker(key, &marker);
-        let appended: Vec<_> = markers.into_iter().map(append).collect();
-        StartedCall::local(async move {
-            let mut answers = Vec::with_capacity(appended.len());
-            for committed in appended {
-                answers.push(async { committed?.await }.await);
-            }
-            CallReply::EndTransactions(answers)
-        })
-    }
 }
 
-async fn list_offsets(
-    partitions: &Partitions,
-    questions: Vec<OffsetQuestion>,
-) -> Vec<Result<crate::partition::ListedOffset, PartitionError>> {
-    let mut answers = Vec::with_capacity(questions.len());
-    for question in questions {
-        answers.push(match partitions.get(question.key) {
-            Ok(partition) => {
-                let OffsetQuestion {
-                    timestamp,
-                    version,
-                    leader_epoch,
-                    isolation,
-                    ..
-                } = question;
-                partition
-                    .list_offset(timestamp, version, leader_epoch, isolation)
-                    .await
-            }
-            Err(error) => Err(error),
-        });
-        executor::yield_if_needed().await;
+fn lane_of(request: &transaction::Request) -> Lane {
+    match request {
+        transaction::Request::AddPartitions(_) => Lane::Verification,
+        _ => Lane::Request,
     }
-    answers
-}
-
-/// Moves log starts up; the answers come when that survives a crash.
-async fn delete_records(
-    partitions: &Partitions,
-    questions: Vec<(PartitionKey, Option<Offset>)>,
-) -> Vec<Result<Offset, PartitionError>> {
-    let mut answers = Vec::with_capacity(questions.len());
-    let mut moved = Vec::new();
-    for (key, before) in questions {
-        let partition = partitions.get(key);
-        let answer = partition.and_then(|partition| {
-            partition.check_writable()?;
-            partition.check_deletable()?;
-            let from = partition.log_start();
-            let start = partition.delete_records(before)?;
-            events::log_delete_records(partitions, key, from, start);
-            moved.push(key);
-            Ok(start)
-        });
-        answers.push(answer);
-        executor::yield_if_needed().await;
-    }
-    if moved.is_empty() {
-        return answers;
-    }
-    if let Err(error) = partitions.give_up_segments(&moved).await {
-        let failed = PartitionError::Storage(format!("cannot write the checkpoint: {error}"));
-        return answers
-            .into_iter()
-            .map(|answer| answer.and(Err(failed.clone())))
-            .collect();
-    }
-    answers
 }

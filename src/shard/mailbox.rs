@@ -1,29 +1,21 @@
-//! Calls between shards. Each shard has two channels: one for requests, bounded, and one for
-//! answers.
+//! The channels to a shard: the queue of its [calls](super::calls), control messages ([`Request`]), and
+//! notifications ([`Answer`]).
 //!
-//! A caller holds one of [`CALLS_IN_FLIGHT_MAX`] permits per callee from the request to the answer,
-//! so the request channel never overflows: a busy callee shows as waiting callers. Answers need no
-//! bound of their own: each belongs to a permit, or to a parked fetch. That is also why two shards
-//! cannot block each other: whoever answers never waits. Calls that are made in order to answer another
-//! one have permits of their own, for the same reason; they need no others to be answered.
-//!
-//! A coordinator may keep a member waiting for minutes. So it takes a request at once, which ends
-//! the call, and its reply comes as an answer of its own.
+//! A fetch may be parked for long, and a coordinator may keep a member waiting for minutes. So their calls end at
+//! once and hold no permit, and a notification follows. Notifications need no bound: each has one who waits for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use slab::Slab;
-
-use super::calls::Job;
-use super::messages::{Answer, Call, CallReply, Request, WatchId};
+use super::calls::{Calls, Job};
+use super::messages::{Answer, Request, WatchId};
 use super::routes::Routes;
 use crate::base::ShardId;
 use crate::base::limits::CALLS_IN_FLIGHT_MAX;
 use crate::coordinator::{Caller, Reply};
-use crate::io::local::{Gate, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
+use crate::io::local::{Gate, OneshotReceiver, OneshotSender, oneshot};
 
 /// The shard called is gone: the process is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -33,9 +25,8 @@ pub struct Stopping;
 /// The senders to one shard.
 #[derive(Debug, Clone)]
 pub struct Address {
-    requests: flume::Sender<Request>,
+    pub(super) requests: flume::Sender<Request>,
     answers: flume::Sender<Answer>,
-    /// For typed [calls](super::calls).
     jobs: flume::Sender<Job>,
     /// Until the shard takes it.
     job_receiver: Arc<Mutex<Option<flume::Receiver<Job>>>>,
@@ -82,6 +73,7 @@ pub struct Inbox {
 /// Makes the channels of `shard_count` shards.
 pub fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
     const CONTROL_MESSAGES_MAX: usize = 64;
+    // The deprecated `Router::call` sends on this channel, in two lanes, and must not find it full.
     let capacity = 2 * CALLS_IN_FLIGHT_MAX * shard_count + CONTROL_MESSAGES_MAX;
     (0..shard_count)
         .map(|_| {
@@ -106,10 +98,7 @@ pub struct Router {
     shard: ShardId,
     addresses: Vec<Address>,
     routes: Rc<Routes>,
-    permits: Vec<Semaphore>,
-    nested_permits: Vec<Semaphore>,
-    /// The permit stays with the call until its answer, even if the caller gives up.
-    waiting: RefCell<Slab<(OneshotSender<CallReply>, Permit)>>,
+    pub(super) calls: Calls,
     parked: RefCell<HashMap<WatchId, Rc<Gate>>>,
     next_watch: Cell<u64>,
     /// Who waits for a coordinator. It may take a whole rebalance, which no call may last.
@@ -119,20 +108,12 @@ pub struct Router {
 
 impl Router {
     pub fn new(shard: ShardId, addresses: Vec<Address>) -> Self {
-        let permits = || {
-            let permits = addresses
-                .iter()
-                .map(|_| Semaphore::new(CALLS_IN_FLIGHT_MAX));
-            permits.collect()
-        };
         let shard_count = u16::try_from(addresses.len()).expect("there are at most 65,535 cores");
         Self {
             shard,
-            permits: permits(),
-            nested_permits: permits(),
+            calls: Calls::new(shard_count),
             addresses,
             routes: Rc::new(Routes::new(shard_count)),
-            waiting: RefCell::default(),
             parked: RefCell::default(),
             next_watch: Cell::new(0),
             expecting: RefCell::default(),
@@ -157,42 +138,11 @@ impl Router {
         &self.addresses[usize::from(shard.0)]
     }
 
-    /// Sends a call to another shard. Resolves when it is in the callee's mailbox, in the order of
-    /// the calls to that shard; the future returned resolves with the reply.
-    pub async fn call(
-        &self,
-        to: ShardId,
-        call: Call,
-    ) -> Result<impl Future<Output = Result<CallReply, Stopping>> + 'static, Stopping> {
-        let permits = match call.is_nested() {
-            true => &self.nested_permits,
-            false => &self.permits,
-        };
-        let permit = permits[usize::from(to.0)].acquire(1).await;
-        let (sender, receiver) = oneshot();
-        let call_id = self.waiting.borrow_mut().insert((sender, permit));
-        let request = Request::Call {
-            from: self.shard,
-            call_id,
-            call,
-        };
-        if self.address(to).requests.try_send(request).is_err() {
-            drop(self.waiting.borrow_mut().remove(call_id));
-            return Err(Stopping);
-        }
-        Ok(async move { receiver.await.map_err(|_| Stopping) })
-    }
-
-    /// Handles what came in for this shard's own calls.
+    /// Passes a notification to whoever waits for it.
     pub fn accept(&self, answer: Answer) {
         match answer {
-            Answer::Reply { call_id, reply } => {
-                let sender = self.waiting.borrow_mut().try_remove(call_id);
-                if let Some((sender, _permit)) = sender {
-                    // The caller may have gone meanwhile; then nobody needs the reply.
-                    let _ = sender.send(reply);
-                }
-            }
+            #[allow(deprecated)]
+            Answer::Reply { call_id, reply } => self.calls.complete(call_id, Some(Box::new(reply))),
             Answer::Wake(watch) => self.wake(watch),
             Answer::Coordinated { id, reply } => self.fulfil(id, reply),
         }

@@ -198,6 +198,36 @@ impl PartitionCall for WriteMarkers {
     }
 }
 
+/// Appends the markers of a WriteTxnMarkers request, which no coordinator has stamped. Replies when they are committed.
+#[derive(Clone)]
+pub(crate) struct EndTransactions;
+
+impl PartitionCall for EndTransactions {
+    const LANE: Lane = Lane::Request;
+    type Item = (PartitionKey, EndMarker);
+    type Reply = Result<(), PartitionError>;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.0
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        let append = |(key, marker)| shard.append_marker(key, &marker);
+        let appended: Vec<_> = items.into_iter().map(append).collect();
+        Box::pin(async move {
+            let mut replies = Vec::with_capacity(appended.len());
+            for committed in appended {
+                replies.push(async { committed?.await }.await);
+            }
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping)
+    }
+}
+
 type MarkerCommit = Pin<Box<dyn Future<Output = Result<(), PartitionError>>>>;
 
 impl Shard {

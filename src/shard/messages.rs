@@ -8,16 +8,13 @@ use bytes::BytesMut;
 use super::moves::Departed;
 use crate::base::{LeaderEpoch, Offset, ShardId};
 use crate::cluster::MetadataImage;
-use crate::coordinator::messages::ListedGroup;
-use crate::coordinator::transaction::messages::ListedTransaction;
-use crate::coordinator::transaction::{self, TransactionError};
-use crate::coordinator::{Caller, GroupError, Reply, Request as GroupRequest, Text};
+use crate::coordinator::Reply;
 use crate::io::disk::{Disk, DiskFile, Extent};
 use crate::io::real_disk::RealDisk;
 use crate::partition::state::Isolation;
-use crate::partition::{ActiveProducer, EpochEnd, ListedOffset, PartitionError, Produced};
-use crate::protocol::marker::EndMarker;
 
+#[allow(deprecated)]
+pub use super::compat::{Call, CallReply, ReadCall};
 pub use crate::partition::Cost;
 pub use crate::storage::log_manager::PartitionKey;
 
@@ -28,77 +25,6 @@ pub type SharedFile = <<ShardDisk as Disk>::File as DiskFile>::Shared;
 pub type SharedExtent = Extent<SharedFile>;
 pub type PartitionRead = crate::partition::PartitionRead<SharedFile>;
 
-/// Work for the shard that owns the partitions named.
-#[derive(Debug)]
-pub enum Call {
-    /// Appends batches. Answered when all of them are committed, or failed.
-    Produce(Vec<ProduceItem>),
-    /// The same for a producer with a transactional id; the reply is that of `Produce`.
-    ProduceTransactional {
-        transactional_id: Text,
-        items: Vec<ProduceItem>,
-    },
-    Read(ReadCall),
-    /// Forgets the wish of a parked fetch to be woken.
-    Unwatch {
-        watch: Watcher,
-        keys: Vec<PartitionKey>,
-    },
-    ListOffsets(Vec<OffsetQuestion>),
-    EndOfEpochs(Vec<EpochQuestion>),
-    /// Moves log starts up; `None` means up to the high watermark.
-    DeleteRecords(Vec<(PartitionKey, Option<Offset>)>),
-    /// How many bytes the logs have.
-    LogSizes(Vec<PartitionKey>),
-    /// Who writes with sequence numbers.
-    Producers(Vec<PartitionKey>),
-    /// For the coordinator that a partition of the offsets topic has. Its reply goes to `from` by
-    /// itself, whenever that may be.
-    Coordinate {
-        key: PartitionKey,
-        from: Caller,
-        request: GroupRequest,
-    },
-    /// All groups of the shard.
-    ListGroups,
-    /// For the transaction coordinator that a partition of the transaction topic has.
-    Transact {
-        key: PartitionKey,
-        request: transaction::Request,
-    },
-    /// All transactional ids of the shard.
-    ListTransactions,
-    /// Ends transactions in the partitions' logs. Answered when the markers are committed.
-    EndTransactions(Vec<(PartitionKey, EndMarker)>),
-}
-
-impl Call {
-    /// Whether it may be made in order to answer another call.
-    pub fn is_nested(&self) -> bool {
-        use transaction::Request::AddPartitions;
-        matches!(self, Self::Transact { request, .. } if matches!(request, AddPartitions(_)))
-    }
-}
-
-/// The answer to a [`Call`], of the same name and in the order of its items.
-#[derive(Debug)]
-pub enum CallReply {
-    Produce(Vec<Result<Produced, PartitionError>>),
-    Read(Vec<Result<PartitionRead, PartitionError>>),
-    Unwatch,
-    ListOffsets(Vec<Result<ListedOffset, PartitionError>>),
-    EndOfEpochs(Vec<Result<EpochEnd, PartitionError>>),
-    DeleteRecords(Vec<Result<Offset, PartitionError>>),
-    LogSizes(Vec<Result<u64, PartitionError>>),
-    Producers(Vec<Result<Vec<ActiveProducer>, PartitionError>>),
-    /// The coordinator has the request.
-    Coordinate,
-    ListGroups(Result<Vec<ListedGroup>, GroupError>),
-    Transact(transaction::Reply),
-    ListTransactions(Result<Vec<ListedTransaction>, TransactionError>),
-    EndTransactions(Vec<Result<(), PartitionError>>),
-}
-
 /// One partition's records of a Produce request.
 #[derive(Debug)]
 pub struct ProduceItem {
@@ -107,17 +33,6 @@ pub struct ProduceItem {
     pub produce_version: i16,
     /// Whether all replicas in sync must have the records, and be enough (acks=all).
     pub requires_all: bool,
-}
-
-/// Reads several partitions in one go.
-#[derive(Debug)]
-pub struct ReadCall {
-    pub partitions: Vec<ReadItem>,
-    /// Bytes for the whole call; the first batch found is returned even if it is larger (KIP-74).
-    pub bytes_max: usize,
-    /// Who is to hear of the next commit to these partitions after the read has begun, until
-    /// [`Call::Unwatch`].
-    pub watcher: Option<Watcher>,
 }
 
 /// A parked fetch and the shard that it is parked on.
@@ -160,20 +75,19 @@ pub struct EpochQuestion {
     pub asked_epoch: LeaderEpoch,
 }
 
-/// What the answer channel of a shard carries.
+/// Notifications for those who wait on a shard.
 #[derive(Debug)]
 pub enum Answer {
+    #[deprecated(note = "the broker uses typed calls")]
     Reply {
         call_id: usize,
+        #[allow(deprecated)]
         reply: CallReply,
     },
     /// A watched partition has new data; comes at most once a registration.
     Wake(WatchId),
     /// A coordinator's reply to a caller of this shard.
-    Coordinated {
-        id: u64,
-        reply: Reply,
-    },
+    Coordinated { id: u64, reply: Reply },
 }
 
 /// What the partitions of a shard cost since they were asked last; those that did nothing are left out.
@@ -183,12 +97,14 @@ pub struct ShardCosts {
     pub partitions: Vec<(PartitionKey, Cost)>,
 }
 
-/// What the request channel of a shard carries.
+/// Control messages for a shard.
 #[derive(Debug)]
 pub enum Request {
+    #[deprecated(note = "the broker uses typed calls")]
     Call {
         from: ShardId,
         call_id: usize,
+        #[allow(deprecated)]
         call: Call,
     },
     /// A new picture of the cluster. `opened` is dropped when the shard has its partitions, and `others` ends when

@@ -1,14 +1,14 @@
 //! A shard is one executor on one core with everything that it owns. Shards share nothing: they
 //! call each other with typed, owned messages.
 //!
-//! Reading order: [`messages`] (what shards say to each other), [`mailbox`] (how it gets there), [`routes`]
-//! (to which shard), [`partitions`] (the partitions of this shard), [`moves`] (of partitions between
+//! Reading order: `calls` (how shards call each other), [`messages`] (what else they say), [`mailbox`] (the channels),
+//! [`routes`] (to which shard), [`partitions`] (the partitions of this shard), [`moves`] (of partitions between
 //! shards), [`coordinators`] (the groups and transactions of this shard), [`core`]
 //! (the shard itself), `appends` (produced batches),
-//! [`openings`] (batches of transactions), [`scatter`] (one request to many shards),
+//! [`openings`] (batches of transactions), `offsets` (lookups and DeleteRecords),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
 //! [`compaction`], `events` (for the event log), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
-//! before the start). In a cluster also: `calls` (typed calls), `commits` (requests that wait for the ISR),
+//! before the start). In a cluster also: `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
 //! Consumers are served by `reads`; `snapshots` and `watermarks` feed the metrics.
 //!
@@ -30,6 +30,7 @@ pub mod mailbox;
 pub mod markers;
 pub mod messages;
 pub mod moves;
+pub(crate) mod offsets;
 pub mod openings;
 pub mod partitions;
 pub(crate) mod patterns;
@@ -38,11 +39,16 @@ pub mod removal;
 mod replication;
 pub mod routes;
 pub mod runtime;
-pub mod scatter;
 mod snapshots;
 pub mod sweep;
 mod verification;
 mod watermarks;
+
+/// The predecessor of the typed calls.
+pub mod scatter {
+    #[allow(deprecated)]
+    pub use super::compat::{Open, Scattered, ask_all, scatter};
+}
 
 pub use crate::base::timers;
 pub(crate) use contacts::SharedQuorumContact;

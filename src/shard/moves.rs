@@ -11,7 +11,7 @@
 //!      |<------------------- release ---------------->|  calls go to the new owner
 //! ```
 //! So no call is forwarded, none is refused, and each connection's batches keep their order. Reads that
-//! were under way are [asked again](super::scatter::retry_after_moves) where they came too late; parked fetches are woken
+//! were under way are [asked again](super::calls::retry_after_moves) where they came too late; parked fetches are woken
 //! and look again. What cannot be done in time is given up, and the partition stays.
 //!
 //! The partitions of coordinators stay where they are.

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem, SharedFile, Watcher};
-use super::scatter::retry_after_moves;
 use crate::io::executor;
 use crate::partition::PartitionError;
 
@@ -95,18 +94,4 @@ impl PartitionCall for Unwatch {
     }
 
     fn stopping() {}
-}
-
-impl Shard {
-    /// Reads on the owners, and again where a read has failed while a partition migrated.
-    pub(crate) async fn read_all(
-        self: &Rc<Self>,
-        call: Read,
-        items: impl Fn() -> Vec<ReadItem>,
-    ) -> Vec<Result<CountedRead, PartitionError>> {
-        retry_after_moves(self, items, async |items| {
-            self.fan_out(call, items).await.await
-        })
-        .await
-    }
 }

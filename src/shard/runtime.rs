@@ -9,6 +9,7 @@ use futures_lite::StreamExt;
 use futures_lite::future::or;
 use tracing::{info, warn};
 
+use super::calls::Job;
 use super::compaction::{DiskShare, keep_compact};
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
 use super::coordinators::publish_lag;
@@ -159,11 +160,8 @@ impl ShardsHandle {
         let (sender, answers) = flume::bounded(self.0.len());
         for address in &self.0 {
             let sender = sender.clone();
-            address
-                .send_job(Box::new(move |shard| {
-                    drop(sender.try_send(ReplicaStatus::of(shard)))
-                }))
-                .ok()?;
+            let report = move |shard: &Rc<Shard>| drop(sender.try_send(ReplicaStatus::of(shard)));
+            address.send_job(Job::Run(Box::new(report))).ok()?;
         }
         drop(sender);
         let mut status = ReplicaStatus::default();
@@ -448,20 +446,12 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
     async fn take_requests(&mut self, requests: flume::Receiver<Request>) -> Result<(), String> {
         while let Ok(request) = across_threads(requests.recv_async()).await {
             match request {
+                #[allow(deprecated)]
                 Request::Call {
                     from,
                     call_id,
                     call,
-                } => {
-                    let started = self.shard.start(call);
-                    let address = self.shard.router().address(from).clone();
-                    executor::spawn_local(async move {
-                        if let Ok(reply) = started.finish().await {
-                            address.answer(Answer::Reply { call_id, reply });
-                        }
-                    })
-                    .detach();
-                }
+                } => self.shard.serve_call(from, call_id, call),
                 Request::Image {
                     image,
                     opened,

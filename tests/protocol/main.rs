@@ -12,6 +12,7 @@ mod compacted_reads;
 mod compaction;
 mod consumer_groups;
 mod coordinator_stop;
+mod deprecated_calls;
 mod fetch_rules;
 mod group_configs;
 mod groups;
