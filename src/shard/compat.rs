@@ -2,34 +2,152 @@
 #![allow(deprecated)]
 
 use std::future::ready;
+use std::io;
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
 
 use super::calls::{Lane, PartitionCall, Pending, merge, retry_after_moves};
 use super::commits::{Produce, deadline_after};
-use super::connections::Places;
+use super::connections::{Acceptor, Connections, Places};
 use super::core::Shard;
 use super::mailbox::{Router, Stopping};
 use super::markers::EndTransactions;
 use super::messages::{
     Answer, EpochQuestion, OffsetQuestion, PartitionKey, PartitionRead, ProduceItem, ReadItem,
-    Request, Watcher,
+    Request, ShardDisk, Watcher,
 };
 use super::offsets::{DeleteRecords, EndOfEpochs, Inspect, ListOffsets};
+use super::partitions::{Found, Partitions};
 use super::reads::{Read, Unwatch};
+use super::runtime::{Shards, ShardsSetup};
 use crate::base::{Offset, ShardId};
+use crate::cluster::placement;
+use crate::config::BrokerSettings;
 use crate::coordinator::messages::ListedGroup;
 use crate::coordinator::transaction::messages::ListedTransaction;
 use crate::coordinator::transaction::{self, TransactionError};
 use crate::coordinator::{Caller, GroupError, Request as GroupRequest, Text};
-use crate::io::executor;
+use crate::io::disk::Disk;
+use crate::io::executor::{self, ExecutorError};
+use crate::io::local::OneshotReceiver;
+use crate::io::socket::Listener;
+use crate::net::Service;
 use crate::partition::{
     ActiveProducer, EpochEnd, ListedOffset, Partition, PartitionError, Produced,
 };
 use crate::protocol::marker::EndMarker;
+use crate::security::listener::ListenerSecurity;
+use crate::storage::commit::LoggedEntries;
+use crate::storage::log_manager::StartupReader;
 
 // Auto traits that the type had in release 0.1.0, and that its private fields no longer give it.
 impl UnwindSafe for Places {}
 impl RefUnwindSafe for Places {}
+
+impl Places {
+    #[deprecated(note = "the shards make their own")]
+    pub fn new(count: usize) -> Self {
+        Self::with_settings(count, &BrokerSettings::default())
+    }
+}
+
+#[deprecated(note = "the shards accept connections themselves")]
+pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
+    listener: Listener,
+    connections: Rc<Connections<S>>,
+) {
+    let service = Rc::clone(&connections.service);
+    let acceptor = Acceptor::new(
+        connections,
+        service,
+        Arc::new(ListenerSecurity::plaintext()),
+        None,
+    );
+    acceptor.run(listener, false).await;
+}
+
+impl Shards {
+    /// Starts one executor a core. `make_service` is called on each.
+    ///
+    /// # Errors
+    /// A core cannot be used.
+    #[deprecated(note = "run a whole node, as `ringmain serve` does")]
+    pub fn spawn<S: Service<<ShardDisk as Disk>::File>>(
+        setup: ShardsSetup,
+        make_service: impl Fn(Rc<Shard>) -> S + Clone + Send + 'static,
+    ) -> Result<Self, ExecutorError> {
+        Self::spawn_with_listeners(setup, None, move |shard| vec![make_service(shard)])
+    }
+
+    /// Blocks until all shards have ended.
+    ///
+    /// # Errors
+    /// The first failure, in one line.
+    #[deprecated(note = "run a whole node, as `ringmain serve` does")]
+    pub fn join(self) -> Result<(), String> {
+        self.join_clean().map(drop)
+    }
+}
+
+impl Found {
+    /// Reads what all cores left for this shard.
+    ///
+    /// # Errors
+    /// One line that says what is wrong and what to do.
+    #[deprecated(note = "the shards do this at startup")]
+    pub async fn read<D: Disk>(
+        disk: &D,
+        data_dir: &Path,
+        shard: ShardId,
+        shard_count: u16,
+    ) -> Result<Self, String> {
+        let reader = StartupReader::new(data_dir, shard_count, placement::shard_of);
+        reader.read(disk, shard, None).await
+    }
+}
+
+impl Partitions {
+    /// Keeps what the logs carried over from former commit logs until this run's has it. To be called when all
+    /// partitions of the shard are open.
+    ///
+    /// # Errors
+    /// One line that says what could not be written.
+    #[deprecated(note = "the shards do this at startup")]
+    pub async fn keep_carried(&self) -> Result<(), String> {
+        self.logs().keep_carried().await
+    }
+
+    /// Keeps what the commit logs hold of partitions that are offline, for the start that opens them,
+    /// and puts aside what they hold of topics that the metadata does not know and whose deletion they
+    /// do not tell: it is not ours to drop. The batches put aside become a segment that Kafka's tools
+    /// read.
+    ///
+    /// # Errors
+    /// One line that says what could not be written.
+    #[deprecated(note = "the shards do this at startup")]
+    pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
+        self.logs().quarantine(logged).await
+    }
+
+    /// Closes all partitions and writes the last checkpoint.
+    #[deprecated(note = "use `ShardsHandle::stop`")]
+    pub async fn close(&self) -> io::Result<()> {
+        self.close_all().await.map(drop)
+    }
+}
+
+/// A batch in its log, which is to be waited for.
+#[deprecated(note = "nothing returns it")]
+pub type Appended = Result<(Rc<Partition<ShardDisk>>, Produced), PartitionError>;
+
+/// Batches that are in their logs, or refused, or will be.
+#[deprecated(note = "nothing returns it")]
+pub enum Placed {
+    Now(Vec<Appended>),
+    Later(OneshotReceiver<Vec<Appended>>),
+}
 
 /// Work for the shard that owns the partitions named.
 #[deprecated(note = "the broker uses typed calls")]

@@ -26,7 +26,9 @@ use crate::net::connection_quotas::{ConnectionPermit, ConnectionQuotas};
 use crate::net::request_quotas::RequestQuotas;
 use crate::net::{ConnectionUnsent, RequestBudget, Service};
 use crate::observability::rate_limit::RateLimit;
-use crate::security::listener::ListenerSecurity;
+
+#[allow(deprecated)]
+pub use super::compat::accept;
 pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
 pub(crate) use console::{ConsoleLink, StatsQuery};
@@ -42,11 +44,7 @@ pub struct Places {
 }
 
 impl Places {
-    pub fn new(count: usize) -> Self {
-        Self::with_settings(count, &BrokerSettings::default())
-    }
-
-    /// Also enforces the configured limits. Blocks to resolve host names.
+    /// Enforces the configured limits beside `count`. Blocks to resolve host names.
     pub(super) fn with_settings(count: usize, settings: &BrokerSettings) -> Self {
         let limits = ConnectionLimits::from_settings(settings);
         for (key, reason) in &limits.ignored {
@@ -92,7 +90,7 @@ struct Connection {
 /// The connections that this shard accepted.
 pub struct Connections<S> {
     shard: Rc<Shard>,
-    service: Rc<S>,
+    pub(super) service: Rc<S>,
     frame_bytes_max: usize,
     budget: RequestBudget,
     places: Places,
@@ -264,20 +262,6 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             );
         }
     }
-}
-
-pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
-    listener: Listener,
-    connections: Rc<Connections<S>>,
-) {
-    let service = Rc::clone(&connections.service);
-    let acceptor = Acceptor::new(
-        connections,
-        service,
-        Arc::new(ListenerSecurity::plaintext()),
-        None,
-    );
-    acceptor.run(listener, false).await;
 }
 
 /// Resolves when this process has registered. If that takes long, connections are closed meanwhile, so that clients

@@ -14,7 +14,7 @@ use super::coordinators::{
 };
 use super::mailbox::Router;
 use super::markers::key_of;
-use super::messages::{PartitionKey, ShardDisk};
+use super::messages::PartitionKey;
 use super::openings::Openings;
 use super::partitions::{Found, Partitions};
 use super::replication::Peers;
@@ -27,15 +27,11 @@ use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::observability::request_trace::RequestObserver;
-use crate::partition::{Partition, PartitionError, Produced};
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
 #[allow(deprecated)]
-pub use super::compat::StartedCall;
-
-/// A batch in its log, which is to be waited for.
-pub type Appended = Result<(Rc<Partition<ShardDisk>>, Produced), PartitionError>;
+pub use super::compat::{Appended, StartedCall};
 
 /// Everything that one core owns. Lives on its executor, behind an `Rc`.
 pub struct Shard {

@@ -17,10 +17,13 @@ use crate::coordinator::Text;
 use crate::coordinator::transaction::TransactionError;
 use crate::coordinator::transaction::messages::AddPartitions;
 use crate::io::executor;
-use crate::io::local::{OneshotReceiver, OneshotSender, oneshot};
+use crate::io::local::{OneshotSender, oneshot};
 use crate::partition::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
 use crate::protocol::batch::BatchHeader;
+
+#[allow(deprecated)]
+pub use super::compat::Placed;
 
 /// From this version of Produce on, each transaction has an epoch of its own, and the broker takes the
 /// partitions into it by itself.
@@ -67,12 +70,6 @@ impl Openings {
             }
         }
     }
-}
-
-/// Batches that are in their logs, or refused, or will be.
-pub enum Placed {
-    Now(Vec<super::core::Appended>),
-    Later(OneshotReceiver<Vec<super::core::Appended>>),
 }
 
 impl Shard {

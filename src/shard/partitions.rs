@@ -12,7 +12,6 @@ mod roles;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,7 @@ use tracing::{error, info, warn};
 use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
 use super::removal::Doomed;
-use crate::base::{LeaderEpoch, ShardId, TimestampMs};
+use crate::base::{LeaderEpoch, TimestampMs};
 use crate::cluster::reports::Incarnation;
 use crate::cluster::{MetadataImage, TopicImage, placement};
 use crate::config::{BrokerConfig, TopicConfig};
@@ -34,9 +33,8 @@ use crate::partition::admission::Admission;
 use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
-use crate::storage::commit::LoggedEntries;
 use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
-use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot, StartupReader};
+use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot};
 use crate::storage::{CoreStorage, Log};
 use offsets_file::OffsetsFile;
 
@@ -83,22 +81,6 @@ struct Inner {
 /// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
 /// indexes and folders.
 pub const OTHER_RESERVE_BYTES: u64 = 16 << 20;
-
-impl Found {
-    /// Reads what all cores left for this shard.
-    ///
-    /// # Errors
-    /// One line that says what is wrong and what to do.
-    pub async fn read<D: Disk>(
-        disk: &D,
-        data_dir: &Path,
-        shard: ShardId,
-        shard_count: u16,
-    ) -> Result<Self, String> {
-        let reader = StartupReader::new(data_dir, shard_count, placement::shard_of);
-        reader.read(disk, shard, None).await
-    }
-}
 
 type Watchers = Rc<RefCell<HashMap<PartitionKey, Vec<Watcher>>>>;
 
@@ -180,6 +162,10 @@ impl Partitions {
 
     pub(super) fn disk(&self) -> &ShardDisk {
         &self.0.storage.disk
+    }
+
+    pub(super) fn logs(&self) -> &Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>> {
+        &self.0.logs
     }
 
     /// Files that are to be removed.
@@ -330,7 +316,7 @@ impl Partitions {
 
     // --- the commit log ---------------------------------------------------------------------
 
-    /// Restores the high watermarks, then [`quarantine`](Self::quarantine) and [`keep_carried`](Self::keep_carried).
+    /// Restores the high watermarks, then [`LogManager::finish_recovery`].
     pub(super) async fn finish_recovery(&self, mut found: Found) -> Result<(), String> {
         found.logged.partitions.retain(|&(topic_id, partition), _| {
             !self.is_assigned_elsewhere(PartitionKey {
@@ -343,18 +329,9 @@ impl Partitions {
         self.0.logs.finish_recovery(found).await
     }
 
-    /// Keeps what the logs carried over from former commit logs until this run's has it. To be called when all
-    /// partitions of the shard are open.
-    ///
-    /// # Errors
-    /// One line that says what could not be written.
-    pub async fn keep_carried(&self) -> Result<(), String> {
-        self.0.logs.keep_carried().await
-    }
-
     /// Writes the first checkpoint of this run beside the one of the last. To be called when all
     /// shards have opened their partitions: what former commit logs held is in flushed segments
-    /// then, or [kept](Self::keep_carried).
+    /// then, or [kept](LogManager::keep_carried).
     ///
     /// # Errors
     /// The device failed or is full.
@@ -370,17 +347,6 @@ impl Partitions {
     pub async fn start_commit_log(&self) -> io::Result<()> {
         self.check_producer_budget(TimestampMs::now());
         self.0.logs.start_commit_log().await
-    }
-
-    /// Keeps what the commit logs hold of partitions that are offline, for the start that opens them,
-    /// and puts aside what they hold of topics that the metadata does not know and whose deletion they
-    /// do not tell: it is not ours to drop. The batches put aside become a segment that Kafka's tools
-    /// read.
-    ///
-    /// # Errors
-    /// One line that says what could not be written.
-    pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
-        self.0.logs.quarantine(logged).await
     }
 
     /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;
@@ -479,12 +445,7 @@ impl Partitions {
         }
     }
 
-    /// Closes all partitions and writes the last checkpoint.
-    pub async fn close(&self) -> io::Result<()> {
-        self.close_all().await.map(drop)
-    }
-
-    /// Like [`Self::close`]; true if every log was flushed and closed.
+    /// Closes all partitions and writes the last checkpoint. True if every log was flushed and closed.
     pub(super) async fn close_all(&self) -> io::Result<bool> {
         // After a failed startup, the core's folder and its partitions may be missing.
         if self.0.storage.commit_log().is_some() {

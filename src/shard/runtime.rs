@@ -180,19 +180,8 @@ impl ShardsHandle {
 }
 
 impl Shards {
-    /// Starts one executor a core. `make_service` is called on each.
-    ///
-    /// # Errors
-    /// A core cannot be used.
-    pub fn spawn<S: Service<<ShardDisk as Disk>::File>>(
-        setup: ShardsSetup,
-        make_service: impl Fn(Rc<Shard>) -> S + Clone + Send + 'static,
-    ) -> Result<Self, ExecutorError> {
-        Self::spawn_with_listeners(setup, None, move |shard| vec![make_service(shard)])
-    }
-
-    /// The same with several listeners. `setup.listeners` has a socket for each shard of the first listener, then of
-    /// the second, and so on; `make_services` returns a service for each listener.
+    /// Starts one executor a core. `setup.listeners` has a socket for each shard of the first listener, then of
+    /// the second, and so on; `make_services` is called on each core and returns a service for each listener.
     pub(crate) fn spawn_with_listeners<S: Service<<ShardDisk as Disk>::File>>(
         setup: ShardsSetup,
         link: Option<ClusterLink>,
@@ -271,15 +260,7 @@ impl Shards {
         (0..self.handles.len()).all(|_| self.ready.recv().is_ok())
     }
 
-    /// Blocks until all shards have ended.
-    ///
-    /// # Errors
-    /// The first failure, in one line.
-    pub fn join(self) -> Result<(), String> {
-        self.join_clean().map(drop)
-    }
-
-    /// Like [`Self::join`]; true if every log was flushed and closed.
+    /// Blocks until all shards have ended. True if every log was flushed and closed; an error is the first failure.
     pub(crate) fn join_clean(self) -> Result<bool, String> {
         let mut result = Ok(true);
         for handle in self.handles {
