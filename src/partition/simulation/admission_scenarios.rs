@@ -65,6 +65,38 @@ fn a_batch_does_not_overtake_one_that_found_no_memory() {
     );
 }
 
+#[test]
+fn a_partition_stays_on_the_core_that_awaits_a_refused_batch() {
+    let (node, plan) = (NodeId(1), plan(3, 2, Never));
+    let script = (1..)
+        .map(|seed| {
+            Script::start(Plan {
+                seed,
+                ..plan.clone()
+            })
+        })
+        .find(|script| script.broker(node).unwrap().cores().len() == 2)
+        .unwrap();
+    let (broker, key) = (script.broker(node).unwrap(), script.key);
+    let moves = || {
+        let broker = Rc::clone(&broker);
+        script.block_on(
+            node,
+            async move { broker.move_replica(key).await.is_some() },
+        )
+    };
+    broker
+        .admission(key)
+        .borrow_mut()
+        .update(0, 0, script.clock.timestamp());
+    pipeline(&script, 1, 0).unwrap_err();
+    script.run_for(500);
+    assert!(!moves());
+    assert_eq!(pipeline(&script, 1, 0), Ok(Offset(3)));
+    assert!(moves());
+    script.finish();
+}
+
 fn send_the_first_batch_before_the_leader_knows_the_topic() {
     let cluster = Cluster::start(Plan {
         topics_late_ms: 500,
