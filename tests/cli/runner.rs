@@ -3,14 +3,11 @@
 use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::RINGMAIN;
-
-/// Longer than any of these commands takes on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub use crate::support::waiting::PATIENCE;
+use crate::support::{self, RINGMAIN};
 
 pub struct Ended {
     pub code: Option<i32>,
@@ -77,15 +74,9 @@ pub fn read_to_end(mut source: impl Read + Send + 'static) -> thread::JoinHandle
 
 /// The exit code, or none after a signal.
 pub fn wait(child: &mut Child, what: &str) -> Option<i32> {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        if let Some(status) = child.try_wait().expect("the child can be waited for") {
-            return status.code();
-        }
-        if Instant::now() > end {
-            let _ = child.kill();
-            panic!("`{what}` did not end");
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
+    let Some(status) = support::wait(child, PATIENCE) else {
+        let _ = child.kill();
+        panic!("`{what}` did not end");
+    };
+    status.code()
 }

@@ -20,8 +20,8 @@ use crate::support::calls::{
 };
 use crate::support::wire::{Wire, encode_request};
 use crate::support::{
-    Broker, Ended, RINGMAIN, Settings, eventually, lacks_own_process, run_to_end, temp_dir,
-    unique_topic,
+    Broker, Ended, RINGMAIN, Settings, lacks_own_process, run_to_end, temp_dir, unique_topic,
+    wait_until,
 };
 
 /// Fails unless the process ended with `code` and one line on stderr that has all of `words`.
@@ -202,15 +202,13 @@ fn where_a_core_s_time_goes_and_what_its_ring_did_shows_in_the_metrics() {
     let batches = broker.metric("appended_batches_total");
     produce_ok(&mut wire, &topic, 0, Batch::of(&["one"]).build());
     assert_eq!(broker.metric("appended_batches_total"), batches + 1);
-    eventually("an account of its time", Duration::from_secs(5), || {
+    wait_until("an account of its time", || {
         ["busy", "polling", "parked"]
             .iter()
             .all(|part| broker.metric(&format!("{part}_nanoseconds_total")) > 0)
     });
     // The heartbeat after the flush has both.
-    eventually("a flush", Duration::from_secs(5), || {
-        broker.metric("flushes_total") > 0
-    });
+    wait_until("a flush", || broker.metric("flushes_total") > 0);
     let submissions = broker.metric("ring_submissions_total");
     assert!(submissions > 0);
     assert!(broker.metric("ring_operations_total") >= submissions);
@@ -228,7 +226,7 @@ fn a_profile_is_used_and_its_mistakes_are_named() {
     let mut wire = broker.wire();
     let topic = unique_topic("profile");
     wire.call(12, &metadata_request(&topic, true));
-    eventually("the topic", Duration::from_secs(10), || {
+    wait_until("the topic", || {
         describe_topic(&mut wire, &topic).partitions.len() == 5
     });
 
@@ -260,7 +258,7 @@ fn larger_batches_go_to_their_segment_at_once() {
         for _ in 0..BATCHES {
             produce_ok(&mut wire, &topic, 0, Batch::of(&[&value]).build());
         }
-        eventually("the count of entries", Duration::from_secs(5), || {
+        wait_until("the count of entries", || {
             broker.metric("commit_log_entries_total") >= BATCHES
         });
         // Of a direct batch the commit log has a reference, in a block.
@@ -284,9 +282,7 @@ fn what_the_commit_log_did_shows_in_the_metrics() {
     create_topic(&mut wire, &topic, 1);
     produce_ok(&mut wire, &topic, 0, Batch::of(&["one"]).build());
     let read = |name: &str| broker.metric(&format!("commit_log_{name}"));
-    eventually("the count of groups", Duration::from_secs(5), || {
-        read("groups_total") > 0
-    });
+    wait_until("the count of groups", || read("groups_total") > 0);
     assert!(read("entries_total") >= 1);
     assert_eq!(read("bytes_total") % 4096, 0);
     assert!(read("used_bytes") > read("bytes_total"), "with the header");
@@ -546,7 +542,7 @@ fn all_forms_of_toml_name_the_same_key() {
     ] {
         let (_broker, mut wire) = with_config(toml);
         let topic = unique_topic("toml");
-        eventually("the topic is created", Duration::from_secs(5), || {
+        wait_until("the topic is created", || {
             wire.call(12, &metadata_request(&topic, true)).topics[0].error_code == 0
         });
         assert_eq!(

@@ -110,7 +110,7 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
         broker
             .wire()
             .call(crate::support::calls::FETCH_BY_NAME, &request);
-        crate::support::eventually("a spliced response", Duration::from_secs(10), || {
+        crate::support::wait_until("a spliced response", || {
             broker.metric("fetched_spliced_bytes_total") >= before + 2_700_000
         });
     }

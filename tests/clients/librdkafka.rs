@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 use crate::clients;
 use crate::clients::{Deliveries, admin, consume, consumer, producer, send};
 use crate::support::calls::{code, text};
-use crate::support::{Broker, eventually, unique_topic};
+use crate::support::{Broker, eventually, unique_topic, wait_until};
 
 const RECORDS: usize = 1_000_000;
 const PARTITIONS: i32 = 12;
@@ -473,7 +473,7 @@ fn every_topic_config_is_described_and_can_be_altered() {
     let alter = AlterConfig::new(ResourceSpecifier::Topic(&topic)).set("retention.ms", "1000");
     let results = block_on(admin.alter_configs([&alter], &options())).unwrap();
     assert!(results[0].is_ok(), "{results:?}");
-    eventually("the change is seen", Duration::from_secs(10), || {
+    wait_until("the change is seen", || {
         let entries = describe();
         entries["retention.ms"].value.as_deref() == Some("1000")
             && entries["cleanup.policy"].value.as_deref() == Some("delete")

@@ -18,7 +18,7 @@ use super::support::floods::{
 };
 use super::support::groups::{commit, find_coordinator, group_id, join, join_request, sync};
 use super::support::wire::{Outcome, Wire};
-use super::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
+use super::support::{Broker, Settings, eventually, lacks_own_process, unique_topic, wait_until};
 use super::{beside_a_good_client, beside_a_good_client_of};
 
 /// Rebalances need no patience here, and what groups may take is little.
@@ -106,7 +106,7 @@ fn more_connections_than_files_cost_the_silent_ones_their_place() {
         }
         assert!(open[0].is_closed_within(Duration::from_secs(10)));
         assert!(open_files(broker) < FILES);
-        eventually("a line in the log", Duration::from_secs(10), || {
+        wait_until("a line in the log", || {
             broker.stderr().contains("too many connections")
         });
     });

@@ -22,7 +22,7 @@ use crate::support::calls::{
     produce_ok,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, eventually, lacks_own_process, unique_topic};
+use crate::support::{Broker, lacks_own_process, unique_topic, wait_until};
 
 /// A topic of one partition with three batches: offsets 0–2, 3–5, 6–8.
 fn three_batches(wire: &mut Wire, prefix: &str) -> String {
@@ -246,7 +246,7 @@ fn wait_parked(broker: &Broker, fetches: u64) {
     if broker.is_foreign() {
         return std::thread::sleep(Duration::from_millis(300));
     }
-    eventually("the fetches are parked", Duration::from_secs(10), || {
+    wait_until("the fetches are parked", || {
         broker.metric("parked_fetches") >= fetches
     });
 }

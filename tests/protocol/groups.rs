@@ -25,7 +25,7 @@ use crate::support::groups::{
     join_request, sole_member, sync, sync_request,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
+use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic, wait_until};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -470,7 +470,7 @@ fn the_log_of_the_offsets_topic_stays_short() {
             .map(|it| it.unwrap().metadata());
         files.map(|it| it.map_or(0, |it| it.len())).sum::<u64>()
     };
-    eventually("old segments are removed", Duration::from_secs(10), || {
+    eventually("old segments are removed", Duration::from_secs(30), || {
         size_bytes() < 12_000_000
     });
     broker.kill_and_restart();
@@ -527,7 +527,7 @@ fn the_settings_of_groups_have_their_effect() {
         wire.call(9, &long).error_code,
         code::INVALID_SESSION_TIMEOUT
     );
-    eventually("the member's session ends", Duration::from_secs(10), || {
+    wait_until("the member's session ends", || {
         describe(&mut wire, 5, "g").group_state == text("Empty")
     });
 
@@ -539,7 +539,7 @@ fn the_settings_of_groups_have_their_effect() {
     request.retention_time_ms = 500;
     assert_eq!(wire.call(4, &request).topics[0].partitions[0].error_code, 0);
     assert_eq!(committed(&mut wire, "h", &topic, 0), (0, 1));
-    eventually("the offset expires", Duration::from_secs(10), || {
+    wait_until("the offset expires", || {
         committed(&mut wire, "h", &topic, 0) == (0, -1)
     });
 

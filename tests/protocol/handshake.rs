@@ -18,7 +18,7 @@ use crate::support::calls::{
     name,
 };
 use crate::support::wire::{Outcome, Wire, header_v1, request_header};
-use crate::support::{Broker, eventually, unique_topic};
+use crate::support::{Broker, unique_topic, wait_until};
 
 const API_VERSIONS: i16 = 18;
 
@@ -365,7 +365,7 @@ fn a_version_outside_the_range_is_refused_at_once_and_logged() {
         api_versions(&mut good, 3);
     }
     if !broker.is_foreign() {
-        eventually("a line in the log", Duration::from_secs(10), || {
+        wait_until("a line in the log", || {
             let log = broker.stderr();
             log.contains("Fetch") && log.contains("19")
         });
@@ -579,27 +579,21 @@ fn metadata_creates_a_topic_where_the_client_allows_it() {
         "retriable: {}",
         answer.error_code
     );
-    eventually(
-        "the created topic has a leader",
-        Duration::from_secs(5),
-        || {
-            let answer = wire
-                .call(12, &metadata_request(&topic, true))
-                .topics
-                .swap_remove(0);
-            answer.error_code == 0
-                && answer.partitions.len() == 1
-                && answer.partitions[0].leader_id.0 > 0
-        },
-    );
+    wait_until("the created topic has a leader", || {
+        let answer = wire
+            .call(12, &metadata_request(&topic, true))
+            .topics
+            .swap_remove(0);
+        answer.error_code == 0
+            && answer.partitions.len() == 1
+            && answer.partitions[0].leader_id.0 > 0
+    });
     // Versions below 4 cannot forbid it.
     let topic = unique_topic("h17-old");
     wire.call(1, &metadata_request(&topic, true));
-    eventually(
-        "versions below 4 always create",
-        Duration::from_secs(5),
-        || describe_topic(&mut wire, &topic).error_code == 0,
-    );
+    wait_until("versions below 4 always create", || {
+        describe_topic(&mut wire, &topic).error_code == 0
+    });
     for bad in ["", ".", "..", "a b", "ü", &"x".repeat(250), "a/b"] {
         let answer = wire
             .call(12, &metadata_request(bad, true))

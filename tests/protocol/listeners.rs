@@ -1,7 +1,6 @@
 //! Named listeners: a client is told the address of the listener that it came by.
 
 use std::net::{SocketAddr, TcpListener};
-use std::time::Duration;
 
 use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
 
@@ -10,18 +9,16 @@ use crate::support::calls::{
     create_topic, fetch_all, init_producer_id, metadata_request, produce_ok, text,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, Settings, eventually, temp_dir};
+use crate::support::{Broker, Settings, temp_dir, wait_until};
 
 const PROTOCOLS: &str =
     "listener.security.protocol.map = 'INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT,NAT:PLAINTEXT'";
 
 fn bound_address(broker: &Broker, listener: &str) -> SocketAddr {
     let prefix = format!("listener=\"{listener}\" bound=");
-    eventually(
-        "the log names the listener",
-        Duration::from_secs(10),
-        || broker.stderr().contains(&prefix),
-    );
+    wait_until("the log names the listener", || {
+        broker.stderr().contains(&prefix)
+    });
     let log = broker.stderr();
     let (_, rest) = log.split_once(&prefix).unwrap();
     rest.split(' ').next().unwrap().parse().unwrap()

@@ -411,7 +411,7 @@ fn acks_0_is_never_answered() {
     }
     // The next answer is that of the next request; `call` checks the correlation id.
     wire.call(9, &MetadataRequest::default().with_topics(Some(vec![])));
-    support::eventually("the records arrive", Duration::from_secs(5), || {
+    support::wait_until("the records arrive", || {
         list_offsets(&mut wire, &topic, 0, LATEST).offset == 10
     });
     // An error cannot be told, so the connection ends.

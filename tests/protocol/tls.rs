@@ -12,7 +12,7 @@ use crate::support::batch::Batch;
 use crate::support::calls::{alter_brokers, create_topic, fetch_all, produce_ok, produce_request};
 use crate::support::certificates::Authority;
 use crate::support::wire::{Outcome, Wire, encode_request};
-use crate::support::{Broker, Settings, eventually, temp_dir};
+use crate::support::{Broker, Settings, eventually, temp_dir, wait_until};
 
 fn settings(authority: &Authority, more: &str) -> Settings {
     Settings::default().config(&format!(
@@ -126,11 +126,9 @@ fn only_trusted_certificates_get_in_and_admin_http_obeys_the_same_rules() {
     assert_eq!(status(client(&authority, "app"), "/v1/status"), Some(403));
     assert_eq!(status(client(&authority, "app"), "/readyz"), Some(200));
     assert_eq!(status(client(&stranger, "admin"), "/readyz"), None);
-    eventually(
-        "the denial is in the audit log",
-        Duration::from_secs(10),
-        || broker.stderr().contains("User:APP"),
-    );
+    wait_until("the denial is in the audit log", || {
+        broker.stderr().contains("User:APP")
+    });
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! mistake. Every expectation was checked against Apache Kafka 4.1.
 
 use std::thread;
-use std::time::Duration;
 
 use kafka_protocol::messages::alter_configs_request::{
     AlterConfigsResource, AlterableConfig as FullConfig,
@@ -32,7 +31,7 @@ use crate::support::calls::{
     metadata_request, name, produce, produce_ok, text,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, eventually, unique_topic};
+use crate::support::{Broker, unique_topic, wait_equal, wait_until};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -250,7 +249,7 @@ fn a_creation_tells_what_it_made() {
         .find(|it| it.name.as_str() == "retention.ms")
         .unwrap();
     assert_eq!(retention.value.as_deref(), Some("5000"));
-    eventually("metadata has the same id", Duration::from_secs(5), || {
+    wait_until("metadata has the same id", || {
         describe_topic(&mut wire, &topic).topic_id == made.topic_id
     });
 }
@@ -298,11 +297,9 @@ fn each_topic_of_a_growth_has_its_own_result() {
             assert_eq!(result.expect("a result").error_code, expected, "{topic}");
         }
     }
-    eventually(
-        "the new partitions have leaders",
-        Duration::from_secs(5),
-        || (0..5).all(|it| list_offsets(&mut wire, &good, it, LATEST).error_code == 0),
-    );
+    wait_until("the new partitions have leaders", || {
+        (0..5).all(|it| list_offsets(&mut wire, &good, it, LATEST).error_code == 0)
+    });
     assert_eq!(describe_topic(&mut wire, &good).partitions.len(), 5);
     assert_eq!(
         list_offsets(&mut wire, &good, 1, LATEST).offset,
@@ -365,7 +362,7 @@ fn topics_are_deleted_by_name_or_by_id() {
     let results = delete(&mut wire, vec![by_id(second_id)]);
     assert_eq!(results, [(Some(second.clone()), second_id, 0)]);
     for topic in [&first, &second] {
-        eventually("it is gone", Duration::from_secs(10), || {
+        wait_until("it is gone", || {
             describe_topic(&mut wire, topic).error_code == code::UNKNOWN_TOPIC_OR_PARTITION
         });
     }
@@ -531,20 +528,12 @@ fn alter(wire: &mut Wire, topic: &str, changes: &[Alteration<'_>]) -> i16 {
 
 /// Value and source, as soon as they are `expected`.
 fn assert_config(wire: &mut Wire, topic: &str, key: &str, expected: (&str, i8)) {
-    let mut now = None;
-    for _ in 0..100 {
+    wait_equal(key, (expected.0.to_owned(), expected.1), || {
         let mut result = describe(wire, TOPIC, topic, Some(&[key]));
         let config = result.configs.swap_remove(0);
-        now = Some((
-            config.value.map(|it| it.to_string()).unwrap_or_default(),
-            config.config_source,
-        ));
-        if now == Some((expected.0.to_owned(), expected.1)) {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    panic!("{key} is {now:?}, not {expected:?}");
+        let value = config.value.map(|it| it.to_string()).unwrap_or_default();
+        (value, config.config_source)
+    });
 }
 
 #[test]
@@ -695,7 +684,7 @@ fn an_altered_config_acts_on_the_next_produce() {
         0
     );
     for partition in 0..4 {
-        eventually("the new limit acts", Duration::from_secs(5), || {
+        wait_until("the new limit acts", || {
             let batch = Batch::sized(1, 5000).build();
             support::calls::produce(&mut wire, &topic, partition, batch).error_code
                 == code::MESSAGE_TOO_LARGE

@@ -22,7 +22,9 @@ use crate::support::transactions::{
     transactional_id,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, unique_topic};
+use crate::support::{
+    Broker, RINGMAIN, Settings, eventually, lacks_own_process, unique_topic, wait_until,
+};
 
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The attribute of a batch that is part of a transaction.
@@ -263,7 +265,7 @@ fn the_command_line_finds_and_aborts_transactions() {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
-    eventually("the transaction's age", Duration::from_secs(10), || {
+    wait_until("the transaction's age", || {
         let count = broker.metric("open_transactions");
         count == 1 && broker.metric("oldest_transaction_milliseconds") > 0
     });

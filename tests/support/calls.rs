@@ -1,7 +1,5 @@
 //! The requests that most wire tests make, with their usual fields filled in.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -25,8 +23,8 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::batch::{Received, read_batches};
-use super::eventually;
 use super::wire::Wire;
+use super::{wait_for, wait_until};
 
 /// Kafka's error codes that the tests name.
 pub mod code {
@@ -96,22 +94,18 @@ pub fn create_topic_with(
         result.error_message
     );
     let id = result.topic_id;
-    eventually(
-        "a leader for each partition",
-        Duration::from_secs(10),
-        || {
-            let topic = &describe_topic(wire, topic);
-            topic.error_code == 0
-                && topic.partitions.len() == partitions as usize
-                && topic
-                    .partitions
-                    .iter()
-                    .all(|it| it.error_code == 0 && it.leader_id.0 >= 0)
-        },
-    );
+    wait_until("a leader for each partition", || {
+        let topic = &describe_topic(wire, topic);
+        topic.error_code == 0
+            && topic.partitions.len() == partitions as usize
+            && topic
+                .partitions
+                .iter()
+                .all(|it| it.error_code == 0 && it.leader_id.0 >= 0)
+    });
     // Kafka's metadata may run ahead of its partitions.
     for partition in 0..partitions {
-        eventually("each leader answers", Duration::from_secs(10), || {
+        wait_until("each leader answers", || {
             list_offsets(wire, topic, partition, EARLIEST).error_code == 0
         });
     }
@@ -302,15 +296,14 @@ pub fn init_producer_id(wire: &mut Wire, version: i16) -> InitProducerIdResponse
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_transaction_timeout_ms(60_000);
-    let mut response = wire.call(version, &request);
     // Kafka's first answer may be "not yet, ask again".
-    for _ in 0..100 {
-        if response.error_code != code::COORDINATOR_LOAD_IN_PROGRESS {
-            break;
+    let response = wait_for("a producer id", || {
+        let response = wire.call(version, &request);
+        match response.error_code {
+            code::COORDINATOR_LOAD_IN_PROGRESS => Err(response),
+            _ => Ok(response),
         }
-        std::thread::sleep(Duration::from_millis(50));
-        response = wire.call(version, &request);
-    }
+    });
     assert_eq!(response.error_code, 0, "InitProducerId v{version}");
     response
 }

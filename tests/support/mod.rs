@@ -13,6 +13,7 @@ pub mod floods;
 pub mod groups;
 pub mod skip;
 pub mod transactions;
+pub mod waiting;
 pub mod wire;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -23,9 +24,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
+
+#[allow(unused_imports)]
+pub use waiting::{eventually, wait_equal, wait_for, wait_until};
 
 /// Longer than any start on a loaded machine takes.
 const READY_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -229,7 +233,7 @@ pub struct Ended {
     pub stderr: String,
 }
 
-/// Runs a command to its end, for at most ten seconds.
+/// Runs a command to its end, or kills it after [`waiting::PATIENCE`].
 pub fn run_to_end(mut command: Command) -> Ended {
     let mut child = command
         .stdout(Stdio::piped())
@@ -238,7 +242,7 @@ pub fn run_to_end(mut command: Command) -> Ended {
         .expect("the command starts");
     let stdout = drain(child.stdout.take().expect("stdout is piped"));
     let stderr = drain(child.stderr.take().expect("stderr is piped"));
-    let status = wait(&mut child, Duration::from_secs(10));
+    let status = wait(&mut child, waiting::PATIENCE);
     if status.is_none() {
         let _ = child.kill();
         let _ = child.wait();
@@ -259,16 +263,13 @@ fn drain(mut source: impl Read + Send + 'static) -> thread::JoinHandle<String> {
 }
 
 pub fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + patience;
-    loop {
-        if let Some(status) = child.try_wait().expect("the child can be waited for") {
-            return Some(status);
-        }
-        if Instant::now() > end {
-            return None;
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
+    let status = || {
+        child
+            .try_wait()
+            .expect("the child can be waited for")
+            .ok_or(())
+    };
+    waiting::poll(patience, status).ok()
 }
 
 /// A broker under test. Dropping it kills it.
@@ -565,7 +566,9 @@ impl Process {
         let Some(ready) = ready else {
             let _ = child.kill();
             let status = child.wait();
-            thread::sleep(Duration::from_millis(100)); // the last lines of stderr arrive
+            // The reader of stderr drops its reference after the last line.
+            let has_ended = || (Arc::strong_count(&stderr) == 1).then_some(()).ok_or(());
+            let _ = waiting::poll(STOP_WAIT_MAX, has_ended);
             return Err(format!(
                 "the broker printed no ready line ({status:?}); its log:\n{}",
                 stderr.lock().unwrap()
@@ -595,14 +598,5 @@ impl Broker {
     /// Lines on stdout after the ready line; there must be none.
     pub fn further_stdout(&self) -> Vec<String> {
         self.process().stdout.try_iter().collect()
-    }
-}
-
-/// Asks until the answer is yes; panics with `what` after `patience`.
-pub fn eventually(what: &str, patience: Duration, mut question: impl FnMut() -> bool) {
-    let end = Instant::now() + patience;
-    while !question() {
-        assert!(Instant::now() < end, "{what}: not within {patience:?}");
-        thread::sleep(Duration::from_millis(20));
     }
 }

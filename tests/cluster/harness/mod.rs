@@ -14,7 +14,6 @@ use std::net::TcpListener;
 use std::ops::{Index, IndexMut};
 use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -24,8 +23,7 @@ use network::Network;
 use node::{CLIENT_PORT, CONTROLLER_PORT, Node};
 use security::Security;
 
-/// Longer than anything takes on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub use crate::support::waiting::{PATIENCE, wait_equal, wait_for, wait_until};
 
 const SETTINGS: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
@@ -239,37 +237,4 @@ impl Drop for Cluster {
         self.home.disable_cleanup(true);
         eprintln!("logs and data are kept in {}", self.home.path().display());
     }
-}
-
-/// Repeats `attempt` until it succeeds; a failure shows its last error.
-#[track_caller]
-pub fn wait_for<T, E: std::fmt::Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(last) => assert!(
-                Instant::now() < end,
-                "timed out waiting for {what}: {last:?}"
-            ),
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
-}
-
-#[track_caller]
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    wait_for(what, || condition().then_some(()).ok_or(false));
-}
-
-#[track_caller]
-pub fn wait_equal<T: PartialEq + std::fmt::Debug>(
-    what: &str,
-    expected: T,
-    mut get: impl FnMut() -> T,
-) {
-    wait_for(&format!("{what} to be {expected:?}"), || match get() {
-        value if value == expected => Ok(()),
-        value => Err(value),
-    });
 }
