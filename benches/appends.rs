@@ -46,7 +46,7 @@ struct Options {
     #[arg(long, default_value_t = 0)]
     core: usize,
     /// An existing directory; what is written there is removed.
-    #[arg(long, default_value = "target")]
+    #[arg(long, default_value = env!("CARGO_TARGET_TMPDIR"))]
     data_dir: PathBuf,
     /// Given by cargo.
     #[arg(long, hide = true)]

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-TARGET = Path(__file__).resolve().parent.parent / "target"
+TARGET = Path(__file__).resolve().parent.parent / os.environ.get("CARGO_TARGET_DIR", "target")
 IDLE_SECONDS = 20
 LOADS = {
     "one record per batch": "--partitions 100 --batch-bytes 1 --connections 16 --in-flight 4",

@@ -183,7 +183,7 @@ fn appends(criterion: &mut Criterion) {
 fn append(batch: &Bytes, records: i64, count: u64) -> Result<Duration, Failure> {
     /// So much is appended before the disk is waited for.
     const UNFLUSHED_BYTES: usize = 4 << 20;
-    let dir = tempfile::tempdir_in("target")?;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let first_file = dir.path().join("first");
     std::fs::write(&first_file, [1; 4096])?;
     let settings = ExecutorSettings {

@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parent.parent
+TARGET = REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target")
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 FOREIGN_CPU_SHARE_MAX = 0.10
 STEAL_SHARE_MAX = 0.01
@@ -107,8 +108,7 @@ def build() -> Path:
     done = subprocess.run(["cargo", "build", "--release"], cwd=REPOSITORY, check=False)
     if done.returncode != 0:
         raise Failed("cargo build --release failed; see above")
-    target = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))
-    return target / "release" / "ringmain"
+    return TARGET / "release" / "ringmain"
 
 
 # ---- Figures -----------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from measuring import REPOSITORY, Broker, Failed, progress
+from measuring import TARGET, Broker, Failed, progress
 
 PARTITIONS_PER_TOPIC = 10
 TOPICS_PER_REQUEST = 50
@@ -206,8 +206,8 @@ def measure(broker: Broker, kafka: Kafka, groups: int, seconds: float) -> dict[s
 
 def run(binary: Path, cores: str, groups: int, seconds: float) -> dict[str, Cost]:
     progress(f"setting up {groups * PARTITIONS_PER_TOPIC} partitions")
-    (REPOSITORY / "target").mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=REPOSITORY / "target") as home:
+    TARGET.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=TARGET) as home:
         broker = Broker(binary, Path(home) / "data", cores)
         try:
             with contextlib.closing(Kafka(broker.address)) as kafka:
@@ -220,7 +220,7 @@ def run(binary: Path, cores: str, groups: int, seconds: float) -> dict[str, Cost
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--binary", type=Path, default=REPOSITORY / "target" / "release" / "ringmain")
+    parser.add_argument("--binary", type=Path, default=TARGET / "release" / "ringmain")
     parser.add_argument("--cores", default="0", help="the broker's cores; pings reach only one of them")
     parser.add_argument("--groups", type=int, default=1000, help="at full scale; each has ten partitions")
     parser.add_argument("--seconds", type=float, default=1.5, help="for each page at each scale")

@@ -28,7 +28,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from measuring import (
-    REPOSITORY,
+    TARGET,
     Broker,
     Failed,
     Machine,
@@ -551,7 +551,7 @@ def parse_options() -> argparse.Namespace:
 def main() -> int:
     options = parse_options()
     binary = options.binary.resolve() if options.binary else build()
-    parent = (options.data_dir or REPOSITORY / "target" / "report").resolve()
+    parent = (options.data_dir or TARGET / "report").resolve()
     parent.mkdir(parents=True, exist_ok=True)
     machine = environment()
     machine["fio"] = output("fio", "--version")

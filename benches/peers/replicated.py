@@ -24,7 +24,7 @@ import failover
 from clients import Python
 from clusters import KafkaCluster, Replicated, RingmainCluster, librdkafka
 from loads import GENERATOR_KEYS
-from measuring import REPOSITORY, Failed, Machine, Server, build, environment, progress, run_json
+from measuring import TARGET, Failed, Machine, Server, build, environment, progress, run_json
 from systems import Ringmain, Tools
 from tables import CPU, MEMORY
 
@@ -169,7 +169,7 @@ def main(arguments: list[str]) -> None:
     if options.repeats < 1:
         print(cluster_table.markdown(options.json))
         return
-    target = REPOSITORY / "target" / "peers"
+    target = TARGET / "peers"
     target.mkdir(parents=True, exist_ok=True)
     options.json = options.json or target / time.strftime("cluster-%Y%m%dT%H%M%S.jsonl", time.gmtime())
     tools = Tools((options.binary or build()).resolve(), target)

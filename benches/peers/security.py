@@ -32,7 +32,7 @@ from typing import Any
 
 from clients import Python
 from loads import Load
-from measuring import REPOSITORY, Broker, Failed, Server, build, environment, is_quiet, progress, spread
+from measuring import TARGET, Broker, Failed, Server, build, environment, is_quiet, progress, spread
 from secured.probes import answers_request
 from secured.stores import Authority
 from systems import KAFKA_JVM, Kafka, System, Tools
@@ -276,7 +276,7 @@ def parse_options(arguments: list[str]) -> argparse.Namespace:
 
 def main(arguments: list[str]) -> None:
     options = parse_options(arguments)
-    target = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")).resolve() / "peers"
+    target = TARGET.resolve() / "peers"
     target.mkdir(parents=True, exist_ok=True)
     options.json = options.json or target / time.strftime("security-%Y%m%dT%H%M%S.jsonl", time.gmtime())
     tools = Tools((options.binary or build()).resolve(), target)
