@@ -159,7 +159,7 @@ proptest! {
 
 #[test]
 fn a_throttle_time_does_not_count_towards_the_timeout() {
-    const THROTTLE_MS: u16 = 600;
+    const THROTTLE_MS: u16 = 2_000;
     let (address, server) = serve(vec![|mut stream| {
         read_request(&mut stream);
         answer(&mut stream, 0, &[0, 35, 0, 0, 0, 0]);
@@ -175,7 +175,9 @@ fn a_throttle_time_does_not_count_towards_the_timeout() {
     let request = kafka_protocol::messages::FetchRequest::default();
     client.call(ApiKey::Fetch, 4, &request).unwrap();
     assert!(client.throttled_until().is_some());
-    client.set_read_timeout(Duration::from_millis(500)).unwrap();
+    client
+        .set_read_timeout(Duration::from_millis(1_500))
+        .unwrap();
     client.call(ApiKey::Fetch, 4, &request).unwrap();
     assert_eq!(client.throttled_until(), None);
     server.join().unwrap();

@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
+/// Longer than anything takes on a loaded machine.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
 fn settings(name: &str, core: usize) -> ExecutorSettings {
     ExecutorSettings {
         name: name.to_owned(),
@@ -33,6 +36,15 @@ where
     spawn_pinned(settings("test", cores()[0]), make)
         .and_then(ExecutorHandle::join)
         .expect("the executor runs")
+}
+
+/// Lets the executor's other tasks run until `condition` holds.
+pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let end = Instant::now() + PATIENCE;
+    while !condition() {
+        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
+        sleep(Duration::from_millis(5)).await;
+    }
 }
 
 #[test]
@@ -146,15 +158,18 @@ fn the_heartbeat_reports_how_late_it_fires() {
     reporting.on_heartbeat = Some(Box::new(move |beat| {
         let _ = sender.send(beat);
     }));
-    spawn_pinned(reporting, || async {
-        sleep(Duration::from_millis(30)).await;
-        thread::sleep(Duration::from_millis(200)); // a task that blocks its core
-        sleep(Duration::from_millis(30)).await;
+    spawn_pinned(reporting, move || async move {
+        wait_until("a heartbeat", || receiver.try_recv().is_ok()).await;
+        thread::sleep(Duration::from_millis(300)); // a task that blocks its core
+        wait_until("a late heartbeat", || {
+            receiver
+                .try_iter()
+                .any(|beat| beat.late_by >= Duration::from_millis(150))
+        })
+        .await;
     })
     .and_then(ExecutorHandle::join)
     .expect("the executor runs");
-    let late_max = receiver.iter().map(|beat| beat.late_by).max();
-    assert!(late_max >= Some(Duration::from_millis(150)), "{late_max:?}");
 }
 
 #[test]
@@ -279,7 +294,7 @@ fn a_mailbox_between_cores_survives_contention() {
         },
     )
     .expect("the executor starts");
-    let counted = rounds.clone();
+    let (counted, done) = (rounds.clone(), stop.clone());
     let caller = spawn_with(
         settings("caller", cores[0]),
         true,
@@ -288,36 +303,33 @@ fn a_mailbox_between_cores_survives_contention() {
         move || async move {
             let start = Instant::now();
             let mut number = 0;
-            while start.elapsed() < duration {
+            while start.elapsed() < duration || number <= 100 {
                 ping.send_async(number).await.expect("echo lives");
                 assert_eq!(pongs.recv_async().await, Ok(number));
                 number += 1;
                 counted.store(number, Ordering::Relaxed);
             }
+            done.store(true, Ordering::Relaxed);
         },
     )
     .expect("the executor starts");
 
     // Watch from outside: a hung executor cannot be joined.
-    let start = Instant::now();
     let mut last = (rounds.load(Ordering::Relaxed), Instant::now());
-    while start.elapsed() < duration {
+    while !stop.load(Ordering::Relaxed) {
         thread::sleep(Duration::from_millis(50));
         let now = rounds.load(Ordering::Relaxed);
         if now != last.0 {
             last = (now, Instant::now());
         }
         assert!(
-            last.1.elapsed() < Duration::from_secs(3),
-            "no message arrived for 3 s after {now} rounds"
+            last.1.elapsed() < Duration::from_secs(20),
+            "no message arrived for 20 s after {now} rounds"
         );
     }
     caller.join().expect("caller ends");
     echo.join().expect("echo ends");
-    stop.store(true, Ordering::Relaxed);
     for thread in busy {
         thread.join().expect("busy threads end");
     }
-    let rounds = rounds.load(Ordering::Relaxed);
-    assert!(rounds > 100, "only {rounds} rounds");
 }

@@ -5,7 +5,7 @@ use rustix::fs::Mode;
 use super::*;
 use crate::io::disk::DiskFile;
 
-use crate::io::executor::tests::run;
+use crate::io::executor::tests::{run, wait_until};
 
 fn on_an_executor<F: Future<Output = ()> + 'static>(
     test: impl FnOnce(PathBuf) -> F + Send + 'static,
@@ -108,6 +108,15 @@ fn writing_a_file_again_leaves_no_former_bytes() {
     });
 }
 
+/// How often the process has the removed `large.log` of `dir` open.
+fn removed_descriptors(dir: &Path) -> usize {
+    let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let targets = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
+    targets
+        .filter(|target| target.starts_with(dir) && target.ends_with("large.log (deleted)"))
+        .count()
+}
+
 #[test]
 fn a_removed_file_keeps_its_bytes_while_somebody_reads_it() {
     const LEN: usize = 12 << 20;
@@ -126,18 +135,7 @@ fn a_removed_file_keeps_its_bytes_while_somebody_reads_it() {
         reader.read_exact_at(&mut last, LEN as u64 - 10).unwrap();
         assert_eq!((last, size_bytes()), ([7; 10], LEN));
         drop(reader);
-        let descriptors = || {
-            let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
-            let targets = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
-            targets
-                .filter(|target| {
-                    target.starts_with(&dir) && target.ends_with("large.log (deleted)")
-                })
-                .count()
-        };
-        while descriptors() > 1 {
-            executor::sleep(Duration::from_millis(10)).await;
-        }
+        wait_until("the file is closed", || removed_descriptors(&dir) == 1).await;
         assert_eq!(size_bytes(), LEN, "a socket may still hold its pages");
     });
 }
@@ -151,7 +149,7 @@ fn a_removed_file_keeps_its_bytes_under_another_name() {
         std::fs::File::create(&path).unwrap().set_len(LEN).unwrap();
         std::fs::hard_link(&path, &copy).unwrap();
         disk.remove_file(&path).await.unwrap();
-        executor::sleep(Duration::from_millis(300)).await;
+        wait_until("the file is closed", || removed_descriptors(&dir) == 0).await;
         assert_eq!(std::fs::metadata(&copy).unwrap().len(), LEN);
     });
 }

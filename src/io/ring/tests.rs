@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
 
-use crate::io::executor::tests::run;
+use crate::io::executor::tests::{run, wait_until};
 
 fn file() -> Rc<std::fs::File> {
     Rc::new(tempfile::tempfile().expect("a file in the temporary directory"))
@@ -143,9 +143,7 @@ fn a_dropped_operation_keeps_its_memory_until_the_kernel_has_let_it_go() {
         assert!(futures_lite::future::poll_once(&mut read).await.is_none());
         drop(read);
         assert!(!freed.get(), "the kernel has not answered yet");
-        while !freed.get() {
-            executor::sleep(Duration::from_millis(1)).await;
-        }
+        wait_until("the buffer is freed", || freed.get()).await;
         assert_eq!(ring.in_flight(), 0);
     });
 }
@@ -199,8 +197,7 @@ fn dropping_many_operations_at_once_leaves_the_ring_usable() {
         rustix::io::write(&writer, b"!").unwrap();
         let (read, _) = ring.read_at(reader, vec![0], u64::MAX).await;
         assert_eq!(read.unwrap(), 1);
-        executor::sleep(Duration::from_millis(10)).await;
-        assert_eq!(ring.in_flight(), 0);
+        wait_until("no operation is left", || ring.in_flight() == 0).await;
     });
 }
 
@@ -215,12 +212,13 @@ fn an_executor_with_a_ring_starts_works_and_ends() {
                 let ring = current().unwrap();
                 let (reader, writer) = rustix::pipe::pipe().unwrap();
                 let reader = Rc::new(reader);
+                let reading = ring.clone();
                 executor::spawn_local(async move {
                     let _writer = writer;
-                    let _ = ring.read_at(reader, vec![0], u64::MAX).await;
+                    let _ = reading.read_at(reader, vec![0], u64::MAX).await;
                 })
                 .detach();
-                executor::sleep(Duration::from_millis(5)).await;
+                wait_until("the read is in flight", || ring.in_flight() > 0).await;
             }
         });
         let deadline = Instant::now() + Duration::from_secs(5);

@@ -1,15 +1,16 @@
 use super::*;
 
-use std::cell::Cell;
 use std::fs::File;
 use std::future::Future;
 use std::io::Read;
 use std::net::TcpStream;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::io::executor::tests::{PATIENCE, wait_until};
 use crate::io::executor::{ExecutorHandle, ExecutorSettings, sleep, spawn_local, spawn_pinned};
 use crate::io::pipe::open_pipes;
 use crate::io::real_disk::{RealDisk, RealFile};
@@ -110,38 +111,39 @@ fn a_peer_that_does_not_read_delays_nobody_and_holds_two_pipes() {
     const LEN: u64 = 32 << 20;
     let contents = pattern(LEN as usize);
     let expected = contents.clone();
-    let ((late_max, pipes), received) = with_peer(
+    let (allow_reading, may_read) = mpsc::channel();
+    let (pipes, received) = with_peer(
         move |socket, dir| async move {
             let source = source(&dir, &contents);
             drop(contents);
-            let sent = Rc::new(Cell::new(false));
-            let done = sent.clone();
             let sending = spawn_local(async move {
                 let mut splicer = Splicer::default();
                 splicer.plan(&source, 0, LEN);
                 assert_eq!(splicer.send(&socket, LEN).await.unwrap(), LEN);
-                done.set(true);
             });
-            let mut late_max = Duration::ZERO;
+            wait_until("the pipes are taken", || {
+                open_pipes() >= PIPES_PER_REPLY_MAX
+            })
+            .await;
+            // The peer reads only after this task has run many times beside the blocked sender.
             let mut pipes = 0;
-            while !sent.get() {
-                let period = Duration::from_millis(5);
-                let begun = Instant::now();
-                sleep(period).await;
-                late_max = late_max.max(begun.elapsed().saturating_sub(period));
+            for _ in 0..100 {
+                sleep(Duration::from_millis(5)).await;
                 pipes = pipes.max(open_pipes());
             }
+            allow_reading.send(()).unwrap();
             sending.await;
-            (late_max, pipes)
+            pipes.max(open_pipes())
         },
-        |stream| {
-            std::thread::sleep(Duration::from_millis(500));
+        move |stream| {
+            may_read
+                .recv_timeout(PATIENCE)
+                .expect("the executor is not blocked");
             read_to_end(stream)
         },
     );
     assert!(received == expected, "the contents differ");
     assert_eq!(pipes, PIPES_PER_REPLY_MAX);
-    assert!(late_max < Duration::from_millis(150), "{late_max:?} late");
 }
 
 #[test]
@@ -186,8 +188,9 @@ fn without_a_pipe_nothing_is_sent_and_the_plan_goes_on_behind() {
 
 #[test]
 fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
-    let (left, ()) = with_peer(
-        |socket, dir| async move {
+    let (report_bytes, has_bytes) = mpsc::channel();
+    with_peer(
+        move |socket, dir| async move {
             let source = source(&dir, &pattern(16 << 20));
             let sending = spawn_local({
                 let socket = socket.clone();
@@ -197,7 +200,7 @@ fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
                     splicer.send(&socket, 16 << 20).await
                 }
             });
-            sleep(Duration::from_millis(100)).await;
+            wait_until("the peer has bytes", || has_bytes.try_recv().is_ok()).await;
             socket.shutdown();
             assert!(sending.await.is_err());
             // A task that is dropped in the middle is no different.
@@ -210,15 +213,16 @@ fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
                 let mut sending = sending;
                 let _ = futures_lite::future::poll_once(&mut sending).await;
             }
-            let deadline = Instant::now() + Duration::from_secs(5);
-            while (open_pipes() > 0 || ring.in_flight() > 0) && Instant::now() < deadline {
-                sleep(Duration::from_millis(5)).await;
-            }
-            (open_pipes(), ring.in_flight())
+            wait_until("no pipe or operation is left", || {
+                (open_pipes(), ring.in_flight()) == (0, 0)
+            })
+            .await;
         },
-        |stream| std::thread::sleep(Duration::from_millis(100 * u64::from(stream.ttl().is_ok()))),
+        move |stream| {
+            stream.peek(&mut [0]).unwrap();
+            report_bytes.send(()).unwrap();
+        },
     );
-    assert_eq!(left, (0, 0));
 }
 
 /// A block is written directly, again and again, with more bytes behind those that are visible
