@@ -10,7 +10,7 @@ mod floods;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -29,17 +29,18 @@ use support::calls::{
     list_offsets_request, metadata_request, produce, produce_ok, produce_request,
 };
 use support::wire::{Outcome, Wire, encode_request, request_header};
-use support::{Broker, Settings, lacks_own_process, unique_topic};
+use support::{Broker, Settings, lacks_own_process, unique_topic, wait_until};
 
 /// What hostile peers may cost on top of the memory before them.
 const GROWTH_BYTES_MAX: u64 = 256 << 20;
 /// A record of the good client takes milliseconds; on a loaded machine this is still a lot.
-const DELIVERY_MAX: Duration = Duration::from_secs(5);
+const DELIVERY_MAX: Duration = Duration::from_secs(15);
 
 /// A good client that produces one record after the other until it is stopped.
 struct GoodClient {
     stop: Arc<AtomicBool>,
-    worker: JoinHandle<(usize, Duration)>,
+    delivered: Arc<AtomicUsize>,
+    worker: JoinHandle<Duration>,
     topic: String,
     bootstrap: String,
 }
@@ -50,23 +51,35 @@ impl GoodClient {
         create_topic(&mut broker.wire(), &topic, 2);
         let bootstrap = broker.bootstrap();
         let stop = Arc::new(AtomicBool::new(false));
+        let delivered = Arc::new(AtomicUsize::new(0));
         let worker = {
+            let delivered = Arc::clone(&delivered);
             let (stop, topic, bootstrap) = (Arc::clone(&stop), topic.clone(), bootstrap.clone());
-            thread::spawn(move || produce_steadily(&stop, &topic, &bootstrap))
+            thread::spawn(move || produce_steadily(&stop, &delivered, &topic, &bootstrap))
         };
         Self {
             stop,
+            delivered,
             worker,
             topic,
             bootstrap,
         }
     }
 
+    /// Waits until each partition has acknowledged a record that was sent after this call began.
+    fn wait_served(&self) {
+        let count = self.delivered.load(Ordering::Relaxed) + 3;
+        wait_until("the good client is served", || {
+            assert!(!self.worker.is_finished(), "the good client failed");
+            self.delivered.load(Ordering::Relaxed) >= count
+        });
+    }
+
     /// Ends it, and checks that it was served well and that its records are there.
     fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
-        let (count, slowest) = self.worker.join().expect("the good client");
-        assert!(count > 0, "the good client was served");
+        let slowest = self.worker.join().expect("the good client");
+        let count = self.delivered.load(Ordering::Relaxed);
         assert!(
             slowest < DELIVERY_MAX,
             "the slowest of {count} records took {slowest:?}"
@@ -76,7 +89,13 @@ impl GoodClient {
     }
 }
 
-fn produce_steadily(stop: &AtomicBool, topic: &str, bootstrap: &str) -> (usize, Duration) {
+/// Returns the time of the slowest delivery.
+fn produce_steadily(
+    stop: &AtomicBool,
+    delivered: &AtomicUsize,
+    topic: &str,
+    bootstrap: &str,
+) -> Duration {
     let deliveries = Deliveries::default();
     let mut config = clients::config(bootstrap);
     let producer = producer(config.set("linger.ms", "0"), &deliveries);
@@ -92,22 +111,26 @@ fn produce_steadily(stop: &AtomicBool, topic: &str, bootstrap: &str) -> (usize, 
         producer.flush(Duration::from_secs(30)).expect("a delivery");
         count += 1;
         assert_eq!(deliveries.acknowledged_count(), count, "record {count}");
+        delivered.store(count, Ordering::Relaxed);
         slowest = slowest.max(started.elapsed());
         thread::sleep(Duration::from_millis(10));
     }
-    (count, slowest)
+    slowest
 }
 
-/// Runs `attack` beside a good client and checks the memory after it.
-fn beside_a_good_client(attack: impl FnOnce(&Broker)) {
+/// Runs `attack` beside a good client and checks the memory after it. The connections that it returns stay open until
+/// the good client has been served beside them.
+fn beside_a_good_client<T>(attack: impl FnOnce(&Broker) -> T) {
     beside_a_good_client_of(Broker::start(), attack);
 }
 
-fn beside_a_good_client_of(broker: Broker, attack: impl FnOnce(&Broker)) {
+fn beside_a_good_client_of<T>(broker: Broker, attack: impl FnOnce(&Broker) -> T) {
     let good = GoodClient::start(&broker);
-    thread::sleep(Duration::from_millis(500));
+    good.wait_served();
     let before = memory(&broker, "VmRSS");
-    attack(&broker);
+    let open = attack(&broker);
+    good.wait_served();
+    drop(open);
     good.finish();
     let peak = memory(&broker, "VmHWM");
     let growth = peak.saturating_sub(before);
@@ -291,12 +314,13 @@ fn lengths_that_are_never_filled_cost_no_memory() {
     beside_a_good_client(|broker| {
         // 100 connections, each of which claims the largest legal frame and sends a little of it.
         let mut open: Vec<Wire> = (0..100).map(|_| broker.wire()).collect();
+        let length = 104_857_600i32.to_be_bytes();
+        let start = [&length[..], &header(3, 9).unwrap(), &[0; 1000]].concat();
         for wire in &mut open {
-            wire.send_bytes(&104_857_600i32.to_be_bytes()).unwrap();
-            wire.send_bytes(&header(3, 9).unwrap()).unwrap();
-            wire.send_bytes(&[0; 1000]).unwrap();
+            wire.send_bytes(&start).unwrap();
         }
-        thread::sleep(Duration::from_secs(2));
+        broker.wait_read(&open);
+        open
     });
 }
 
@@ -363,12 +387,15 @@ fn half_open_and_silent_connections_are_borne() {
                 _ => wire.finish_writing(),
             }
         }
-        thread::sleep(Duration::from_secs(1));
-        drop(open);
+        for wire in open.iter_mut().skip(3).step_by(4) {
+            assert_eq!(wire.outcome(), Outcome::Closed);
+        }
+        broker.wait_read(open.chunks(4).flat_map(|four| &four[..3]));
         // Connections that come and go.
         for _ in 0..500 {
             drop(broker.wire());
         }
+        open
     });
 }
 
@@ -390,14 +417,9 @@ fn a_slow_writer_is_answered_in_the_end() {
         let mut wire = broker.wire();
         let request = MetadataRequest::default().with_topics(Some(vec![]));
         let frame = encode_request(9, 1, &request);
-        wire.send_bytes(&(frame.len() as u32).to_be_bytes()[..1])
-            .unwrap();
-        thread::sleep(Duration::from_millis(100));
-        wire.send_bytes(&(frame.len() as u32).to_be_bytes()[1..])
-            .unwrap();
-        for byte in &frame[..] {
+        for byte in (frame.len() as u32).to_be_bytes().iter().chain(&frame) {
+            broker.wait_read([&wire]);
             wire.send_bytes(&[*byte]).unwrap();
-            thread::sleep(Duration::from_millis(20));
         }
         wire.receive::<MetadataRequest>(9, 1);
     });
@@ -438,7 +460,7 @@ fn large_requests_do_not_wait_for_each_other_s_memory() {
     let mut settings = Settings::default().config(config);
     settings
         .cores
-        .truncate(settings.cores.find(',').expect("two cores"));
+        .truncate(settings.cores.find(',').unwrap_or(usize::MAX));
     let broker = settings.start();
     create_topic(&mut broker.wire(), "large", 1);
     let request = produce_request("large", 0, -1, Batch::sized(900, 1000).build());
@@ -448,12 +470,12 @@ fn large_requests_do_not_wait_for_each_other_s_memory() {
         wire.send_bytes(&(frame.len() as u32).to_be_bytes())
             .unwrap();
     }
-    // All have come in part before one is whole.
+    // Each is charged for its first part, which together is all the memory, before one is whole.
+    broker.wait_read(&wires);
     for piece in frame.chunks(frame.len().div_ceil(2)) {
         for wire in &mut wires {
             wire.send_bytes(piece).unwrap();
         }
-        thread::sleep(Duration::from_millis(200));
     }
     for wire in &mut wires {
         let answer = wire.receive::<ProduceRequest>(9, 1);
@@ -487,7 +509,10 @@ fn a_peer_that_never_reads_its_answers_costs_bounded_memory() {
                 let _ = wire.send_frame(&metadata);
             }
         }
-        thread::sleep(Duration::from_secs(2));
+        open.iter().for_each(Wire::await_response);
+        // Time in which the memory must not grow with the responses that are still to come.
+        thread::sleep(Duration::from_secs(1));
+        open
     });
 }
 

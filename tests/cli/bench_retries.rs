@@ -1,7 +1,6 @@
 //! `ringmain bench` with several brokers, leader changes and broken connections.
 
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
 
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
@@ -13,14 +12,15 @@ use rdkafka::types::RDKafkaRespErr::{
 };
 use ringmain::client::topics::LATEST;
 use ringmain::client::{Cluster, ConnectOptions};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 use crate::support::calls::create_topic;
-use crate::support::{Broker, RINGMAIN, eventually, lacks_own_process};
+use crate::support::{Broker, RINGMAIN, lacks_own_process, wait_equal, wait_for, wait_until};
 
 const TOPIC: &str = "ringmain-bench";
 const FILL: &str = "produce --records 60 --batch-bytes 1";
-/// Lasts three seconds, during which a test changes the cluster.
+/// Slow enough to be paused in its first half.
 const PACED: &str = "end-to-end --records 300 --rate 100";
 
 /// Three brokers, which lead four, one and one partitions.
@@ -56,6 +56,20 @@ impl Bench {
         Self(Some(command.spawn().unwrap()))
     }
 
+    fn pid(&self) -> Pid {
+        Pid::from_child(self.0.as_ref().unwrap())
+    }
+
+    fn pause(&self) {
+        kill_process(self.pid(), Signal::STOP).unwrap();
+        let states = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(self.pid()), states).unwrap();
+    }
+
+    fn resume(&self) {
+        kill_process(self.pid(), Signal::CONT).unwrap();
+    }
+
     #[track_caller]
     fn wait(mut self, code: i32) -> Output {
         let output = self.0.take().unwrap().wait_with_output().unwrap();
@@ -85,16 +99,29 @@ impl Drop for Bench {
 
 /// The number of records in the topic.
 fn stored(at: &str) -> i64 {
+    stored_in(at, &[0, 1, 2, 3, 4, 5])
+}
+
+fn stored_in(at: &str, partitions: &[i32]) -> i64 {
     let mut cluster = Cluster::connect(at, &ConnectOptions::default()).unwrap();
     let topic = cluster.topic(TOPIC).unwrap();
-    let ends = cluster.offsets(&topic, &[0, 1, 2, 3, 4, 5], LATEST, false);
+    let ends = cluster.offsets(&topic, partitions, LATEST, false);
     ends.unwrap().into_values().map(Result::unwrap).sum()
 }
 
-fn start_producing(at: &str, words: &str) -> Bench {
-    let bench = Bench::start(at, words);
-    eventually("records arrive", Duration::from_secs(60), || stored(at) > 0);
-    bench
+/// A [`PACED`] run that is paused with at least half of its records still to send. One that got further is
+/// repeated on a new cluster.
+fn paused_run<C>(start: impl Fn() -> (C, String), options: &str) -> (C, String, Bench) {
+    wait_for("a pause in the first half of a run", || {
+        let (cluster, at) = start();
+        let bench = Bench::start(&at, format!("{PACED} {options}").trim_end());
+        wait_until("records arrive", || stored(&at) > 0);
+        bench.pause();
+        match stored(&at) {
+            ..=150 => Ok((cluster, at, bench)),
+            records => Err(records),
+        }
+    })
 }
 
 #[test]
@@ -138,11 +165,13 @@ fn a_retried_batch_counts_once_with_the_latency_of_all_attempts() {
 
 #[test]
 fn only_the_batches_of_a_moved_or_leaderless_partition_are_repeated() {
-    let (mock, at) = cluster();
-    let bench = start_producing(&at, &format!("{PACED} --batches-per-request 3"));
+    let (mock, at, bench) = paused_run(cluster, "--batches-per-request 3");
     mock.partition_leader(TOPIC, 0, Some(2)).unwrap();
     mock.partition_leader(TOPIC, 1, None).unwrap();
-    std::thread::sleep(Duration::from_millis(500));
+    bench.resume();
+    wait_equal("the records of the partitions with a leader", 250, || {
+        stored_in(&at, &[0, 2, 3, 4, 5])
+    });
     mock.partition_leader(TOPIC, 1, Some(3)).unwrap();
     let report = bench.report();
     assert_eq!(report["records"], 300);
@@ -154,13 +183,13 @@ fn only_the_batches_of_a_moved_or_leaderless_partition_are_repeated() {
 
 #[test]
 fn a_run_outlives_its_bootstrap_broker() {
-    let (mock, at) = cluster();
-    let bench = start_producing(&at, &format!("{PACED} --producers 3 --consumers 3"));
+    let (mock, _, bench) = paused_run(cluster, "--producers 3 --consumers 3");
     mock.broker_down(1).unwrap();
     for partition in 0..4 {
         mock.partition_leader(TOPIC, partition, Some(2 + partition % 2))
             .unwrap();
     }
+    bench.resume();
     let report = bench.report();
     assert_eq!(report["records"], 300);
     assert_eq!(report["end_to_end_ms"]["count"], 300);
@@ -172,11 +201,16 @@ fn a_run_outlives_a_broker_restart() {
     if lacks_own_process("a_run_outlives_a_broker_restart") {
         return;
     }
-    let mut broker = Broker::start();
-    let at = broker.bootstrap();
-    create_topic(&mut broker.wire(), TOPIC, 6);
-    let bench = start_producing(&at, PACED);
-    broker.kill_and_restart();
+    let start = || {
+        let broker = Broker::start();
+        create_topic(&mut broker.wire(), TOPIC, 6);
+        let at = broker.bootstrap();
+        (broker, at)
+    };
+    let (mut broker, at, bench) = paused_run(start, "");
+    broker.kill();
+    bench.resume();
+    broker.start_again();
     let report = bench.report();
     assert_eq!(report["records"], 300);
     assert_eq!(report["end_to_end_ms"]["count"], 300);

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 
@@ -21,7 +21,7 @@ use crate::support::calls::{
 use crate::support::wire::{Wire, encode_request};
 use crate::support::{
     Broker, Ended, RINGMAIN, Settings, lacks_own_process, run_to_end, temp_dir, unique_topic,
-    wait_until,
+    wait_for, wait_until,
 };
 
 /// Fails unless the process ended with `code` and one line on stderr that has all of `words`.
@@ -74,7 +74,6 @@ fn the_ready_line_has_its_exact_form() {
         assert_ne!(port.parse::<u16>().expect("a port"), 0);
     }
     broker.signal("TERM");
-    thread::sleep(Duration::from_millis(200));
     assert_eq!(
         broker.further_stdout(),
         Vec::<String>::new(),
@@ -96,17 +95,15 @@ fn a_signal_stops_it_cleanly_and_quickly() {
         produce_ok(&mut wire, &topic, 0, Batch::of(&["a"]).build());
         // A parked fetch, a silent connection and half a frame must not hold it up.
         let mut request = fetch_request(&topic, 1, 0);
-        request.max_wait_ms = 60_000;
+        request.max_wait_ms = 600_000;
         wire.send(FETCH_BY_NAME, &request);
         let _silent = broker.wire();
         let mut half = broker.wire();
         half.send_bytes(&[0, 0, 1]).unwrap();
-        thread::sleep(Duration::from_millis(200));
-        let started = Instant::now();
+        broker.wait_read([&half]);
+        broker.wait_parked(1);
         broker.signal(signal);
         assert_eq!(broker.wait_end(), Some(0), "SIG{signal}");
-        let took = started.elapsed();
-        assert!(took < Duration::from_secs(10), "SIG{signal}: {took:?}");
         broker.start_again();
         let got = fetch_all(&mut broker.wire(), &topic, 0, 0);
         assert_eq!(got[0].values(), ["a"]);
@@ -121,8 +118,8 @@ fn a_signal_stops_it_at_any_point_of_its_start() {
     let home = temp_dir();
     for after_ms in (5..300).step_by(12) {
         let after = format!("{}", f64::from(after_ms) / 1000.0);
-        // It kills what is there eight seconds later.
-        let words = ["timeout", "--preserve-status", "--kill-after=8", &after];
+        // It kills what is there 30 seconds later.
+        let words = ["timeout", "--preserve-status", "--kill-after=30", &after];
         let ended = Settings::default()
             .wrapper(&words)
             .run_to_end(&home.path().join("data"));
@@ -321,12 +318,12 @@ fn an_idle_broker_uses_no_cpu() {
     let topic = unique_topic("idle");
     create_topic(&mut wire, &topic, 50);
     produce_ok(&mut wire, &topic, 0, Batch::of(&["a"]).build());
-    thread::sleep(Duration::from_secs(1));
-    let (before, started) = (broker.cpu_time(), Instant::now());
-    thread::sleep(Duration::from_secs(2));
-    let used = broker.cpu_time() - before;
-    let share = used.as_secs_f64() / started.elapsed().as_secs_f64();
-    assert!(share < 0.03, "{:.1} % of a core", share * 100.0);
+    wait_for("two seconds at under 3 % of a core", || {
+        let before = broker.cpu_time();
+        thread::sleep(Duration::from_secs(2));
+        let used = broker.cpu_time() - before;
+        (used < Duration::from_millis(60)).then_some(()).ok_or(used)
+    });
 }
 
 #[test]

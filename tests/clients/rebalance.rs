@@ -30,7 +30,7 @@ use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, fetch_request, produce_request};
 use crate::support::groups::{self, commit_request, find_coordinator};
 use crate::support::wire::{Wire, decode_response, encode_request};
-use crate::support::{Settings, lacks_own_process, unique_topic};
+use crate::support::{Settings, lacks_own_process, unique_topic, wait_for, wait_until};
 
 const PARTITIONS: i32 = 8;
 const MEMBERS: u64 = 6;
@@ -310,6 +310,10 @@ fn run(live: fn(&Shared, Random)) {
         threads.push(thread::spawn(move || work(&shared)));
     }
 
+    let assert_unbroken = || {
+        let has_failed = threads.iter().any(thread::JoinHandle::is_finished);
+        assert!(!has_failed, "a promise is broken");
+    };
     let started = Instant::now();
     let mut random = Random(seed);
     let mut kills = 0;
@@ -319,18 +323,23 @@ fn run(live: fn(&Shared, Random)) {
             broker.kill_and_restart();
             kills += 1;
         }
-        assert!(
-            !threads.iter().any(thread::JoinHandle::is_finished),
-            "a promise is broken"
-        );
+        assert_unbroken();
     }
+    wait_until("two generations and 100 committed records", || {
+        assert_unbroken();
+        let committed = shared
+            .acknowledged
+            .iter()
+            .map(|it| it.load(Ordering::SeqCst));
+        shared.generations.load(Ordering::Relaxed) > 1 && committed.sum::<i64>() > 100
+    });
     shared.is_calm.store(true, Ordering::Relaxed);
 
     let mut wire = broker.wire();
-    let end = Instant::now() + Duration::from_secs(60);
     let mut total = 0;
     for partition in 0..PARTITIONS {
-        loop {
+        total += wait_for(&format!("the last commit of partition {partition}"), || {
+            assert_unbroken();
             // Asked each time: the last request of the producer may still be under way.
             let latest = support::calls::LATEST;
             let produced =
@@ -338,15 +347,12 @@ fn run(live: fn(&Shared, Random)) {
             let (error_code, offset) =
                 groups::committed(&mut wire, &shared.topic, &shared.topic, partition);
             if (error_code, offset) == (0, produced) {
-                total += produced;
-                break;
+                return Ok(produced);
             }
-            assert!(
-                Instant::now() < end && !threads.iter().any(thread::JoinHandle::is_finished),
-                "partition {partition}: {offset} of {produced} are committed (code {error_code})",
-            );
-            thread::sleep(Duration::from_millis(20));
-        }
+            Err(format!(
+                "{offset} of {produced} are committed (code {error_code})"
+            ))
+        });
     }
     shared.is_over.store(true, Ordering::Relaxed);
     for thread in threads {
@@ -357,5 +363,4 @@ fn run(live: fn(&Shared, Random)) {
         "{total} records, {generations} generations, {kills} kills; refusals by code: {:?}",
         shared.refusals.lock().unwrap()
     );
-    assert!(generations > 1 && total > 100, "too little happened");
 }

@@ -162,13 +162,10 @@ fn a_coordinator_that_resumes_does_not_answer_with_the_former_topics_offset() {
     assert_eq!(groups::committed(&mut wire, group, TOPIC, 0), (0, 100));
     cluster[node].pause();
     recreate(&cluster, &others);
-    std::thread::scope(|scope| {
-        let fetch = scope.spawn(|| groups::committed(&mut wire, group, TOPIC, 0));
-        // The length of the pause, in which the request arrives.
-        std::thread::sleep(Duration::from_secs(1));
-        cluster[node].revive();
-        assert_eq!(fetch.join().unwrap().1, -1);
-    });
+    let id = wire.send(8, &groups::fetch_request(8, group, TOPIC, 0));
+    cluster[node].revive();
+    let response = wire.receive::<kafka_protocol::messages::OffsetFetchRequest>(8, id);
+    assert_eq!(groups::committed_in(&response).1, -1);
     assert_eq!(committed(&cluster, group, TOPIC), -1);
 }
 

@@ -16,7 +16,8 @@ use crate::support::calls::{self, code};
 use crate::support::{groups, skip};
 
 const DEFAULT_SESSION_TIMEOUT: (&str, &str) = ("broker.session.timeout.ms", "3000");
-const MOVE_TIME_MAX: Duration = Duration::from_secs(15);
+/// Below librdkafka's own timeouts, of which the shortest is `request.timeout.ms`, 30 s.
+const MOVE_TIME_MAX: Duration = Duration::from_secs(25);
 
 fn client_of(node: &Node) -> ClientConfig {
     let mut config = ClientConfig::new();

@@ -29,7 +29,7 @@ use crate::support::calls::{
     fetch_all, list_offsets, name, produce_ok, produce_request, text,
 };
 use crate::support::wire::{Outcome, Wire, decode_response};
-use crate::support::{Broker, Settings, lacks_own_process, two_cores, unique_topic};
+use crate::support::{Broker, Settings, lacks_own_process, two_cores, unique_topic, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -203,10 +203,14 @@ fn topics_and_their_configs_survive_kills_at_any_moment() {
         let mut wire = Wire::connect(address);
         let pause = Duration::from_millis(5 + random.below(150));
         let seed = random.below(u64::MAX);
+        let sent_bytes = broker.metric("sent_bytes_total");
         let worker = thread::spawn(move || {
             let mut random = Random(seed | 1);
             let pending = change_until_broken(&mut wire, &mut model, &mut random, round);
             (model, pending)
+        });
+        wait_until("a change is acknowledged", || {
+            broker.metric("sent_bytes_total") > sent_bytes
         });
         thread::sleep(pause);
         broker.kill();
@@ -427,7 +431,10 @@ fn kills_and_other_core_counts_lose_nothing_of_small_batches_on_many_partitions(
                 thread::spawn(move || produce_until_broken(address, &topic, own, random))
             })
             .collect();
-        thread::sleep(Duration::from_millis(300 + random.below(900)));
+        wait_until("the load has begun", || {
+            broker.metric("appended_batches_total") >= 4 * PARTITIONS as u64
+        });
+        thread::sleep(Duration::from_millis(200 + random.below(900)));
         // A clean stop under load now and then.
         if round % 3 == 2 {
             broker.stop();

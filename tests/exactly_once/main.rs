@@ -24,14 +24,14 @@ mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use child::{Child, Role};
-use support::calls::create_topic;
+use support::calls::{LATEST, create_topic, list_offsets_request};
 use support::{Broker, Settings, eventually, foreign_bootstrap, unique_topic};
 
 pub const PARTITIONS: i32 = 4;
-const ROUND: Duration = Duration::from_secs(4);
+const KILLS_PER_ROUND: usize = 9;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Random(u64);
@@ -102,9 +102,13 @@ fn round(broker: &mut Broker, random: &mut Random) -> String {
         .map(|role| Child::start(role, random.next(1 << 32)))
         .collect();
 
+    let mut wire = broker.wire();
+    let stable_end = list_offsets_request(&source, 0, LATEST).with_isolation_level(1);
+    eventually("a transaction has ended", PATIENCE, || {
+        wire.call(7, &stable_end).topics[0].partitions[0].offset > 0
+    });
     let (mut kills, mut crashes) = (0, 0);
-    let started = Instant::now();
-    while started.elapsed() < ROUND {
+    while kills + crashes < KILLS_PER_ROUND {
         thread::sleep(Duration::from_millis(random.next(800)));
         let victim = random.next(children.len() as u64 + 2) as usize;
         match children.get_mut(victim) {

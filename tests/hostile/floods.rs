@@ -82,8 +82,10 @@ fn five_thousand_idle_connections_are_served_when_they_ask() {
     beside_a_good_client(|broker| {
         let mut open: Vec<Wire> = (0..flood(5000).min(room)).map(|_| broker.wire()).collect();
         open.iter_mut().for_each(ask);
+        // All are idle for this long.
         thread::sleep(Duration::from_secs(1));
         open.iter_mut().for_each(ask);
+        open
     });
 }
 

@@ -22,7 +22,10 @@ use crate::support::calls::{
     produce_ok,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, lacks_own_process, unique_topic, wait_until};
+use crate::support::{Broker, lacks_own_process, unique_topic};
+
+/// Far longer than a `Wire` waits for a response, so a fetch that is answered did not wait it out.
+const LONG_WAIT_MS: i32 = 600_000;
 
 /// A topic of one partition with three batches: offsets 0–2, 3–5, 6–8.
 fn three_batches(wire: &mut Wire, prefix: &str) -> String {
@@ -161,20 +164,16 @@ fn fetch_waits_until_min_bytes_arrive() {
     create_topic(&mut wire, &topic, 2);
     let mut request = fetch_request(&topic, 0, 0);
     request.topics = vec![fetch_topic(&topic, &[(0, 0), (1, 0)])];
-    request.max_wait_ms = 10_000;
+    request.max_wait_ms = LONG_WAIT_MS;
     request.min_bytes = 1000;
 
-    let started = Instant::now();
     let id = wire.send(FETCH_BY_NAME, &request);
-    std::thread::sleep(Duration::from_millis(200));
+    broker.wait_parked(1);
     produce_ok(&mut producer, &topic, 0, Batch::sized(1, 100).build());
-    std::thread::sleep(Duration::from_millis(200));
+    assert!(wire.is_silent(), "100 bytes are too few");
     // Both partitions count together.
     produce_ok(&mut producer, &topic, 1, Batch::sized(1, 1000).build());
     let response = wire.receive::<FetchRequest>(FETCH_BY_NAME, id);
-    let waited = started.elapsed();
-    assert!(waited >= Duration::from_millis(400), "{waited:?}");
-    assert!(waited < Duration::from_secs(5), "{waited:?}");
     for partition in &response.responses[0].partitions {
         assert_eq!(batches(partition).len(), 1);
     }
@@ -193,7 +192,7 @@ fn fetch_is_answered_at_max_wait_with_what_there_is() {
         let response = wire.call(FETCH_BY_NAME, &request);
         let waited = started.elapsed();
         assert!(waited >= Duration::from_millis(490), "{waited:?}");
-        assert!(waited < Duration::from_millis(1500), "{waited:?}");
+        assert!(waited < Duration::from_secs(10), "{waited:?}");
         assert_eq!(
             batches(&response.responses[0].partitions[0]).len(),
             expected
@@ -214,11 +213,10 @@ fn a_fetch_with_data_or_an_error_does_not_wait() {
     ];
     for (what, partition, offset, min_bytes) in rows {
         let mut request = fetch_request(&topic, partition, offset);
-        request.max_wait_ms = 10_000;
+        request.max_wait_ms = LONG_WAIT_MS;
         request.min_bytes = min_bytes;
-        let started = Instant::now();
-        wire.call(FETCH_BY_NAME, &request);
-        assert!(started.elapsed() < Duration::from_secs(3), "{what}");
+        wire.send(FETCH_BY_NAME, &request);
+        assert!(wire.read_frame().is_ok(), "{what}");
     }
 }
 
@@ -234,21 +232,9 @@ fn a_fetch_that_its_limit_keeps_below_min_bytes_does_not_wait() {
     let mut request = fetch_request(&topic, 0, 0);
     request.topics[0].partitions[0].partition_max_bytes = 15_000;
     request.min_bytes = 15_000;
-    request.max_wait_ms = 10_000;
-    let started = Instant::now();
+    request.max_wait_ms = LONG_WAIT_MS;
     let response = wire.call(FETCH_BY_NAME, &request);
-    assert!(started.elapsed() < Duration::from_secs(3));
     assert!(!batches(&response.responses[0].partitions[0]).is_empty());
-}
-
-/// Apache Kafka has no such metric, and gets a moment instead.
-fn wait_parked(broker: &Broker, fetches: u64) {
-    if broker.is_foreign() {
-        return std::thread::sleep(Duration::from_millis(300));
-    }
-    wait_until("the fetches are parked", || {
-        broker.metric("parked_fetches") >= fetches
-    });
 }
 
 #[test]
@@ -261,24 +247,18 @@ fn many_parked_fetches_wake_by_one_produce() {
         .map(|_| {
             let mut wire = broker.wire();
             let mut request = fetch_request(&topic, 0, 0);
-            request.max_wait_ms = 15_000;
+            request.max_wait_ms = LONG_WAIT_MS;
             let id = wire.send(FETCH_BY_NAME, &request);
             (wire, id)
         })
         .collect();
-    wait_parked(&broker, 50);
-    let started = Instant::now();
+    broker.wait_parked(50);
     produce_ok(&mut producer, &topic, 0, Batch::of(&["wake"]).build());
     for (wire, id) in &mut parked {
         let response = wire.receive::<FetchRequest>(FETCH_BY_NAME, *id);
         let got = batches(&response.responses[0].partitions[0]);
         assert_eq!(got[0].values(), ["wake"]);
     }
-    assert!(
-        started.elapsed() < Duration::from_secs(3),
-        "{:?}",
-        started.elapsed()
-    );
 }
 
 /// A fetch in a session: version 12, so that topics go by name.

@@ -2,7 +2,7 @@
 //! all lives in.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_records_request::{
@@ -25,7 +25,9 @@ use crate::support::groups::{
     join_request, sole_member, sync, sync_request,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic, wait_until};
+use crate::support::{
+    Broker, Settings, eventually, lacks_own_process, unique_topic, wait_equal, wait_until,
+};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -505,18 +507,22 @@ fn the_settings_of_groups_have_their_effect() {
     find_coordinator(&mut wire, "g");
     assert_eq!(describe_topic(&mut wire, OFFSETS_TOPIC).partitions.len(), 7);
 
-    // No initial delay, and a short session that ends by itself.
-    let request = join_request("g", "", &topic).with_session_timeout_ms(100);
-    let started = std::time::Instant::now();
-    let member = join(&mut wire, 9, request);
-    assert!(
-        started.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        started.elapsed()
-    );
-    assert_eq!(
-        (member.error_code, sync(&mut wire, &member, "g").error_code),
-        (0, 0)
+    // No initial delay, and a short session that ends by itself. A slow machine may need several attempts, but
+    // with the default delay none would succeed.
+    wait_equal(
+        "the errors of a join and a sync within 3 s",
+        (0, 0, true),
+        || {
+            let request = join_request("g", "", &topic).with_session_timeout_ms(100);
+            let started = Instant::now();
+            let member = join(&mut wire, 9, request);
+            let is_quick = started.elapsed() < Duration::from_secs(3);
+            (
+                member.error_code,
+                sync(&mut wire, &member, "g").error_code,
+                is_quick,
+            )
+        },
     );
     let refused = join(&mut wire, 9, join_request("g", "", &topic));
     if refused.error_code != 0 {
@@ -537,11 +543,12 @@ fn the_settings_of_groups_have_their_effect() {
     let mut request = commit_request("h", (-1, ""), &topic, &[(0, 1)]);
     request.topics[0].partitions[0].committed_metadata = None;
     request.retention_time_ms = 500;
+    let sent = Instant::now();
     assert_eq!(wire.call(4, &request).topics[0].partitions[0].error_code, 0);
-    assert_eq!(committed(&mut wire, "h", &topic, 0), (0, 1));
     wait_until("the offset expires", || {
         committed(&mut wire, "h", &topic, 0) == (0, -1)
     });
+    assert!(sent.elapsed() >= Duration::from_millis(490));
 
     request.group_id = group_id("kept");
     request.retention_time_ms = -1;

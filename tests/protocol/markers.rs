@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::thread;
-use std::time::Duration;
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
@@ -12,7 +10,9 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use kafka_protocol::messages::{DescribeProducersRequest, ProducerId, WriteTxnMarkersRequest};
+use kafka_protocol::messages::{
+    DescribeProducersRequest, FetchRequest, ProducerId, WriteTxnMarkersRequest,
+};
 
 use crate::support::batch::Batch;
 use crate::support::calls::{
@@ -231,21 +231,15 @@ fn a_waiting_consumer_hears_of_the_end_of_a_transaction() {
     let mut producer = Producer::new(7001);
     producer.write_ok(&mut wire, &topic, "late");
     let mut reader = broker.wire();
-    let waiting = thread::spawn({
-        let topic = topic.clone();
-        move || {
-            let mut request = fetch_request(&topic, 0, 0);
-            request.isolation_level = 1;
-            request.max_wait_ms = 15_000;
-            let mut response = reader.call(FETCH_BY_NAME, &request);
-            response.responses.swap_remove(0).partitions.swap_remove(0)
-        }
-    });
-    thread::sleep(Duration::from_millis(300));
-    assert!(!waiting.is_finished(), "nothing is committed yet");
+    let request = fetch_request(&topic, 0, 0)
+        .with_isolation_level(1)
+        .with_max_wait_ms(600_000);
+    let id = reader.send(FETCH_BY_NAME, &request);
+    broker.wait_parked(1);
+    assert!(reader.is_silent(), "nothing is committed yet");
     producer.end(&mut wire, &topic, true);
-    let answer = waiting.join().expect("an answer");
-    assert_eq!(committed(&answer), ["late"]);
+    let response = reader.receive::<FetchRequest>(FETCH_BY_NAME, id);
+    assert_eq!(committed(&response.responses[0].partitions[0]), ["late"]);
 }
 
 #[test]

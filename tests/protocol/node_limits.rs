@@ -34,11 +34,6 @@ fn is_answered(wire: &mut Wire) -> bool {
     outcome != Outcome::Closed
 }
 
-fn is_waiting(wire: &mut Wire) -> bool {
-    wire.read_timeout(Duration::from_millis(200));
-    wire.outcome() == Outcome::Silent
-}
-
 /// Opens `attempts` connections and returns those that are served.
 #[track_caller]
 fn assert_served(broker: &Broker, attempts: usize, expected: usize) -> Vec<Wire> {
@@ -91,17 +86,17 @@ fn connections_above_the_node_limit_wait() {
     let mut wires = assert_served(&broker, 8, 8);
     for _ in 0..6 {
         let mut next = connect(&broker);
-        assert!(is_waiting(&mut next));
+        assert!(next.is_silent());
         wires.remove(0);
         assert!(is_answered(&mut next));
         wires.push(next);
     }
     let mut next = connect(&broker);
-    assert!(is_waiting(&mut next));
+    assert!(next.is_silent());
     set(&mut wires[0], "max.connections", "9");
     assert!(is_answered(&mut next));
     let mut waiting: Vec<_> = (0..4).map(|_| connect(&broker)).collect();
-    assert!(waiting.iter_mut().all(is_waiting));
+    assert!(waiting.iter_mut().all(Wire::is_silent));
     broker.stop();
 }
 
@@ -149,6 +144,7 @@ fn large_requests_wait_for_the_byte_limit_until_a_stalled_sender_is_closed() {
     for wire in &mut stalled {
         wire.send_bytes(&100_000_i32.to_be_bytes()).unwrap();
     }
+    broker.wait_read(&stalled);
     // Small requests pass, on every core.
     let mut wires = assert_served(&broker, 16, 16);
     let request = produce_request("t", 0, -1, Batch::sized(1, 60_000).build());
@@ -192,6 +188,7 @@ fn announced_bytes_do_not_use_up_the_byte_limit() {
     for wire in &mut slow {
         wire.send_bytes(&104_857_600_i32.to_be_bytes()).unwrap();
     }
+    broker.wait_read(&slow);
     let mut wire = broker.wire();
     create_topic(&mut wire, "t", 1);
     produce_ok(&mut wire, "t", 0, Batch::sized(1, 500_000).build());
@@ -200,36 +197,43 @@ fn announced_bytes_do_not_use_up_the_byte_limit() {
     }
 }
 
-/// A broker whose next offset commit takes about three seconds, because it has just written one.
-fn with_slow_commits(config: &str) -> (Broker, Wire) {
+/// A broker that has just written an offset commit, and the time before which it will not write the next.
+fn with_slow_commits(config: &str) -> (Broker, Wire, Instant) {
     let broker = start(&format!(
         "group.coordinator.append.linger.ms = 3000\noffsets.topic.num.partitions = 1\n{config}"
     ));
     let mut wire = broker.wire();
     create_topic(&mut wire, "t", 1);
     find_coordinator(&mut wire, "g");
+    let lingers_until = Instant::now() + Duration::from_millis(2990);
     commit(&mut wire, "g", NO_MEMBER, "t", (0, 1));
-    (broker, wire)
+    (broker, wire, lingers_until)
 }
 
 #[test]
 fn requests_above_the_queue_limit_wait() {
-    let (broker, mut wire) = with_slow_commits("queued.max.requests = 1");
+    let (broker, mut wire, lingers_until) = with_slow_commits("queued.max.requests = 1");
     let received = broker.metric("received_bytes_total");
     let id = wire.send(8, &commit_request("g", NO_MEMBER, "t", &[(0, 2)]));
     eventually("the commit starts", PATIENCE, || {
         broker.metric("received_bytes_total") > received
     });
-    let mut others: Vec<_> = (0..4).map(|_| connect(&broker)).collect();
-    assert!(others.iter_mut().all(is_waiting));
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            let mut other = connect(&broker);
+            scope.spawn(move || {
+                assert!(is_answered(&mut other));
+                assert!(Instant::now() >= lingers_until, "it overtook the commit");
+            });
+        }
+    });
     wire.receive::<OffsetCommitRequest>(8, id);
-    assert!(others.iter_mut().all(is_answered));
 }
 
 #[test]
 fn a_slow_offset_commit_times_out_with_a_retriable_error() {
     const COORDINATOR_NOT_AVAILABLE: i16 = 15;
-    let (_broker, mut wire) = with_slow_commits("offsets.commit.timeout.ms = 100");
+    let (_broker, mut wire, _) = with_slow_commits("offsets.commit.timeout.ms = 100");
     assert_eq!(
         commit(&mut wire, "g", NO_MEMBER, "t", (0, 2)),
         COORDINATOR_NOT_AVAILABLE

@@ -20,8 +20,8 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DescribeConfigsRequest,
     FindCoordinatorRequest, GroupId, HeartbeatRequest, IncrementalAlterConfigsRequest,
-    JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
-    SyncGroupResponse,
+    JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, OffsetFetchRequest,
+    OffsetFetchResponse, SyncGroupRequest, SyncGroupResponse,
 };
 
 use super::calls::{name, text};
@@ -224,7 +224,11 @@ pub fn commit(
 
 /// Error code and offset; -1 for none.
 pub fn committed(wire: &mut Wire, group: &str, topic: &str, partition: i32) -> (i16, i64) {
-    let response = wire.call(8, &fetch_request(8, group, topic, partition));
+    committed_in(&wire.call(8, &fetch_request(8, group, topic, partition)))
+}
+
+/// The error code and the offset in a response of version 8.
+pub fn committed_in(response: &OffsetFetchResponse) -> (i16, i64) {
     let group = &response.groups[0];
     if group.error_code != 0 {
         return (group.error_code, -1);

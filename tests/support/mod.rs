@@ -425,6 +425,50 @@ impl Broker {
         values.reduce(|sum, value| sum + value).expect(&prefix)
     }
 
+    /// Waits until that many fetches are parked. A foreign broker has no such metric, and gets a moment instead.
+    pub fn wait_parked(&self, fetches: u64) {
+        if self.is_foreign() {
+            return thread::sleep(Duration::from_millis(300));
+        }
+        wait_until("the fetches are parked", || {
+            self.metric("parked_fetches") >= fetches
+        });
+    }
+
+    /// Waits until our broker has read all that was sent on these connections. It reads the body of a large
+    /// request only in large pieces.
+    pub fn wait_read<'a>(&self, wires: impl IntoIterator<Item = &'a wire::Wire>) {
+        if self.is_foreign() {
+            return;
+        }
+        // The form of /proc/net/tcp.
+        let hex = |address| match address {
+            SocketAddr::V4(it) => format!(
+                "{:08X}:{:04X}",
+                u32::from_ne_bytes(it.ip().octets()),
+                it.port()
+            ),
+            SocketAddr::V6(_) => panic!("{address} is no IPv4 address"),
+        };
+        let broker = hex(self.address());
+        let clients = wires.into_iter().map(|wire| hex(wire.local_address()));
+        let mut unread: Vec<String> = clients
+            .map(|client| format!("{broker} {client} 01 "))
+            .collect();
+        wait_until("the broker has read what was sent", || {
+            let table =
+                std::fs::read_to_string("/proc/thread-self/net/tcp").expect("the TCP sockets");
+            // After the addresses and the state come the send queue and the receive queue.
+            let is_read = |socket: &str| {
+                table
+                    .split_once(socket)
+                    .is_some_and(|(_, rest)| &rest[9..17] == "00000000")
+            };
+            unread.retain(|socket| !is_read(socket));
+            unread.is_empty()
+        });
+    }
+
     /// One GET to the admin address: status code and body.
     pub fn admin_get(&self, path: &str) -> (u16, String) {
         http_get(&self.ready().admin, path)
@@ -595,8 +639,8 @@ impl Drop for Process {
 }
 
 impl Broker {
-    /// Lines on stdout after the ready line; there must be none.
+    /// Lines on stdout after the ready line, up to the end of the process; there must be none.
     pub fn further_stdout(&self) -> Vec<String> {
-        self.process().stdout.try_iter().collect()
+        std::iter::from_fn(|| self.process().stdout.recv_timeout(STOP_WAIT_MAX).ok()).collect()
     }
 }

@@ -61,9 +61,15 @@ impl Wire {
         }
     }
 
-    /// Waits until a response begins to arrive, and leaves it in the socket.
+    /// Waits until a response begins to arrive or the peer closes, and leaves the response in the socket.
     pub fn await_response(&self) {
-        self.stream.peek(&mut [0]).expect("a response");
+        if let Err(error) = self.stream.peek(&mut [0]) {
+            assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "a response");
+        }
+    }
+
+    pub fn local_address(&self) -> SocketAddr {
+        self.stream.local_addr().expect("a bound socket")
     }
 
     pub fn read_timeout(&self, timeout: Duration) {
@@ -136,6 +142,14 @@ impl Wire {
         let closed = matches!(self.outcome(), Outcome::Closed);
         self.read_timeout(ANSWER_WAIT_MAX);
         closed
+    }
+
+    /// Whether the peer neither responds nor closes for a moment.
+    pub fn is_silent(&mut self) -> bool {
+        self.read_timeout(Duration::from_millis(200));
+        let is_silent = self.outcome() == Outcome::Silent;
+        self.read_timeout(ANSWER_WAIT_MAX);
+        is_silent
     }
 
     /// Closes our half of the connection.
