@@ -36,7 +36,8 @@ fn try_loop_device() -> Result<(), String> {
     let file = home.path().join("image");
     let created = File::create(&file).and_then(|file| file.set_len(16 << 20));
     created.map_err(|error| format!("{}: {error}", file.display()))?;
-    Mounted::try_new(&file, Kind::Fresh, false).map(drop)
+    let tried = Mounted::try_new(&file, Kind::Fresh, false).map(drop);
+    tried.map_err(|error| format!("loop devices need root, losetup and mkfs.ext4: {error}"))
 }
 
 /// The same for XFS.
