@@ -38,6 +38,12 @@ pub(crate) enum Flaw {
     EarlyBatchesForgotten,
     /// A new producer's batch may follow one that went to the former leader.
     NoFailoverCheck,
+    /// A coordinator responds, and sends markers, before its records are committed.
+    OutputBeforeCommit,
+    /// A new coordinator replays only what its high watermark covers.
+    LoadBeforeCommit,
+    /// A new coordinator does not resume the transactions and groups that it has loaded.
+    NoResumeAfterLoad,
 }
 
 thread_local! {

@@ -1,6 +1,8 @@
 //! What a partition knows beside its bytes, as pure logic (now and events in, decisions out), and
 //! the [`Partition`] that ties it to its log.
 //!
+//! `coordinators` runs the group and transaction state machines on the leaders of the internal topics.
+//!
 //! Deliberately absent: requests and responses, clocks, and other shards. The host on the owner
 //! shard passes the time and sends the answers.
 
@@ -16,6 +18,7 @@ macro_rules! flaw {
 }
 
 pub(crate) mod admission;
+pub(crate) mod coordinators;
 pub(crate) mod cut_off;
 pub mod epochs;
 pub mod error;

@@ -17,6 +17,8 @@ use super::replica::copying::CopySource;
 use super::samples::BatchSample;
 use crate::base::{LeaderEpoch, NodeId, Offset};
 use crate::cluster::reports::{BrokerEpoch, LogEnd};
+use crate::protocol::marker::EndMarker;
+use crate::storage::log_manager::PartitionKey;
 
 /// One run of a follower's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +117,21 @@ impl Position {
             outcome,
         }
     }
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct StampedMarker {
+    pub key: PartitionKey,
+    pub marker: EndMarker,
+    pub stamp: MarkerStamp,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum MarkerOutcome {
+    Committed,
+    /// A later producer or coordinator has ended the transaction in this partition, and that is committed.
+    Superseded(String),
+    Retry(String),
 }
 
 /// Orders the markers that the coordinators of one `__transaction_state` partition send. A leader takes them only in

@@ -13,7 +13,6 @@ use super::coordinators::{
     TransactionCoordinators, partition_of_group,
 };
 use super::mailbox::Router;
-use super::markers::key_of;
 use super::messages::PartitionKey;
 use super::openings::Openings;
 use super::partitions::{Found, Partitions};
@@ -27,6 +26,7 @@ use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::observability::request_trace::RequestObserver;
+use crate::partition::coordinators::markers::key_of;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 

@@ -3,15 +3,16 @@
 use std::rc::Rc;
 
 use super::calls::{Lane, PartitionCall, Replies};
-use super::coordinators::{TRANSACTIONS_TOPIC, partition_of_group};
 use super::core::Shard;
-use super::markers::key_of;
 use super::messages::PartitionKey;
 use super::replication::messages::{PeerRequest, PeerResponse, Verdicts, Verify};
-use crate::base::{LeaderEpoch, ProducerId, TopicPartition};
-use crate::cluster::{MetadataImage, PartitionImage};
+use crate::base::{ProducerId, TopicPartition};
 use crate::coordinator::transaction::messages::AddPartitions;
 use crate::coordinator::transaction::{Reply, Request, TransactionError};
+use crate::partition::coordinators::markers::key_of;
+use crate::partition::coordinators::verification::{
+    check_coordinator_epoch, check_marker_epochs, coordinator_of,
+};
 
 impl Shard {
     /// The caller has taken its guards: a marker that comes from now on voids them.
@@ -21,7 +22,6 @@ impl Shard {
             return self.add_partitions(request).await;
         };
         if coordinator.replicas.len() > 1 {
-            // A deposed coordinator would confirm a transaction that its successor has ended here.
             let keys = request
                 .partitions
                 .iter()
@@ -31,12 +31,7 @@ impl Shard {
                 .fan_out(LastCoordinatorEpoch(request.producer.id), keys)
                 .await
                 .await;
-            if epochs
-                .into_iter()
-                .any(|epoch| epoch > coordinator.leader_epoch.0)
-            {
-                return Err(TransactionError::NotCoordinator);
-            }
+            check_marker_epochs(coordinator, &epochs)?;
         }
         if coordinator.leader == self.partitions().config().node_id {
             return self.add_partitions(request).await;
@@ -60,11 +55,11 @@ impl Shard {
 
     /// The coordinator's side of a request from another node.
     pub(super) async fn verify_for_peer(&self, request: Verify) -> Verdicts {
-        let known = coordinator_of(&self.image(), &request.transactional_id)
-            .map_or(LeaderEpoch::UNKNOWN, |it| it.leader_epoch);
-        if known < request.coordinator_epoch {
-            return Err(TransactionError::NotCoordinator);
-        }
+        check_coordinator_epoch(
+            &self.image(),
+            &request.transactional_id,
+            request.coordinator_epoch,
+        )?;
         self.add_partitions(AddPartitions {
             transactional_id: request.transactional_id.into(),
             producer: request.producer,
@@ -87,14 +82,6 @@ impl Shard {
             _ => Err(TransactionError::NotAvailable),
         }
     }
-}
-
-fn coordinator_of<'a>(
-    image: &'a MetadataImage,
-    transactional_id: &str,
-) -> Option<&'a PartitionImage> {
-    let topic = image.topic(TRANSACTIONS_TOPIC)?;
-    topic.partition(partition_of_group(transactional_id, topic.partitions.len()))
 }
 
 /// Of the producer's last marker in each partition.

@@ -129,7 +129,7 @@ async fn measure(shard: &Rc<Shard>, topics: &mut HashMap<TopicId, TopicRanges>, 
             shard
                 .metrics()
                 .snapshots()
-                .publish_lag(hosted.key.partition, started, lags);
+                .publish_lag(hosted.key().partition, started, lags);
         }
     }
     coordinators.withdraw_lag(shard.metrics());
@@ -195,7 +195,7 @@ impl GroupCoordinators {
     /// Stops reporting the groups that are no longer coordinated here, so that only their new node reports them.
     pub(in crate::shard) fn withdraw_lag(&self, metrics: &ShardMetrics) {
         let active = self.active();
-        let is_active = |partition| active.iter().any(|it| it.key.partition == partition);
+        let is_active = |partition| active.iter().any(|it| it.key().partition == partition);
         metrics.snapshots().retain_lag(is_active);
     }
 }

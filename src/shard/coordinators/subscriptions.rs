@@ -72,6 +72,17 @@ impl PartitionCall for TakeHeartbeat {
 }
 
 impl Coordinators<Groups> {
+    /// Takes a request for a group of the partition. The reply goes to the caller, however long it
+    /// takes.
+    pub fn take(&self, key: PartitionKey, from: Caller, request: Request) {
+        match (request, self.hosted(key).filter(|it| it.is_active())) {
+            (Request::ConsumerHeartbeat(heartbeat), Some(hosted)) => {
+                self.take_heartbeat(hosted, from, heartbeat, None)
+            }
+            (request, _) => self.take_resolved(key, from, request),
+        }
+    }
+
     /// By the ACLs in force whenever they are asked.
     fn rights_of(&self, sender: Sender) -> TopicRights {
         let host = Rc::downgrade(&self.0);
@@ -102,7 +113,7 @@ impl Coordinators<Groups> {
         }
     }
 
-    pub(super) fn take_heartbeat(
+    fn take_heartbeat(
         &self,
         hosted: Rc<Hosted<Groups>>,
         from: Caller,
@@ -112,7 +123,7 @@ impl Coordinators<Groups> {
         let stale = hosted.begin_refresh(&heartbeat.membership.group);
         if stale.is_none() && hosted.new_pattern(&heartbeat).is_none() {
             hosted.machine.borrow_mut().set_sender_rights(rights);
-            return self.take_resolved(hosted.key, from, Request::ConsumerHeartbeat(heartbeat));
+            return self.take_resolved(hosted.key(), from, Request::ConsumerHeartbeat(heartbeat));
         }
         let this = self.clone();
         executor::spawn_local(async move {
@@ -133,11 +144,10 @@ impl Coordinators<Groups> {
             let request = Request::ConsumerHeartbeat(heartbeat);
             if hosted.is_active() {
                 hosted.machine.borrow_mut().set_sender_rights(rights);
-                this.take_resolved(hosted.key, from, request);
+                this.take_resolved(hosted.key(), from, request);
             } else {
-                this.0
-                    .router
-                    .deliver(from, request.refuse(GroupError::NotCoordinator));
+                this.kind()
+                    .reply(from, request.refuse(GroupError::NotCoordinator));
             }
         })
         .detach();

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession};
 use crate::coordinator::transaction::TransactionError;
-use crate::partition::replication::{FetchResponse, MarkerStamp, Position, ReplicaId};
-use crate::protocol::marker::EndMarker;
+use crate::partition::replication::{
+    FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
+};
 use crate::shard::messages::PartitionKey;
 
 /// A frame without batches that is larger ends its connection.
@@ -83,21 +84,6 @@ pub(crate) enum PeerResponse {
 pub(crate) struct ReadableRange {
     pub log_start: Offset,
     pub high_watermark: Offset,
-}
-
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct StampedMarker {
-    pub key: PartitionKey,
-    pub marker: EndMarker,
-    pub stamp: MarkerStamp,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum MarkerOutcome {
-    Committed,
-    /// A later producer or coordinator has ended the transaction in this partition, and that is committed.
-    Superseded(String),
-    Retry(String),
 }
 
 /// Kafka's AddPartitionsToTxn between brokers.

@@ -4,11 +4,10 @@ use std::rc::Rc;
 
 use super::groups::Groups;
 use super::{Condition, Coordinators, Hosted, Kind};
-use crate::base::TimestampMs;
 use crate::io::local::OneshotReceiver;
 use crate::partition::PartitionError;
 use crate::protocol::marker::{EndMarker, MARKER_BYTES};
-use crate::shard::messages::PartitionKey;
+use crate::storage::log_manager::PartitionKey;
 
 impl Coordinators<Groups> {
     /// Ends a transaction behind all that was decided before: its offsets count from now on, or vanish.
@@ -35,9 +34,8 @@ impl Coordinators<Groups> {
         hosted: &Rc<Hosted<Groups>>,
         marker: &EndMarker,
     ) -> Result<OneshotReceiver<()>, PartitionError> {
-        let partition = self.append_gathered(hosted)?;
-        let now = TimestampMs::now();
-        let end = partition.end_transaction(marker, now)?;
+        self.append_gathered(hosted)?;
+        let end = self.environment().append_marker(hosted.key, marker)?;
         self.note_growth(hosted, MARKER_BYTES);
         let mut machine = hosted.machine.borrow_mut();
         Groups::end_transaction(&mut machine, marker);

@@ -14,16 +14,20 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes};
+use futures_lite::future::yield_now;
 use tracing::{info, warn};
 
 use super::outbox::BATCH_BYTES;
-use super::{Condition, Coordinators, Hosted, Kind, OFFSETS_TOPIC};
-use crate::base::limits::OFFSETS_LOG_BYTES_MIN;
+use super::{Condition, Coordinators, Hosted, Kind};
 use crate::base::{Offset, ProducerSession, TimestampMs};
 use crate::coordinator::Text;
-use crate::io::executor;
+use crate::partition::PartitionError;
+use crate::partition::replica::commit::CommitTarget;
 use crate::protocol::contents::BatchContents;
 use crate::protocol::marker::EndMarker;
+
+/// Operators set log levels by this name.
+const LOGGER: &str = "ringmain::shard::coordinators::log";
 
 /// The largest read while a partition is loaded, in bytes, whatever the load buffer size.
 const LOAD_BYTES: usize = 1 << 20;
@@ -48,9 +52,9 @@ impl Length {
     }
 
     /// Counts an append; true where the log is to be rewritten now.
-    pub fn grow(&self, bytes: usize) -> bool {
+    pub fn grow(&self, bytes: usize, bytes_min: u64) -> bool {
         let length = self.add(bytes);
-        let length_max = OFFSETS_LOG_BYTES_MIN.max(GROWTH_MAX * self.rewritten_bytes.get());
+        let length_max = bytes_min.max(GROWTH_MAX * self.rewritten_bytes.get());
         length > length_max && !self.is_rewriting.replace(true)
     }
 }
@@ -61,15 +65,14 @@ impl<K: Kind> Coordinators<K> {
         let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
         // The log's tail may still wait for disk space or for the followers; an earlier leader may have committed it.
-        let committed = partition.wait_committed(partition.log_end()).await;
-        committed.map_err(|error| error.to_string())?;
-        let mut offset = partition.log_start();
+        if !flaw!(LoadBeforeCommit) {
+            let tail = CommitTarget::Records(partition.offsets().end);
+            let committed = partition.wait(tail, None).await;
+            committed.map_err(|error| PartitionError::from(error).to_string())?;
+        }
+        let mut offset = partition.offsets().start;
         let mut record_count = 0;
-        let config = self.0.partitions.config();
-        let buffer_bytes = match K::TOPIC {
-            OFFSETS_TOPIC => config.offsets_load_buffer_bytes(),
-            _ => config.transactions_load_buffer_bytes(),
-        };
+        let buffer_bytes = self.environment().load_buffer_bytes(K::TOPIC);
         loop {
             let read = partition
                 .read_bytes(offset, buffer_bytes.min(LOAD_BYTES))
@@ -80,42 +83,44 @@ impl<K: Kind> Coordinators<K> {
             }
             hosted.length.add(bytes.len());
             let (count, next) = replay_batches::<K>(&mut hosted.machine.borrow_mut(), bytes)
-                .inspect_err(|_| partition.log().suspect(offset))?;
+                .inspect_err(|_| partition.suspect(offset))?;
             if next <= offset {
                 return Err(format!("the batches at offset {offset} lead nowhere"));
             }
             record_count += count;
             offset = next;
-            executor::yield_if_needed().await;
+            self.environment().yield_if_needed().await;
         }
     }
 
     /// Writes what is known once more, and gives up the log before it.
     pub(super) async fn rewrite(self, hosted: Rc<Hosted<K>>) {
         // A new task may run within the append that starts it: that comes first.
-        executor::yield_now().await;
+        yield_now().await;
         let length = &hosted.length;
         let former_bytes = length.bytes.replace(0);
         match self.write_all_known(&hosted).await {
             Ok(()) => {
                 length.rewritten_bytes.set(length.bytes.get());
                 info!(
-                    partition = hosted.key.partition,
-                    former_bytes,
-                    bytes = length.bytes.get(),
-                    "rewrote a partition of {}",
-                    K::TOPIC
-                );
+                target: LOGGER,
+                                   partition = hosted.key.partition,
+                                   former_bytes,
+                                   bytes = length.bytes.get(),
+                                   "rewrote a partition of {}",
+                                   K::TOPIC
+                               );
             }
             Err(_) if self.0.is_stopped.get() => {}
             Err(reason) => {
                 length.bytes.set(length.bytes.get() + former_bytes);
                 warn!(
-                    partition = hosted.key.partition,
-                    reason,
-                    "a partition of {} was not rewritten; it stays long",
-                    K::TOPIC
-                );
+                target: LOGGER,
+                                   partition = hosted.key.partition,
+                                   reason,
+                                   "a partition of {} was not rewritten; it stays long",
+                                   K::TOPIC
+                               );
             }
         }
         length.is_rewriting.set(false);
@@ -125,10 +130,10 @@ impl<K: Kind> Coordinators<K> {
         let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
         // What is below was replayed, and is among what is known.
-        let start = partition.log_end();
+        let start = partition.offsets().end;
         let mut last = None;
         loop {
-            let is_complete = push_known(hosted, &mut last);
+            let is_complete = push_known(hosted, &mut last, self.environment().timestamp());
             if self.expect_commit(hosted).await.is_err() {
                 return Err("the log takes no records".to_owned());
             }
@@ -142,16 +147,15 @@ impl<K: Kind> Coordinators<K> {
         }
         let moved = partition.delete_records(Some(start));
         moved.map_err(|error| error.to_string())?;
-        let saved = self.0.partitions.give_up_segments(&[hosted.key]).await;
+        let saved = self.environment().save_log_start(hosted.key).await;
         saved.map_err(|error| error.to_string())
     }
 }
 
 /// Puts a batch of what is known into the outbox, id by id from the one after `last`; true at the end.
-fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>) -> bool {
+fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>, now: TimestampMs) -> bool {
     let machine = hosted.machine.borrow();
     let mut outbox = hosted.outbox.borrow_mut();
-    let now = TimestampMs::now();
     let mut bytes = 0;
     while bytes < BATCH_BYTES {
         let Some((id, records)) = K::records_after(&machine, last.as_ref()) else {
@@ -195,7 +199,7 @@ fn replay_batches<K: Kind>(
             record_count += 1;
             let key = record.key.unwrap_or_default();
             if let Err(error) = K::load(machine, key, record.value, transaction) {
-                warn!(error, "passing over a record of {}", K::TOPIC);
+                warn!(target: LOGGER, error, "passing over a record of {}", K::TOPIC);
             }
         }
     }

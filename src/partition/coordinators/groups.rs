@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Condition, Coordinators, Decided, Hosted, Kind};
+use super::environment::Environment;
+use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
 use crate::base::{PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use crate::cluster::MetadataImage;
 use crate::config::{GroupsConfig, group_overrides};
@@ -22,10 +23,7 @@ use crate::coordinator::{
 };
 use crate::observability::ShardMetrics;
 use crate::protocol::marker::EndMarker;
-use crate::shard::events;
-use crate::shard::mailbox::Router;
-use crate::shard::messages::PartitionKey;
-use crate::shard::partitions::Partitions;
+use crate::storage::log_manager::PartitionKey;
 
 /// The topic that groups live in; its name is Kafka's.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -33,8 +31,11 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The group coordinators of this shard.
 pub type GroupCoordinators = Coordinators<Groups>;
 
+/// Sends a reply to its caller.
+pub(crate) type Respond = Box<dyn Fn(Caller, Reply)>;
+
 pub struct Groups {
-    router: Rc<Router>,
+    respond: Respond,
     metrics: Arc<ShardMetrics>,
     settings: Rc<GroupSettings>,
     expiry_interval: Duration,
@@ -47,6 +48,10 @@ pub struct Groups {
 }
 
 impl Groups {
+    pub(crate) fn reply(&self, caller: Caller, reply: Reply) {
+        (self.respond)(caller, reply);
+    }
+
     fn known_topics(&self, image: &Arc<MetadataImage>) -> Arc<dyn Topics> {
         Arc::new(KnownTopics {
             image: Arc::clone(image),
@@ -185,7 +190,7 @@ impl Kind for Groups {
     }
 
     fn deliver(host: &Coordinators<Self>, _: &Rc<Hosted<Self>>, (caller, reply): Self::Output) {
-        host.kind().router.deliver(caller, reply);
+        host.kind().reply(caller, reply);
     }
 
     fn abandon(&self, machine: &mut GroupCoordinator, outputs: Vec<Self::Output>) {
@@ -193,7 +198,7 @@ impl Kind for Groups {
         let refused =
             refused.map(|(to, reply)| (to, reply.into_refusal(GroupError::NotCoordinator)));
         for (caller, reply) in refused.chain(machine.abandon()) {
-            self.router.deliver(caller, reply);
+            self.reply(caller, reply);
         }
     }
 
@@ -205,16 +210,16 @@ impl Kind for Groups {
 
 impl Coordinators<Groups> {
     /// Hosts nothing before [`Coordinators::start`].
-    pub fn new(
-        partitions: Partitions,
-        router: Rc<Router>,
+    pub(crate) fn of_groups(
+        environment: Box<dyn Environment>,
+        respond: Respond,
         metrics: Arc<ShardMetrics>,
         config: &GroupsConfig,
         budget: Rc<MemoryBudget>,
     ) -> Self {
         let interval_ms = config.offsets_retention_check_interval_ms;
         let groups = Groups {
-            router: Rc::clone(&router),
+            respond,
             metrics,
             settings: Rc::new(settings(config)),
             expiry_interval: Duration::from_millis(interval_ms),
@@ -223,7 +228,7 @@ impl Coordinators<Groups> {
             first_versions: RefCell::default(),
         };
         let pause = Duration::from_millis(config.append_linger_ms);
-        Self::of_kind(groups, partitions, router, pause)
+        Self::in_environment(groups, environment, pause)
     }
 
     /// Acts on a new image, after its partitions were opened.
@@ -322,19 +327,8 @@ impl Coordinators<Groups> {
         }
     }
 
-    /// Takes a request for a group of the partition. The reply goes to the caller, however long it
-    /// takes.
-    pub fn take(&self, key: PartitionKey, from: Caller, request: Request) {
-        match (request, self.hosted(key).filter(|it| it.is_active())) {
-            (Request::ConsumerHeartbeat(heartbeat), Some(hosted)) => {
-                self.take_heartbeat(hosted, from, heartbeat, None)
-            }
-            (request, _) => self.take_resolved(key, from, request),
-        }
-    }
-
     /// Takes a request that waits for no pattern.
-    pub(super) fn take_resolved(&self, key: PartitionKey, from: Caller, request: Request) {
+    pub(crate) fn take_resolved(&self, key: PartitionKey, from: Caller, request: Request) {
         let hosted = self.hosted(key);
         let refusal = match hosted.as_ref().map(|hosted| hosted.condition.get()) {
             None | Some(Condition::Gone) => request.refuse(GroupError::NotCoordinator),
@@ -359,7 +353,7 @@ impl Coordinators<Groups> {
                 return;
             }
         };
-        self.kind().router.deliver(from, refusal);
+        self.kind().reply(from, refusal);
     }
 
     /// The groups of this shard.

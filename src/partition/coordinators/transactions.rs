@@ -1,5 +1,5 @@
 //! What is particular to transactions: who waits for a reply, and the ends that partitions are to hear
-//! of ([`super::super::markers`] tells them).
+//! of (`markers` tells them).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use slab::Slab;
 
-use super::{Condition, Coordinators, Decided, Hosted, Kind};
+use super::environment::Environment;
+use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
 use crate::base::{ProducerSession, TimestampMs, TopicPartition};
 use crate::cluster::MetadataImage;
 use crate::config::TransactionsConfig;
@@ -22,10 +23,7 @@ use crate::coordinator::transaction::{
 use crate::coordinator::{MemoryBudget, Text};
 use crate::io::local::{Notify, OneshotSender, oneshot};
 use crate::observability::ShardMetrics;
-use crate::shard::events;
-use crate::shard::mailbox::Router;
-use crate::shard::messages::PartitionKey;
-use crate::shard::partitions::Partitions;
+use crate::storage::log_manager::PartitionKey;
 
 /// The topic that transactions live in; its name is Kafka's.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -178,9 +176,8 @@ impl Kind for Transactions {
 
 impl Coordinators<Transactions> {
     /// Hosts nothing before [`Coordinators::start`].
-    pub fn new(
-        partitions: Partitions,
-        router: Rc<Router>,
+    pub(crate) fn of_transactions(
+        environment: Box<dyn Environment>,
         metrics: Arc<ShardMetrics>,
         config: &TransactionsConfig,
         budget: Rc<MemoryBudget>,
@@ -194,7 +191,7 @@ impl Coordinators<Transactions> {
             endings: RefCell::default(),
             ending_added: Notify::new(),
         };
-        Self::of_kind(transactions, partitions, router, Duration::ZERO)
+        Self::in_environment(transactions, environment, Duration::ZERO)
     }
 
     /// Acts on a new image, after its partitions were opened.
@@ -248,7 +245,7 @@ impl Coordinators<Transactions> {
                     transactional_id: "".into(),
                     value: None,
                 };
-                let now = TimestampMs::now();
+                let now = self.environment().timestamp();
                 hosted
                     .outbox
                     .borrow_mut()

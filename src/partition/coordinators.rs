@@ -1,0 +1,690 @@
+//! The coordinators of one core: a state machine for each partition of `__consumer_offsets` and
+//! `__transaction_state` that it leads, loaded anew in each leader epoch.
+//!
+//! ```text
+//!   request or timer -> machine decides -> records replayed at once, and gathered
+//!                                              |
+//!                      one batch, one commit <-'   (while it is under way, and until the next turn
+//!                              |                    of the core's coordinators, more gather)
+//!                      replies that waited
+//! ```
+//! What a machine knows runs ahead of the disk by one flush at most. So that nobody is told what a
+//! crash could undo, every reply but a heartbeat's waits until all that came before is committed.
+//!
+//! What the log refuses, or cannot commit for want of room, is not answered: everybody is let go, and
+//! the partition is loaded again as soon as all is committed that its log took.
+//!
+//! Reading order: [`Kind`] (what sets groups and transactions apart), `environment` (the clock, tasks and logs, which
+//! a shard or the cluster simulation provides), [`outbox`] (what gathers), [`log`] (reads the log at the start, and
+//! keeps it short), [`groups`] with the [`ends`] of their transactions, [`transactions`] with their `markers` and
+//! `verification`, `events` (for the event log).
+
+mod ends;
+pub(crate) mod environment;
+mod events;
+pub mod groups;
+mod log;
+pub(crate) mod markers;
+mod outbox;
+pub mod transactions;
+pub(crate) mod verification;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tracing::{debug, warn};
+
+use super::PartitionError;
+use super::replica::commit::CommitTarget;
+use crate::base::timers::Timers;
+use crate::base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
+use crate::cluster::MetadataImage;
+use crate::coordinator::Text;
+use crate::io::disk::local_task;
+use crate::io::local::{Notify, OneshotReceiver};
+use crate::protocol::batch::Compression;
+use crate::protocol::marker::EndMarker;
+use crate::storage::log_manager::PartitionKey;
+
+use environment::{CoordinatorLog, Environment};
+use outbox::Outbox;
+
+/// Operators set log levels by this name.
+const LOGGER: &str = "ringmain::shard::coordinators";
+
+/// What sets one kind of coordinators apart from the others.
+pub trait Kind: Sized + 'static {
+    /// The topic that they live in; its name is Kafka's.
+    const TOPIC: &'static str;
+    /// The state machine of one partition.
+    type Machine;
+    type Event;
+    type Record;
+    /// What a decision gives out when its records are committed.
+    type Output;
+    type Timer: Clone + Eq + Hash + Ord;
+
+    /// A machine that knows nothing yet but the image that the host has, if any.
+    fn new_machine(&self, image: Option<&Arc<MetadataImage>>) -> Self::Machine;
+    /// The decision's records are replayed before the next event.
+    fn handle(machine: &mut Self::Machine, now: TimestampMs, event: Self::Event) -> Decided<Self>;
+    fn replay(machine: &mut Self::Machine, record: &Self::Record);
+    /// Key and value.
+    fn encode(record: &Self::Record) -> (Bytes, Option<Bytes>);
+    /// `None` for a record that is of no interest. `transaction` is whose batch it is in.
+    fn decode(
+        key: &[u8],
+        value: Option<&[u8]>,
+        transaction: Option<ProducerSession>,
+    ) -> Result<Option<Self::Record>, String>;
+    /// What is appended for a record that has been replayed. The machine may add what the record has no field for.
+    fn encode_replayed(_: &Self::Machine, record: &Self::Record) -> (Bytes, Option<Bytes>) {
+        Self::encode(record)
+    }
+    /// Replays what [`Kind::encode_replayed`] has made.
+    fn load(
+        machine: &mut Self::Machine,
+        key: &[u8],
+        value: Option<&[u8]>,
+        transaction: Option<ProducerSession>,
+    ) -> Result<(), String> {
+        if let Some(record) = Self::decode(key, value, transaction)? {
+            Self::replay(machine, &record);
+        }
+        Ok(())
+    }
+    /// Before each event: the monotonic time since the load began.
+    fn set_age(_: &mut Self::Machine, _: Duration) {}
+    /// Whose transaction the record is a part of.
+    fn transaction(_: &Self::Record) -> Option<ProducerSession> {
+        None
+    }
+    /// Applies a marker of the log, as [`Kind::replay`] does records.
+    fn end_transaction(_: &mut Self::Machine, _: &EndMarker) {}
+    /// The records that stand for what comes after `id`, and its id: see [`log`].
+    fn records_after(
+        machine: &Self::Machine,
+        id: Option<&Text>,
+    ) -> Option<(Text, Vec<Self::Record>)>;
+    /// How many groups or ids the machine knows.
+    fn count(machine: &Self::Machine) -> usize;
+
+    /// All records of the partition were replayed.
+    fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>);
+    /// A timer that a decision set has run out.
+    fn timeout(timer: Self::Timer) -> Self::Event;
+    /// What a machine that knows something is told regularly.
+    fn tick(&self) -> (Duration, Self::Event);
+    /// With each of these events: what could not be done before.
+    fn catch_up(_: &Coordinators<Self>, _: &Rc<Hosted<Self>>) {}
+    /// Whether the output tells of nothing that a crash could undo, and need not wait.
+    fn is_fleeting(output: &Self::Output) -> bool;
+    fn deliver(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>, output: Self::Output);
+    /// The machine has no place here any more: lets go of all who wait for it, and for `outputs`.
+    fn abandon(&self, machine: &mut Self::Machine, outputs: Vec<Self::Output>);
+    /// Something was handled.
+    fn note_usage(host: &Coordinators<Self>);
+}
+
+/// What an event leads to.
+pub struct Decided<K: Kind> {
+    pub records: Vec<K::Record>,
+    pub outputs: Vec<K::Output>,
+    /// From now on; `None` cancels.
+    pub timers: Vec<(K::Timer, Option<Duration>)>,
+}
+
+/// Before a partition is loaded again.
+const RELOAD_PAUSE: Duration = Duration::from_secs(1);
+
+/// The same where it could not be loaded.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// If timers are so late, the process did not run: members may have been heard of meanwhile, in
+/// requests that nobody has read yet. They get as much time again.
+const STALL: Duration = Duration::from_millis(500);
+
+/// The partition of a topic with `partition_count` partitions that a group, or a transactional id,
+/// belongs to: Java's
+/// `String.hashCode` of its id, as Kafka's brokers compute it.
+pub fn partition_of_group(group: &str, partition_count: usize) -> PartitionIndex {
+    let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
+    let hash = group.encode_utf16().fold(0, add);
+    // Kafka's own absolute value, which has none for the smallest number.
+    let hash = hash.checked_abs().unwrap_or(0);
+    let count = i32::try_from(partition_count).unwrap_or(i32::MAX).max(1);
+    hash % count
+}
+
+/// Cheap to clone; clones are the same.
+pub struct Coordinators<K: Kind>(pub(crate) Rc<Inner<K>>);
+
+impl<K: Kind> Clone for Coordinators<K> {
+    fn clone(&self) -> Self {
+        Self(Rc::clone(&self.0))
+    }
+}
+
+pub(crate) struct Inner<K: Kind> {
+    kind: K,
+    environment: Box<dyn Environment>,
+    turns: Turns,
+    hosted: RefCell<BTreeMap<PartitionKey, Rc<Hosted<K>>>>,
+    timers: RefCell<Timers<TimerKey<K>>>,
+    /// Rings when a timer is due earlier than all before.
+    timers_changed: Notify,
+    /// As of the last change that was followed; none before the start.
+    pub image: RefCell<Option<Arc<MetadataImage>>>,
+    is_stopped: Cell<bool>,
+}
+
+/// A machine's timer, or the partition's tick.
+type TimerKey<K> = (PartitionKey, Option<<K as Kind>::Timer>);
+
+/// One partition's coordinator.
+pub struct Hosted<K: Kind> {
+    key: PartitionKey,
+    /// In which it was loaded; it appends in no other.
+    leader_epoch: LeaderEpoch,
+    opened_at: Instant,
+    condition: Cell<Condition>,
+    pub(crate) machine: RefCell<K::Machine>,
+    outbox: RefCell<Outbox<K>>,
+    is_writing: Cell<bool>,
+    is_tick_set: Cell<bool>,
+    length: log::Length,
+}
+
+impl<K: Kind> Hosted<K> {
+    pub fn key(&self) -> PartitionKey {
+        self.key
+    }
+
+    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
+    }
+
+    /// Whether the machine knows all that the log has, and its place was not taken.
+    pub fn is_active(&self) -> bool {
+        self.condition.get() == Condition::Active
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    Loading,
+    Active,
+    /// The partition is offline, or this one's place was taken.
+    Gone,
+}
+
+/// When the coordinators of a core write: together, so that many small commits share a flush and the
+/// work around it. The first after a rest does not wait.
+struct Turns {
+    pause: Duration,
+    last: Cell<Option<Instant>>,
+}
+
+impl Turns {
+    fn new(pause: Duration) -> Self {
+        Self {
+            pause,
+            last: Cell::new(None),
+        }
+    }
+
+    async fn next(&self, environment: &dyn Environment) {
+        let now = environment.now();
+        let due = self
+            .last
+            .get()
+            .map_or(now, |last| now.max(last + self.pause));
+        if due > now {
+            environment.sleep(due - now).await;
+        }
+        self.last.set(self.last.get().max(Some(due)));
+    }
+}
+
+impl<K: Kind> Coordinators<K> {
+    /// Hosts nothing before [`Coordinators::start`]. `pause` is the least time between two writes of
+    /// this kind.
+    pub(crate) fn in_environment(
+        kind: K,
+        environment: Box<dyn Environment>,
+        pause: Duration,
+    ) -> Self {
+        Self(Rc::new(Inner {
+            kind,
+            environment,
+            turns: Turns::new(pause),
+            hosted: RefCell::default(),
+            timers: RefCell::default(),
+            timers_changed: Notify::new(),
+            image: RefCell::default(),
+            is_stopped: Cell::new(false),
+        }))
+    }
+
+    pub fn kind(&self) -> &K {
+        &self.0.kind
+    }
+
+    fn environment(&self) -> &dyn Environment {
+        &*self.0.environment
+    }
+
+    /// The task may run before this returns.
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.environment().spawn(local_task(task));
+    }
+
+    /// Loads what the image has here, and follows its changes from now on.
+    pub fn start(&self, image: Arc<MetadataImage>) {
+        *self.0.image.borrow_mut() = Some(Arc::clone(&image));
+        self.host(&image);
+        self.spawn(self.clone().run_timers());
+    }
+
+    /// Ends all coordinators before their partitions close. Pending records are appended, so the
+    /// close flushes them; pending requests get NOT_COORDINATOR.
+    pub(crate) fn stop(&self) {
+        self.0.is_stopped.set(true);
+        let hosted = self.0.hosted.borrow().clone();
+        for hosted in hosted.values() {
+            // These records are unacknowledged, so a log that refuses them loses nothing.
+            let _ = self.append_gathered(hosted);
+            self.abandon(hosted);
+        }
+    }
+
+    /// Acts on a new image, after its partitions were opened. Returns the one before; `None` before
+    /// the start.
+    fn replace_image(&self, image: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
+        let former = {
+            let mut known = self.0.image.borrow_mut();
+            std::mem::replace(known.as_mut()?, Arc::clone(image))
+        };
+        self.host(image);
+        Some(former)
+    }
+
+    pub(crate) fn hosted(&self, key: PartitionKey) -> Option<Rc<Hosted<K>>> {
+        // Its partition changes its role a moment before the image is shown.
+        self.0
+            .hosted
+            .borrow()
+            .get(&key)
+            .cloned()
+            .filter(|hosted| self.log_of(hosted).is_ok())
+    }
+
+    // --- partitions --------------------------------------------------------------------------
+
+    /// Hosts the partitions of the topic that this core leads, and no others.
+    fn host(&self, image: &MetadataImage) {
+        let mut wanted = BTreeMap::new();
+        if let Some(topic) = image.topic(K::TOPIC) {
+            for (partition, _) in (0..).zip(&topic.partitions) {
+                let key = PartitionKey {
+                    topic_id: topic.id,
+                    partition,
+                };
+                if let Ok(replica) = self.environment().log(key)
+                    && replica.check_writable().is_ok()
+                {
+                    wanted.insert(key, replica.leader_epoch());
+                }
+            }
+        }
+        let absent: Vec<Rc<Hosted<K>>> = {
+            let mut hosted = self.0.hosted.borrow_mut();
+            let absent = hosted.extract_if(.., |key, hosted| {
+                wanted.get(key) != Some(&hosted.leader_epoch)
+            });
+            absent.map(|(_, hosted)| hosted).collect()
+        };
+        for hosted in absent {
+            self.abandon(&hosted);
+            K::note_usage(self);
+        }
+        for (key, leader_epoch) in wanted {
+            if !self.0.hosted.borrow().contains_key(&key) {
+                self.open(key, leader_epoch);
+            }
+        }
+    }
+
+    /// The coordinator's log, as long as this node leads it in the coordinator's epoch.
+    fn log_of(&self, hosted: &Hosted<K>) -> Result<Rc<dyn CoordinatorLog>, PartitionError> {
+        let partition = self.environment().log(hosted.key)?;
+        partition
+            .check_leadership(hosted.leader_epoch)
+            .map_err(|_| PartitionError::NotLeader)?;
+        Ok(partition)
+    }
+
+    fn open(&self, key: PartitionKey, leader_epoch: LeaderEpoch) {
+        if self.0.is_stopped.get() {
+            return;
+        }
+        let hosted = Rc::new(Hosted {
+            key,
+            leader_epoch,
+            opened_at: self.environment().now(),
+            condition: Cell::new(Condition::Loading),
+            machine: RefCell::new(self.0.kind.new_machine(self.0.image.borrow().as_ref())),
+            outbox: RefCell::default(),
+            is_writing: Cell::new(false),
+            is_tick_set: Cell::new(false),
+            length: log::Length::default(),
+        });
+        self.0.hosted.borrow_mut().insert(key, Rc::clone(&hosted));
+        if self
+            .log_of(&hosted)
+            .is_ok_and(|partition| partition.offsets().is_empty())
+        {
+            // The usual case of a new topic: its first clients need not come back.
+            hosted.condition.set(Condition::Active);
+            return;
+        }
+        self.spawn(self.clone().load(hosted));
+    }
+
+    /// Lets go of all who wait for the partition's coordinator.
+    fn abandon(&self, hosted: &Hosted<K>) {
+        let was_gone = hosted.condition.replace(Condition::Gone) == Condition::Gone;
+        let unsent = std::mem::take(&mut *hosted.outbox.borrow_mut());
+        let mut machine = hosted.machine.borrow_mut();
+        self.0.kind.abandon(&mut machine, unsent.outputs);
+        // Otherwise the timers may be its successor's.
+        if !was_gone {
+            let mut timers = self.0.timers.borrow_mut();
+            timers.retain(|(partition, _)| *partition != hosted.key);
+        }
+    }
+
+    async fn load(self, hosted: Rc<Hosted<K>>) {
+        let started = self.environment().now();
+        match self.replay_log(&hosted).await {
+            Ok(record_count) => {
+                if hosted.condition.get() != Condition::Loading {
+                    return;
+                }
+                hosted.condition.set(Condition::Active);
+                if !flaw!(NoResumeAfterLoad) {
+                    K::loaded(&self, &hosted);
+                }
+                debug!(target: LOGGER, partition = hosted.key.partition, record_count,
+                    known = K::count(&hosted.machine.borrow()), elapsed = ?(self.environment().now() - started),
+                    "loaded a partition of {}", K::TOPIC);
+            }
+            Err(_) if self.0.is_stopped.get() || self.log_of(&hosted).is_err() => {}
+            Err(reason) => {
+                warn!(
+                    target: LOGGER,
+                    partition = hosted.key.partition,
+                    reason,
+                    "a partition of {} cannot be loaded yet",
+                    K::TOPIC
+                );
+                self.reload(&hosted, RETRY_PAUSE);
+            }
+        }
+    }
+
+    // --- events ------------------------------------------------------------------------------
+
+    pub(crate) fn active(&self) -> Vec<Rc<Hosted<K>>> {
+        let hosted = self.0.hosted.borrow();
+        let active = hosted
+            .values()
+            .filter(|it| it.condition.get() == Condition::Active);
+        active.cloned().collect()
+    }
+
+    fn is_loading(&self) -> bool {
+        let hosted = self.0.hosted.borrow();
+        let is_loading = |it: &Rc<Hosted<K>>| it.condition.get() == Condition::Loading;
+        hosted.values().any(is_loading)
+    }
+
+    /// Whether the log takes nothing at present.
+    fn refuses_appends(&self, key: PartitionKey) -> bool {
+        let partition = self.environment().log(key);
+        partition.is_ok_and(|partition| partition.refuses_appends())
+    }
+
+    fn handle(&self, hosted: &Rc<Hosted<K>>, event: K::Event) {
+        self.decide(hosted, |machine, now| K::handle(machine, now, event));
+    }
+
+    /// Carries out what the machine decides.
+    fn decide(
+        &self,
+        hosted: &Rc<Hosted<K>>,
+        decide: impl FnOnce(&mut K::Machine, TimestampMs) -> Decided<K>,
+    ) {
+        let now = self.environment().timestamp();
+        let mut machine = hosted.machine.borrow_mut();
+        K::set_age(&mut machine, self.environment().now() - hosted.opened_at);
+        let decided = decide(&mut machine, now);
+        let mut outbox = hosted.outbox.borrow_mut();
+        for record in &decided.records {
+            K::replay(&mut machine, record);
+            outbox.push(&machine, record, now);
+        }
+        let is_settled = outbox.batches.is_empty() && !hosted.is_writing.get();
+        let mut ready = Vec::new();
+        for output in decided.outputs {
+            if is_settled || K::is_fleeting(&output) || flaw!(OutputBeforeCommit) {
+                ready.push(output);
+            } else {
+                outbox.outputs.push(output);
+            }
+        }
+        let must_write = !outbox.batches.is_empty();
+        let knows_any = K::count(&machine) > 0;
+        drop((machine, outbox));
+        for (timer, after) in decided.timers {
+            self.set_timer((hosted.key, Some(timer)), after);
+        }
+        if knows_any && !hosted.is_tick_set.replace(true) {
+            let (interval, _) = self.0.kind.tick();
+            self.set_timer((hosted.key, None), Some(interval));
+        }
+        if must_write {
+            self.start_writing(hosted);
+        }
+        K::note_usage(self);
+        for output in ready {
+            K::deliver(self, hosted, output);
+        }
+    }
+
+    /// Resolves when all that was decided so far is committed.
+    fn expect_commit(&self, hosted: &Rc<Hosted<K>>) -> OneshotReceiver<()> {
+        let committed = hosted.outbox.borrow_mut().mark();
+        self.start_writing(hosted);
+        committed
+    }
+
+    fn start_writing(&self, hosted: &Rc<Hosted<K>>) {
+        if !hosted.is_writing.replace(true) {
+            self.spawn(self.clone().write(Rc::clone(hosted)));
+        }
+    }
+
+    /// Commits what was gathered, batch by batch, until nothing is left.
+    async fn write(self, hosted: Rc<Hosted<K>>) {
+        loop {
+            if hosted.outbox.borrow().is_empty() {
+                hosted.is_writing.set(false);
+                return;
+            }
+            self.0.turns.next(self.environment()).await;
+            if hosted.outbox.borrow().is_empty() {
+                continue; // all who waited were let go meanwhile
+            }
+            let Ok(partition) = self.append_gathered(&hosted) else {
+                return;
+            };
+            let outbox = std::mem::take(&mut *hosted.outbox.borrow_mut());
+            let deadline = self.environment().commit_deadline();
+            let committed = partition.wait(CommitTarget::SyncedRecords(outbox.end), Some(deadline));
+            if let Err(error) = committed.await {
+                hosted.outbox.borrow_mut().outputs.extend(outbox.outputs);
+                self.give_up(&hosted, &error);
+                return;
+            }
+            for output in outbox.outputs {
+                K::deliver(&self, &hosted, output);
+            }
+            for mark in outbox.marks {
+                // Whoever waited may have gone.
+                let _ = mark.send(());
+            }
+        }
+    }
+
+    /// Puts what was gathered at the end of the log, in memory. Where the log does not take it, all who
+    /// wait are let go.
+    fn append_gathered(
+        &self,
+        hosted: &Rc<Hosted<K>>,
+    ) -> Result<Rc<dyn CoordinatorLog>, PartitionError> {
+        let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
+        let append = || {
+            let partition = self.log_of(hosted)?;
+            for batch in batches {
+                let bytes = batch.build(Compression::None);
+                self.note_growth(hosted, bytes.len());
+                let end = self.environment().append(hosted.key, bytes)?;
+                hosted.outbox.borrow_mut().end = end;
+            }
+            Ok(partition)
+        };
+        append().inspect_err(|error| self.give_up(hosted, error))
+    }
+
+    fn note_growth(&self, hosted: &Rc<Hosted<K>>, bytes: usize) {
+        if hosted
+            .length
+            .grow(bytes, self.environment().rewrite_bytes_min())
+            && !self.0.is_stopped.get()
+        {
+            self.spawn(self.clone().rewrite(Rc::clone(hosted)));
+        }
+    }
+
+    fn give_up(&self, hosted: &Hosted<K>, error: &impl std::fmt::Display) {
+        if self.0.is_stopped.get() || self.log_of(hosted).is_err() {
+            return self.abandon(hosted);
+        }
+        warn!(target: LOGGER, %error, partition = hosted.key.partition,
+            "records of {} cannot be committed; the partition is loaded again", K::TOPIC);
+        self.reload(hosted, RELOAD_PAUSE);
+    }
+
+    /// Puts a fresh coordinator in the place of one that knows what the log does not.
+    fn reload(&self, hosted: &Hosted<K>, pause: Duration) {
+        self.abandon(hosted);
+        let (key, leader_epoch) = (hosted.key, hosted.leader_epoch);
+        let this = self.clone();
+        self.spawn(async move {
+            this.environment().sleep(pause).await;
+            let is_gone = |it: &Rc<Hosted<K>>| {
+                it.condition.get() == Condition::Gone && it.leader_epoch == leader_epoch
+            };
+            if this.0.hosted.borrow().get(&key).is_some_and(is_gone) {
+                this.open(key, leader_epoch);
+            }
+        });
+    }
+
+    // --- timers ------------------------------------------------------------------------------
+
+    fn set_timer(&self, key: TimerKey<K>, after: Option<Duration>) {
+        let mut timers = self.0.timers.borrow_mut();
+        let Some(after) = after else {
+            timers.cancel(&key);
+            return;
+        };
+        let due = self.environment().now() + after;
+        let is_earliest = timers.next().is_none_or(|next| due < next);
+        timers.set(key, due);
+        drop(timers);
+        if is_earliest {
+            self.0.timers_changed.notify_all();
+        }
+    }
+
+    async fn run_timers(self) {
+        loop {
+            let changed = self.0.timers_changed.notified();
+            let now = self.environment().now();
+            loop {
+                let due = self.0.timers.borrow_mut().pop_due(now);
+                let Some((partition, timer)) = due else { break };
+                self.fire(partition, timer);
+                self.environment().yield_if_needed().await;
+            }
+            let next = self.0.timers.borrow().next();
+            match next {
+                Some(at) => {
+                    let pause = at.saturating_duration_since(self.environment().now());
+                    futures_lite::future::or(changed, self.environment().sleep(pause)).await;
+                    if self.environment().now() > at + STALL {
+                        self.environment().sleep(STALL).await;
+                    }
+                }
+                None => changed.await,
+            }
+        }
+    }
+
+    fn fire(&self, partition: PartitionKey, timer: Option<K::Timer>) {
+        let Some(hosted) = self.hosted(partition).filter(|it| it.is_active()) else {
+            return;
+        };
+        if self.refuses_appends(partition) {
+            // What it decides could not be written, and everybody would have to be let go.
+            self.set_timer((partition, timer), Some(RELOAD_PAUSE));
+            return;
+        }
+        let event = match timer {
+            Some(timer) => K::timeout(timer),
+            None => {
+                hosted.is_tick_set.set(false);
+                K::catch_up(self, &hosted);
+                self.0.kind.tick().1
+            }
+        };
+        self.handle(&hosted, event);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_belong_to_the_partitions_that_kafka_gives_them() {
+        // From Java: "…".hashCode(), and kafka's Utils.abs of it modulo 50.
+        let rows = [
+            ("", 0),
+            ("a", 47),
+            ("my-group", 12),
+            ("grüße", 23),
+            ("polygenelubricants", 0),
+        ];
+        for (group, partition) in rows {
+            assert_eq!(partition_of_group(group, 50), partition, "{group:?}");
+        }
+    }
+}

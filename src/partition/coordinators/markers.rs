@@ -1,0 +1,201 @@
+//! Tells partitions how transactions ended: again and again until each has its marker, or is no more.
+//!
+//! ```text
+//!   coordinator: the end is committed --> markers, one call a leader --> coordinator: marked
+//!                                              ^      |
+//!                                              `------' what failed, after a pause
+//! ```
+//! A coordinator that loads its partition anew sends the markers anew; what went on for the one before
+//! stops. **Invariant:** no marker is sent when its transaction has been completed, so none ends the
+//! producer's next one. One that is still on its way to another node is refused there by its [`MarkerStamp`].
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use super::transactions::{HostedEnding, TransactionCoordinators};
+use crate::base::{NodeId, TopicPartition};
+use crate::cluster::MetadataImage;
+use crate::partition::PartitionError;
+use crate::partition::replica::commit::CommitError;
+use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
+use crate::protocol::marker::EndMarker;
+use crate::storage::log_manager::PartitionKey;
+
+/// Operators set log levels by this name.
+const LOGGER: &str = "ringmain::shard::markers";
+
+/// Before markers that failed are sent again; it doubles up to the maximum.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Failures are usual during an election. They are logged every so many attempts.
+const ATTEMPTS_PER_LOG_LINE: u32 = 10;
+
+/// A core with transaction coordinators, and its connections to the leaders.
+pub(crate) trait MarkerSender: 'static {
+    const MARKERS_PER_MESSAGE_MAX: usize;
+
+    fn transactions(&self) -> &TransactionCoordinators;
+    fn image(&self) -> Arc<MetadataImage>;
+    fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial;
+    /// The outcomes are in the markers' order. Those that are missing are retried.
+    fn send(
+        self: Rc<Self>,
+        leader: NodeId,
+        markers: Vec<StampedMarker>,
+    ) -> impl Future<Output = Vec<MarkerOutcome>>;
+}
+
+/// Never ends.
+pub(crate) async fn send_markers(sender: Rc<impl MarkerSender>) {
+    let transactions = sender.transactions();
+    loop {
+        let endings = transactions.next_endings().await;
+        let send = |endings| transactions.spawn(send_all(Rc::clone(&sender), endings));
+        if sender.image().brokers().len() > 1 {
+            // A partition that waits for a follower must not hold up other transactions.
+            endings.into_iter().for_each(|ending| send(vec![ending]));
+        } else {
+            send(endings);
+        }
+    }
+}
+
+async fn send_all(sender: Rc<impl MarkerSender>, mut endings: Vec<HostedEnding>) {
+    let mut pause = RETRY_PAUSE_MIN;
+    for attempt in (1..=ATTEMPTS_PER_LOG_LINE).cycle() {
+        endings.retain(|it| it.hosted.is_active());
+        send_once(&sender, &mut endings, attempt == ATTEMPTS_PER_LOG_LINE).await;
+        endings.retain(|it| it.hosted.is_active() && !it.ending.partitions.is_empty());
+        if endings.is_empty() {
+            return;
+        }
+        sender.transactions().environment().sleep(pause).await;
+        pause = (2 * pause).min(RETRY_PAUSE_MAX);
+    }
+}
+
+/// The markers for one leader.
+#[derive(Default)]
+struct Outgoing {
+    markers: Vec<StampedMarker>,
+    /// For each marker, the index of its ending and its partition.
+    targets: Vec<(usize, TopicPartition)>,
+}
+
+/// Sends a marker to each partition; what then has one is no longer in the endings.
+async fn send_once<S: MarkerSender>(
+    sender: &Rc<S>,
+    endings: &mut [HostedEnding],
+    logs_failures: bool,
+) {
+    let image = sender.image();
+    let mut by_leader: BTreeMap<NodeId, Outgoing> = BTreeMap::new();
+    let mut marked = vec![Vec::new(); endings.len()];
+    for (index, HostedEnding { hosted, ending }) in endings.iter_mut().enumerate() {
+        let coordinator_epoch = hosted.leader_epoch().0;
+        let marker = EndMarker {
+            producer: ending.producer,
+            result: ending.result,
+            coordinator_epoch,
+        };
+        for partition in std::mem::take(&mut ending.partitions) {
+            let target = image
+                .topic(&partition.topic)
+                .and_then(|topic| topic.partition(partition.partition));
+            let Some((key, target)) = key_of(&image, &partition).zip(target) else {
+                // Deleted, so nothing is open there.
+                marked[index].push(partition);
+                continue;
+            };
+            let outgoing = by_leader.entry(target.leader).or_default();
+            if outgoing.markers.len() == S::MARKERS_PER_MESSAGE_MAX {
+                ending.partitions.push(partition);
+                continue;
+            }
+            let stamp = MarkerStamp {
+                leader_epoch: target.leader_epoch,
+                coordinator_partition: hosted.key().partition,
+                serial: sender.next_marker_serial(coordinator_epoch),
+            };
+            outgoing.markers.push(StampedMarker { key, marker, stamp });
+            outgoing.targets.push((index, partition));
+        }
+    }
+    let send = |(leader, outgoing): (NodeId, Outgoing)| {
+        (
+            outgoing.targets,
+            Rc::clone(sender).send(leader, outgoing.markers),
+        )
+    };
+    for (targets, sent) in by_leader.into_iter().map(send).collect::<Vec<_>>() {
+        let mut outcomes = sent.await.into_iter();
+        for (index, partition) in targets {
+            let ending = &mut endings[index].ending;
+            let id = &*ending.transactional_id;
+            match outcomes
+                .next()
+                .unwrap_or_else(|| MarkerOutcome::Retry("its leader is not available".to_owned()))
+            {
+                MarkerOutcome::Committed => marked[index].push(partition),
+                MarkerOutcome::Superseded(error) => {
+                    warn!(target: LOGGER, id, %partition, error, "a transaction was over before its coordinator ended it");
+                    marked[index].push(partition);
+                }
+                MarkerOutcome::Retry(error) => {
+                    if logs_failures {
+                        info!(target: LOGGER, id, %partition, error, "a transaction cannot be ended here yet");
+                    }
+                    ending.partitions.push(partition);
+                }
+            }
+        }
+    }
+    for (ending, marked) in endings.iter().zip(marked) {
+        sender.transactions().note_marked(ending, marked);
+    }
+}
+
+/// On a marker's leader: resolves when the marker is committed, or the state that refuses it. The coordinator forgets
+/// the transaction in both cases. `committed` waits for the log's end after the append.
+pub(crate) async fn confirm_marker(
+    appended: impl Future<Output = Result<(), PartitionError>>,
+    committed: impl Future<Output = Result<(), CommitError>>,
+) -> Result<(), PartitionError> {
+    let outcome = appended.await;
+    if outcome.as_ref().err().is_none_or(is_over) {
+        committed.await?;
+    }
+    outcome
+}
+
+impl MarkerOutcome {
+    pub fn of(confirmed: Result<(), PartitionError>) -> Self {
+        match confirmed {
+            Ok(()) => Self::Committed,
+            Err(error) if is_over(&error) => Self::Superseded(error.to_string()),
+            Err(error) => Self::Retry(error.to_string()),
+        }
+    }
+}
+
+/// Where a partition is, if there is one.
+pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Option<PartitionKey> {
+    let topic = image.topic(&partition.topic)?;
+    topic.partition(partition.partition).map(|_| PartitionKey {
+        topic_id: topic.id,
+        partition: partition.partition,
+    })
+}
+
+/// Whether the partition knows a later producer or coordinator: somebody else has ended the transaction there.
+fn is_over(error: &PartitionError) -> bool {
+    use PartitionError as Error;
+    matches!(
+        error,
+        Error::InvalidProducerEpoch { .. } | Error::CoordinatorFenced { .. }
+    )
+}

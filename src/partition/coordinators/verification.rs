@@ -1,0 +1,44 @@
+//! Which coordinator may confirm that a partition is in a transaction (KIP-890). A deposed one would confirm a
+//! transaction that its successor has ended in that partition.
+
+use super::partition_of_group;
+use super::transactions::TRANSACTIONS_TOPIC;
+use crate::base::LeaderEpoch;
+use crate::cluster::{MetadataImage, PartitionImage};
+use crate::coordinator::transaction::TransactionError;
+
+pub(crate) fn coordinator_of<'a>(
+    image: &'a MetadataImage,
+    transactional_id: &str,
+) -> Option<&'a PartitionImage> {
+    let topic = image.topic(TRANSACTIONS_TOPIC)?;
+    topic.partition(partition_of_group(transactional_id, topic.partitions.len()))
+}
+
+/// On the partitions' leader, with the coordinator epoch of the producer's last marker in each.
+pub(crate) fn check_marker_epochs(
+    coordinator: &PartitionImage,
+    epochs: &[i32],
+) -> Result<(), TransactionError> {
+    match epochs
+        .iter()
+        .any(|epoch| *epoch > coordinator.leader_epoch.0)
+    {
+        true => Err(TransactionError::NotCoordinator),
+        false => Ok(()),
+    }
+}
+
+/// On the coordinator's node, with the epoch that the partitions' leader knows.
+pub(crate) fn check_coordinator_epoch(
+    image: &MetadataImage,
+    transactional_id: &str,
+    expected: LeaderEpoch,
+) -> Result<(), TransactionError> {
+    let known =
+        coordinator_of(image, transactional_id).map_or(LeaderEpoch::UNKNOWN, |it| it.leader_epoch);
+    match known < expected {
+        true => Err(TransactionError::NotCoordinator),
+        false => Ok(()),
+    }
+}
