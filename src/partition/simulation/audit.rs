@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::broker::Replica;
+use super::network::CALL_TIMEOUT_MS;
 use super::plan::Cleanup;
 use super::records::{Batch, Content, Record, decode};
 use super::requests::{Acks, Request};
 use super::world::{CLIENTS, World};
 use crate::base::{NodeId, Offset};
 use crate::io::sim_disk::SimFile;
+use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::protocol::marker::TransactionResult;
 use crate::storage::log_manager::PartitionKey;
 
@@ -51,7 +53,7 @@ impl World {
             records.is_sorted_by(|a, b| a.offset < b.offset && a.epoch <= b.epoch),
             "node {node} has records out of order"
         );
-        if history.cleanup != Cleanup::Compact {
+        if matches!(history.cleanup, Cleanup::Never | Cleanup::Delete) {
             assert_eq!(
                 records.len() as i64,
                 replica.log_end().0 - replica.log_start().0,
@@ -70,7 +72,10 @@ impl World {
         let has_converged =
             || self.are_all_active() && self.keys().into_iter().all(|key| self.has_converged(key));
         self.run_until("the replicas converge", has_converged);
-        for key in self.keys() {
+        if self.plan.has_coordinators() && !self.plan.allows_unclean_election {
+            self.check_coordinators();
+        }
+        for key in self.data_keys() {
             let world = Rc::clone(self);
             self.block_on(CLIENTS, async move {
                 let request = Request::Produce(Batch::plain(vec![(u64::MAX, Some(0))]), Acks::All);
@@ -83,6 +88,34 @@ impl World {
         self.keys()
             .into_iter()
             .for_each(|key| self.compare_replicas(key));
+    }
+
+    /// All transactions end, and the group coordinator has each offset that was promised.
+    fn check_coordinators(self: &Rc<Self>) {
+        // A late batch may still be verified, and so open a transaction.
+        self.run_for(CALL_TIMEOUT_MS);
+        let key = self.key_of(TRANSACTIONS_TOPIC);
+        self.run_until("no transaction hangs", || {
+            let leader = self.broker(self.partition(key).leader);
+            let hosted = leader.and_then(|it| it.coordinators.transactions.hosted(key));
+            hosted
+                .is_some_and(|it| it.is_active() && it.machine.borrow().open_transactions().0 == 0)
+        });
+        let world = Rc::clone(self);
+        self.block_on(CLIENTS, async move {
+            let count = world.ledger.transactions.borrow().len() as u64;
+            for number in 0..count {
+                while !world.check_transactional_offset(number).await {
+                    world.clients.sleep(100).await;
+                }
+            }
+            let offsets = world.ledger.offsets.borrow().clone();
+            for partition in offsets.keys() {
+                while world.check_offset(partition).await.is_none() {
+                    world.clients.sleep(100).await;
+                }
+            }
+        });
     }
 
     pub fn has_converged(&self, key: PartitionKey) -> bool {
@@ -113,7 +146,10 @@ impl World {
                 let _placement = broker.placement_lock.acquire(1).await;
                 let replica = broker.replica(key).expect("it has converged");
                 let _segments = replica.keep_segments().await;
-                let records = broker.world.audit(node, &replica).await;
+                let mut records = broker.world.audit(node, &replica).await;
+                // A group coordinator goes on writing as sessions expire.
+                records.retain(|it| it.offset < replica.high_watermark());
+                broker.world.observe(&broker);
                 broker
                     .world
                     .check_consumed(node, key, &records, &replica.aborted_transactions());
@@ -159,9 +195,8 @@ impl World {
                 transaction,
                 ..
             } = record.content
-                && transaction.is_none_or(|it| {
-                    self.coordinator.result_of(it) == Some(TransactionResult::Commit)
-                })
+                && transaction
+                    .is_none_or(|it| self.ledger.result_of(it) == Some(TransactionResult::Commit))
             {
                 match value {
                     Some(_) => values.insert(key, record.offset),

@@ -9,6 +9,7 @@ use futures_lite::future::yield_now;
 
 use super::admitting::Routing;
 use super::control::{Control, SESSION_TIMEOUT};
+use super::coordinators::Coordinators;
 use super::fetching::Connections;
 use super::invariants::Observed;
 use super::scheduler::Process;
@@ -52,6 +53,7 @@ pub struct Broker {
     pub process: Rc<Process>,
     pub disk: SimDisk,
     pub control: Control,
+    pub coordinators: Coordinators,
     pub connections: Connections,
     pub routing: Routing,
     pub follower_contacts: RefCell<Contacts>,
@@ -110,13 +112,14 @@ impl Broker {
         let disk = world.machine(node).disk.borrow().clone();
         disk.hold_flushes();
         let incarnation = Incarnation(world.next_seed());
-        let broker = Rc::new(Self {
+        let broker = Rc::new_cyclic(|broker| Self {
             world: Rc::clone(world),
             node,
             incarnation,
             process: Process::new(&world.clock, node, world.next_seed()),
             disk,
             control: Control::open(world, node, incarnation),
+            coordinators: Coordinators::new(broker),
             connections: Connections::default(),
             routing: Routing::default(),
             follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
@@ -222,6 +225,7 @@ impl Broker {
             }
         }
         self.apply(image).await;
+        self.start_coordinators();
         self.start_upkeep();
     }
 
@@ -256,11 +260,14 @@ impl Broker {
             self.world.observe(self);
         }
         self.image.replace(image.clone());
+        self.host_coordinators();
         self.image_changed.notify_all();
     }
 
     pub async fn close(&self, epoch: Option<BrokerEpoch>) {
         let _lock = self.placement_lock.acquire(1).await;
+        self.coordinators.groups.stop();
+        self.coordinators.transactions.stop();
         // As on a shard, a truncation in progress is not cut short.
         let mut edits = Vec::new();
         for hosted in self.hosted.take().into_values() {

@@ -1,128 +1,44 @@
-//! The load: producers of each kind, a consumer, DeleteRecords, and a model of the transaction coordinator.
+//! The load: producers of each kind, consumers and DeleteRecords.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_lite::future::zip;
 
+use super::coordinators::{Call, Reply};
 use super::plan::Cleanup;
 use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::world::{CLIENTS, World, partition_in};
-use crate::base::{NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession};
-use crate::cluster::reports::BrokerEpoch;
+use crate::base::{NodeId, Offset, ProducerSession};
 use crate::partition::PartitionError;
-use crate::partition::replication::{MarkerSerial, MarkerStamp};
-use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::storage::log_manager::PartitionKey;
 
-/// Of one batch. Then its producer starts over, in a new epoch or under a new id.
-const ATTEMPTS_MAX: usize = 12;
-
-#[derive(Default)]
-pub struct Coordinator {
-    transactions: RefCell<Vec<Transaction>>,
-    producer_count: Cell<i64>,
-    epoch: Cell<i32>,
-    marker_count: Cell<u64>,
-}
-
-struct Transaction {
-    producer: ProducerSession,
-    keys: Vec<PartitionKey>,
-    result: Option<TransactionResult>,
-}
-
-impl Coordinator {
-    pub fn new_producer(&self) -> ProducerSession {
-        self.producer_count.update(|count| count + 1);
-        ProducerSession {
-            id: ProducerId(self.producer_count.get()),
-            epoch: ProducerEpoch(0),
-        }
-    }
-
-    pub fn begin(&self, producer: ProducerSession, keys: Vec<PartitionKey>) -> u64 {
-        let mut transactions = self.transactions.borrow_mut();
-        transactions.push(Transaction {
-            producer,
-            keys,
-            result: None,
-        });
-        transactions.len() as u64 - 1
-    }
-
-    pub fn decide(&self, transaction: u64, result: TransactionResult) {
-        self.transactions.borrow_mut()[transaction as usize].result = Some(result);
-    }
-
-    pub fn result_of(&self, transaction: u64) -> Option<TransactionResult> {
-        self.transactions.borrow()[transaction as usize].result
-    }
-
-    pub fn verify(&self, key: PartitionKey, producer: ProducerSession) -> Response {
-        let is_ongoing = |it: &Transaction| {
-            it.producer == producer && it.result.is_none() && it.keys.contains(&key)
-        };
-        match self.transactions.borrow().iter().any(is_ongoing) {
-            true => Ok(Offset::ZERO),
-            false => Err(PartitionError::OutsideTransaction {
-                producer_id: producer.id,
-            }
-            .into()),
-        }
-    }
-
-    fn fail_over(&self) {
-        self.epoch.update(|epoch| epoch + 1);
-        self.marker_count.set(0);
-    }
-}
+/// Of one request. Then its producer starts over, in a new epoch or under a new id.
+pub const ATTEMPTS_MAX: usize = 12;
 
 impl World {
-    /// One attempt's request, for the present leader.
-    pub fn stamp_marker(
-        &self,
-        key: PartitionKey,
-        producer: ProducerSession,
-        result: TransactionResult,
-    ) -> Request {
-        let Coordinator {
-            epoch,
-            marker_count,
-            ..
-        } = &self.coordinator;
-        marker_count.update(|count| count + 1);
-        let serial = MarkerSerial {
-            coordinator_epoch: epoch.get(),
-            broker_epoch: BrokerEpoch(0),
-            number: marker_count.get(),
-        };
-        let stamp = MarkerStamp {
-            leader_epoch: self.partition(key).leader_epoch,
-            coordinator_partition: 0,
-            serial,
-        };
-        Request::Marker(
-            EndMarker {
-                producer,
-                result,
-                coordinator_epoch: epoch.get(),
-            },
-            stamp,
-        )
+    pub async fn call_leader(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
+        let leader = self.find_leader(key).ok_or(PartitionError::NotLeader)?;
+        self.call(CLIENTS, leader, key, request).await
     }
 
-    /// Asks the leader that some node names, which may be a former one.
-    pub async fn call_leader(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
+    pub async fn ask_coordinator(
+        self: &Rc<Self>,
+        topic: &str,
+        call: Call,
+        may_be_late: bool,
+    ) -> Option<Reply> {
+        let leader = self.find_leader(self.key_of(topic))?;
+        self.call_coordinator((CLIENTS, leader), call, may_be_late)
+            .await
+    }
+
+    /// The leader that some node names, which may be a former one.
+    fn find_leader(&self, key: PartitionKey) -> Option<NodeId> {
         let asked = self.broker(NodeId(1 + self.below(self.plan.node_count as u64) as i32));
         let image = asked.map_or_else(|| self.image(), |broker| broker.image());
-        let leader = partition_in(&image, key)
-            .and_then(|it| self.broker(it.leader))
-            .ok_or(PartitionError::NotLeader)?
-            .node;
-        self.call(CLIENTS, leader, key, request).await
+        Some(self.broker(partition_in(&image, key)?.leader)?.node)
     }
 
     /// Keys fall out of use as time passes, so that no later record hides a wrong last value.
@@ -139,17 +55,22 @@ impl World {
 
 /// Each client's task holds a reference.
 pub struct Load {
-    world: Rc<World>,
+    pub world: Rc<World>,
     is_stopping: Cell<bool>,
 }
 
 impl Load {
-    pub fn start(world: &Rc<World>) -> Rc<Self> {
-        let load = Rc::new(Self {
+    /// Without clients.
+    pub fn new(world: &Rc<World>) -> Rc<Self> {
+        Rc::new(Self {
             world: Rc::clone(world),
             is_stopping: Cell::new(false),
-        });
-        for key in world.keys() {
+        })
+    }
+
+    pub fn start(world: &Rc<World>) -> Rc<Self> {
+        let load = Self::new(world);
+        for key in world.data_keys() {
             world
                 .clients
                 .spawn(Rc::clone(&load).produce_idempotently(key));
@@ -161,8 +82,9 @@ impl Load {
                 .clients
                 .spawn(Rc::clone(&load).consume_from_any_replica(key));
         }
-        for _ in 0..world.below(3) {
-            world.clients.spawn(Rc::clone(&load).transact());
+        if world.plan.has_coordinators() {
+            load.start_transactional_producers();
+            load.start_members();
         }
         load
     }
@@ -170,11 +92,11 @@ impl Load {
     pub fn finish(self: Rc<Self>) {
         self.is_stopping.set(true);
         self.world
-            .run_until("transactions finish", || Rc::strong_count(&self) == 1);
+            .run_until("the clients finish", || Rc::strong_count(&self) == 1);
     }
 
     /// False when the client is to stop.
-    async fn pause(&self, ms_max: u64) -> bool {
+    pub async fn pause(&self, ms_max: u64) -> bool {
         let world = &self.world;
         world
             .clients
@@ -197,7 +119,7 @@ impl Load {
 
     async fn produce_idempotently(self: Rc<Self>, key: PartitionKey) {
         let world = &self.world;
-        let (mut producer, mut sequence) = (world.coordinator.new_producer(), 0);
+        let (mut producer, mut sequence) = (world.ledger.new_producer(), 0);
         while self.pause(1_500).await {
             let is_new = sequence == 0;
             let mut next = || self.next_batch(producer, &mut sequence, None);
@@ -215,62 +137,12 @@ impl Load {
                 self.deliver(key, next()).await
             };
             if !is_delivered || world.history(key).has_expired(producer.id) || world.percent(15) {
-                (producer, sequence) = (world.coordinator.new_producer(), 0);
+                (producer, sequence) = (world.ledger.new_producer(), 0);
             }
         }
     }
 
-    async fn transact(self: Rc<Self>) {
-        let (world, coordinator) = (&self.world, &self.world.coordinator);
-        let (mut producer, mut sequences) = (coordinator.new_producer(), BTreeMap::new());
-        while self.pause(1_500).await {
-            let mut keys: Vec<_> = (0..=world.below(2))
-                .map(|_| world.pick(&world.keys()))
-                .collect();
-            let transaction = coordinator.begin(producer, keys.clone());
-            let mut is_delivered = true;
-            for &key in &keys {
-                let batch = self.next_batch(
-                    producer,
-                    sequences.entry(key).or_default(),
-                    Some(transaction),
-                );
-                let timeout_ms = world.pick(&[50, 5_000, 5_000, 5_000]);
-                is_delivered = is_delivered
-                    && world
-                        .clients
-                        .timeout(timeout_ms, self.deliver(key, batch))
-                        .await
-                        == Some(true);
-                self.pause(400).await;
-            }
-            if !is_delivered {
-                producer.epoch.0 += 1;
-                sequences.clear();
-            }
-            let (result, event) = match is_delivered && world.percent(65) {
-                true => (TransactionResult::Commit, "transaction committed"),
-                false => (TransactionResult::Abort, "transaction aborted"),
-            };
-            coordinator.decide(transaction, result);
-            keys.dedup();
-            for key in keys {
-                while world
-                    .call_leader(key, world.stamp_marker(key, producer, result))
-                    .await
-                    .is_err()
-                {
-                    if world.percent(10) {
-                        coordinator.fail_over();
-                    }
-                    self.pause(400).await;
-                }
-            }
-            world.trace.count(CLIENTS, event);
-        }
-    }
-
-    fn next_batch(
+    pub fn next_batch(
         &self,
         producer: ProducerSession,
         sequence: &mut i32,
@@ -286,7 +158,7 @@ impl Load {
         batch
     }
 
-    async fn deliver(&self, key: PartitionKey, batch: Batch) -> bool {
+    pub async fn deliver(&self, key: PartitionKey, batch: Batch) -> bool {
         self.retry(key, Request::Produce(batch, Acks::All)).await
     }
 

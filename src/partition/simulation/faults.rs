@@ -104,6 +104,9 @@ impl Injector {
     /// Has writes under way when the fault comes.
     fn write_burst(&self, key: PartitionKey) {
         let world = &self.world;
+        if world.is_internal(key) {
+            return;
+        }
         for _ in 0..=world.below(2) {
             let request =
                 Request::Produce(world.random_batch(), world.pick(&[Acks::Leader, Acks::All]));
@@ -201,8 +204,14 @@ impl Injector {
         };
         let kinds = world.pick::<&[Kind]>(&[
             &[Kind::Control],
-            &[Kind::Position, Kind::Fetched],
-            &[Kind::Control, Kind::Position, Kind::Fetched],
+            &[Kind::Position, Kind::Fetched, Kind::Request, Kind::Response],
+            &[
+                Kind::Control,
+                Kind::Position,
+                Kind::Fetched,
+                Kind::Request,
+                Kind::Response,
+            ],
         ]);
         let (outbound, inbound) = world.pick(&[(true, false), (false, true), (true, true)]);
         let mut links = Vec::new();

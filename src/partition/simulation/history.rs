@@ -4,12 +4,13 @@ use std::cell::RefMut;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::broker::Replica;
-use super::clients::Coordinator;
+use super::ledger::Ledger;
 use super::plan::Cleanup;
 use super::records::{Content, NO_PRODUCER, Record};
 use super::world::World;
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
 use crate::cluster::reports::{Incarnation, LogEnd};
+use crate::protocol::marker::EndMarker;
 use crate::storage::log_manager::PartitionKey;
 
 pub struct History {
@@ -79,6 +80,17 @@ impl History {
         }
     }
 
+    /// The last record of the leader's log.
+    pub fn appended_marker(&mut self, leader: &Replica, marker: &EndMarker) {
+        let content = std::iter::once(Content::Marker(marker.result));
+        self.appended(
+            leader.leader_epoch(),
+            leader.log_end().plus(-1),
+            marker.producer,
+            content,
+        );
+    }
+
     /// A single replica keeps its epoch over a restart. What it lost then, no other replica has seen.
     pub fn resume_epoch(&mut self, epoch: LeaderEpoch, leader: Incarnation, log_end: Offset) {
         if self.leaders.insert(epoch, leader) != Some(leader) {
@@ -107,7 +119,7 @@ impl History {
     }
 
     /// Follows a leader's high watermark.
-    pub fn commit(&mut self, leader: &Replica, coordinator: &Coordinator) {
+    pub fn commit(&mut self, leader: &Replica, ledger: &Ledger) {
         for offset in (self.committed_end().0..leader.high_watermark().0).map(Offset) {
             let epoch = leader.epoch_before(offset.next());
             let Some(&record) = self.appended.get(&(epoch, offset)) else {
@@ -115,12 +127,12 @@ impl History {
             };
             self.committed.push((record, leader.leader_epoch()));
             if record.producer != NO_PRODUCER && !self.has_expired(record.producer.id) {
-                self.check_producer(record, coordinator);
+                self.check_producer(record, ledger);
             }
         }
     }
 
-    fn check_producer(&mut self, record: Record, coordinator: &Coordinator) {
+    fn check_producer(&mut self, record: Record, ledger: &Ledger) {
         let ProducerSession { id, epoch } = record.producer;
         match record.content {
             Content::Data {
@@ -154,13 +166,10 @@ impl History {
             }
             Content::Marker(result) => {
                 if let Some(transaction) = self.open.remove(&id) {
-                    assert_eq!(
-                        Some(result),
-                        coordinator.result_of(transaction),
-                        "a marker ends the wrong transaction: {record:?}"
-                    );
+                    ledger.observe_result(transaction, result, "a marker");
                 }
             }
+            Content::Internal(_) => {}
         }
     }
 

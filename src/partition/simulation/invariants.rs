@@ -73,7 +73,7 @@ impl World {
                     history.matches(replica, known),
                     "replicas disagree below the high watermark: leader {node}, {observed:?}"
                 );
-                history.commit(replica, &self.coordinator);
+                history.commit(replica, &self.ledger);
                 history.log_start = history.log_start.max(observed.start);
                 check_latest_offsets(&mut history, replica);
             }
@@ -81,7 +81,7 @@ impl World {
                 history.matches(replica, observed.high_watermark),
                 "replicas disagree below the high watermark: node {node}, {observed:?}"
             );
-            let start_max = if history.cleanup == Cleanup::Delete {
+            let start_max = if matches!(history.cleanup, Cleanup::Delete | Cleanup::Internal) {
                 history.log_start
             } else {
                 Offset::ZERO
@@ -259,11 +259,18 @@ impl World {
                 } else {
                     TransactionResult::Commit
                 };
-                assert_eq!(
-                    Some(shown),
-                    self.coordinator.result_of(transaction),
-                    "node {node} shows the wrong outcome of a transaction: {record:?}"
+                // A replica that has replayed its log also counts the markers that are not committed yet.
+                let is_marker = |it: &Record| {
+                    it.producer.id == record.producer.id
+                        && it.offset > record.offset
+                        && it.content == Content::Marker(shown)
+                };
+                assert!(
+                    self.ledger.result_of(transaction).is_some()
+                        || history.appended.values().any(is_marker),
+                    "node {node} shows an open transaction: {record:?}"
                 );
+                self.ledger.observe_result(transaction, shown, "a consumer");
             }
         }
     }

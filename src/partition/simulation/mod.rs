@@ -1,16 +1,15 @@
-//! A deterministic simulation of a whole cluster: the real control plane, replicas, logs and commit logs, on simulated
-//! disks, a simulated network and a virtual clock. The same seed gives the same run.
+//! A deterministic simulation of a whole cluster: the real control plane, replicas, logs, commit logs and coordinators, on
+//! simulated disks, a simulated network and a virtual clock. The same seed gives the same run.
 //!
 //! | files | what |
 //! |---|---|
 //! | [`scheduler`], [`network`], [`plan`], [`world`], [`trace`] | time, messages and machines |
-//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`] | one process; they stand in for `shard` and `node` |
-//! | [`clients`], [`faults`], [`damage`] | the load, and what goes wrong |
-//! | [`records`], [`history`], [`invariants`], [`audit`] | what was written and committed, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`] | the tests |
+//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`coordinators`] | one process; they stand in for `shard` and `node` |
+//! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`] | the load, and what goes wrong |
+//! | [`records`], [`history`], [`ledger`], [`invariants`], [`audit`] | what was written, committed and promised, and the checks against it |
+//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`] | the tests |
 //!
-//! Deliberately absent: `shard`, which is tied to real I/O, and the coordinators. The transaction coordinator here is
-//! a model that never loses its state. Tests with real processes cover both.
+//! Deliberately absent: `shard`, which is tied to real I/O. Tests with real processes cover it.
 
 mod admission_scenarios;
 mod admitting;
@@ -18,13 +17,17 @@ mod audit;
 mod broker;
 mod clients;
 mod control;
+mod coordinator_scenarios;
+mod coordinators;
 mod cut_off_scenarios;
 mod damage;
 mod faults;
 mod fetching;
 mod history;
 mod invariants;
+mod ledger;
 mod lost_epochs;
+mod members;
 mod network;
 mod plan;
 mod reassigning;
@@ -38,5 +41,6 @@ mod scheduler;
 mod script;
 mod seeds;
 mod trace;
+mod transacting;
 mod upkeep;
 mod world;

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::control::address;
+use super::coordinators::{Call, Reply};
 use super::requests::{Request, Response};
-use super::world::{CLIENTS, World};
+use super::world::World;
 use crate::base::NodeId;
 use crate::cluster::plane::{self, Event};
 use crate::cluster::reports::IsrChange;
@@ -18,7 +19,7 @@ use crate::storage::log_manager::PartitionKey;
 
 /// After which a follower notices that its connection is broken.
 const DISCONNECT_MS: u64 = 250;
-const CALL_TIMEOUT_MS: u64 = 700;
+pub const CALL_TIMEOUT_MS: u64 = 700;
 
 #[derive(Debug, Clone)]
 pub enum Message {
@@ -45,6 +46,16 @@ pub enum Message {
         id: u64,
         response: Response,
     },
+    /// To a coordinator.
+    Call {
+        id: u64,
+        call: Call,
+        may_be_late: bool,
+    },
+    Reply {
+        id: u64,
+        reply: Reply,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +80,7 @@ pub struct Network {
     pub last_request_ms: u64,
     held: BTreeMap<Link, Vec<Message>>,
     last_arrival_ms: BTreeMap<Link, u64>,
-    calls: BTreeMap<u64, OneshotSender<Response>>,
+    calls: BTreeMap<u64, OneshotSender<Message>>,
     call_count: u64,
 }
 
@@ -80,8 +91,8 @@ impl Message {
             Self::IsrChanges(_) => Kind::IsrChanges,
             Self::Position { .. } => Kind::Position,
             Self::Fetched { .. } => Kind::Fetched,
-            Self::Request { .. } => Kind::Request,
-            Self::Response { .. } => Kind::Response,
+            Self::Request { .. } | Self::Call { .. } => Kind::Request,
+            Self::Response { .. } | Self::Reply { .. } => Kind::Response,
         }
     }
 }
@@ -140,6 +151,22 @@ impl World {
         key: PartitionKey,
         request: Request,
     ) -> Response {
+        match self
+            .exchange(from, to, |id| Message::Request { id, key, request })
+            .await
+        {
+            Some(Message::Response { response, .. }) => response,
+            _ => Err(CommitError::TimedOut),
+        }
+    }
+
+    /// Sends a message with a new id, and waits for the one that answers it.
+    pub async fn exchange(
+        self: &Rc<Self>,
+        from: NodeId,
+        to: NodeId,
+        request: impl FnOnce(u64) -> Message,
+    ) -> Option<Message> {
         let (sender, response) = oneshot();
         let id = {
             let network = &mut *self.network.borrow_mut();
@@ -147,13 +174,9 @@ impl World {
             network.calls.insert(network.call_count, sender);
             network.call_count
         };
-        self.send(from, to, Message::Request { id, key, request });
+        self.send(from, to, request(id));
         let process = self.process(from).expect("the caller runs");
-        let response = process
-            .timeout(CALL_TIMEOUT_MS, response)
-            .await
-            .and_then(Result::ok);
-        response.unwrap_or(Err(CommitError::TimedOut))
+        process.timeout(CALL_TIMEOUT_MS, response).await?.ok()
     }
 
     /// Keeps back what is sent over the link from now on.
@@ -230,24 +253,30 @@ impl World {
                 response,
                 batches,
             } => broker().receive_fetched(key, from, response, batches),
-            Message::Request {
+            Message::Call {
                 id,
-                key,
-                request: Request::Verify(producer),
-            } => {
-                let response = self.coordinator.verify(key, producer);
-                self.send(CLIENTS, from, Message::Response { id, response });
-            }
+                call,
+                may_be_late,
+            } => broker().spawn(async move |broker| {
+                let world = &broker.world;
+                let is_wanted = || {
+                    let calls = &world.network.borrow().calls;
+                    may_be_late || calls.get(&id).is_some_and(|it| !it.is_abandoned())
+                };
+                if let Some(reply) = broker.coordinate(call, is_wanted).await {
+                    world.send(to, from, Message::Reply { id, reply });
+                }
+            }),
             Message::Request { id, key, request } => broker().spawn(async move |broker| {
                 let response = broker.serve(key, request).await;
                 broker
                     .world
                     .send(to, from, Message::Response { id, response });
             }),
-            Message::Response { id, response } => {
+            Message::Response { id, .. } | Message::Reply { id, .. } => {
                 if let Some(caller) = self.network.borrow_mut().calls.remove(&id) {
                     // It may have timed out.
-                    let _ = caller.send(response);
+                    let _ = caller.send(message);
                 }
             }
         }

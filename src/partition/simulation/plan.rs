@@ -3,6 +3,8 @@
 use crate::base::NodeId;
 use crate::config::TopicConfig;
 use crate::io::sim_disk::SimRandom;
+use crate::partition::coordinators::groups::OFFSETS_TOPIC;
+use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
 
 #[derive(Debug, Clone)]
@@ -45,6 +47,8 @@ pub enum Cleanup {
     /// By retention and DeleteRecords.
     Delete,
     Compact,
+    /// A coordinator's log: compacted, and rewritten by the coordinator.
+    Internal,
 }
 
 pub fn pick<T: Copy>(random: &mut SimRandom, choices: &[T]) -> T {
@@ -55,18 +59,19 @@ impl Plan {
     pub fn random(seed: u64) -> Self {
         let random = &mut SimRandom::new(!seed);
         let node_count = pick(random, &[3, 3, 5]);
-        let topics = (1..=pick(random, &[1, 2, 2])).map(|number| {
+        let place = |random: &mut SimRandom| -> Vec<NodeId> {
             let first = random.below(node_count as u64) as i32;
             let factor = pick(random, &[2, 3, 3, 3, 3, node_count]);
-            Topic {
-                name: format!("t{number}"),
-                cleanup: pick(random, &[Cleanup::Never, Cleanup::Delete, Cleanup::Compact]),
-                replicas: (first..first + factor)
-                    .map(|index| NodeId(1 + index % node_count))
-                    .collect(),
-            }
+            (first..first + factor)
+                .map(|index| NodeId(1 + index % node_count))
+                .collect()
+        };
+        let topics = (1..=pick(random, &[1, 2, 2])).map(|number| Topic {
+            name: format!("t{number}"),
+            replicas: place(random),
+            cleanup: pick(random, &[Cleanup::Never, Cleanup::Delete, Cleanup::Compact]),
         });
-        Self {
+        let mut plan = Self {
             seed,
             node_count,
             topics: topics.collect(),
@@ -82,7 +87,24 @@ impl Plan {
             full_producer_state_percent: pick(random, &[0, 0, 25]),
             topics_late_ms: pick(random, &[0, 0, 400, 1_000]),
             keeps_trace: false,
+        };
+        if random.percent(50) {
+            plan.add_coordinators(|| place(random));
         }
+        plan
+    }
+
+    pub fn add_coordinators(&mut self, mut place: impl FnMut() -> Vec<NodeId>) {
+        self.topics
+            .extend([OFFSETS_TOPIC, TRANSACTIONS_TOPIC].map(|name| Topic {
+                name: name.to_owned(),
+                cleanup: Cleanup::Internal,
+                replicas: place(),
+            }));
+    }
+
+    pub fn has_coordinators(&self) -> bool {
+        self.topics.iter().any(|it| it.cleanup == Cleanup::Internal)
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
@@ -101,20 +123,24 @@ impl Plan {
     pub fn config_of(&self, topic: &str) -> TopicConfig {
         let cleanup = self.cleanup_of(topic);
         let mut config = TopicConfig {
-            segment_bytes: if cleanup == Cleanup::Never {
-                6_000
-            } else {
-                2_000
+            segment_bytes: match cleanup {
+                Cleanup::Never | Cleanup::Internal => 6_000,
+                Cleanup::Delete | Cleanup::Compact => 2_000,
             },
             index_interval_bytes: 300,
             min_cleanable_dirty_ratio: 0.0,
-            delete_retention_ms: 0,
+            // A coordinator that loads its log must not miss a marker.
+            delete_retention_ms: if cleanup == Cleanup::Internal {
+                86_400_000
+            } else {
+                0
+            },
             retention_ms: Some(4_000),
             retention_bytes: Some(4_000),
             flush_messages: self.flush_messages,
             ..TopicConfig::default()
         };
-        config.cleanup_policy.compact = cleanup == Cleanup::Compact;
+        config.cleanup_policy.compact = matches!(cleanup, Cleanup::Compact | Cleanup::Internal);
         config.cleanup_policy.delete = cleanup == Cleanup::Delete;
         config
     }

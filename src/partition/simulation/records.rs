@@ -1,5 +1,6 @@
 //! The records that clients write, as the checks compare them.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 
 use bytes::Bytes;
@@ -34,13 +35,15 @@ pub enum Content {
         transaction: Option<u64>,
     },
     Marker(TransactionResult),
+    /// The hash of a coordinator's record. Only these have no headers.
+    Internal(u64),
 }
 
 #[derive(Debug, Clone)]
 pub struct Batch {
     pub producer: ProducerSession,
     pub sequence: i32,
-    /// Its number at the coordinator, which each record carries in a header.
+    /// Its number in the ledger, which each record carries in a header.
     pub transaction: Option<u64>,
     /// Keys and values. A record without a value is a tombstone.
     pub entries: Vec<(u64, Option<u64>)>,
@@ -96,6 +99,9 @@ pub fn decode(mut batches: Bytes) -> (Vec<Record>, Offset) {
         for record in batch.records().map(Result::unwrap) {
             let content = if header.attributes.is_control() {
                 Content::Marker(EndMarker::of(&batch).unwrap().expect("a marker").result)
+            } else if record.headers.iter().next().is_none() {
+                let hasher = BuildHasherDefault::<DefaultHasher>::default();
+                Content::Internal(hasher.hash_one((record.key, record.value)))
             } else {
                 Content::Data {
                     key: number(record.key.expect("a key")),

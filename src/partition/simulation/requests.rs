@@ -4,11 +4,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_lite::future::{FutureExt, ready};
 
 use super::broker::{Broker, Replica};
 use super::records::{Batch, Content, bytes_of, decode};
-use super::world::CLIENTS;
-use crate::base::{LeaderEpoch, Offset, ProducerSession};
+use crate::base::{LeaderEpoch, Offset};
+use crate::partition::coordinators::markers::confirm_marker;
 use crate::partition::producers::verification::Opening;
 use crate::partition::replica::commit::{CommitError, CommitTarget};
 use crate::partition::replication::MarkerStamp;
@@ -32,8 +33,6 @@ pub enum Request {
     /// The same, from a leader or a follower.
     ConsumeNearby(Offset),
     DeleteRecords(Offset),
-    /// From a leader to the coordinator: is the partition in this producer's transaction?
-    Verify(ProducerSession),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +71,6 @@ impl Broker {
                 self.world.trace.count(self.node, "DeleteRecords");
                 Ok(start)
             }
-            Request::Verify(_) => unreachable!("only the coordinator is asked"),
         }
     }
 
@@ -144,14 +142,14 @@ impl Broker {
         let opening = Opening {
             producer: batch.producer,
             first_sequence: batch.sequence,
-            has_own_epoch: false,
+            has_own_epoch: batch
+                .transaction
+                .is_some_and(|it| world.ledger.transaction(it).has_own_epoch),
         };
-        if batch.transaction.is_some()
+        if let Some(transaction) = batch.transaction
             && let Some(guard) = replica.begin_verification(opening, world.clock.timestamp())
         {
-            world
-                .call(self.node, CLIENTS, key, Request::Verify(batch.producer))
-                .await?;
+            self.verify(key, transaction).await?;
             replica = self.leading(key, epoch).await?;
             replica.confirm(guard)?;
         }
@@ -183,18 +181,28 @@ impl Broker {
         marker: EndMarker,
         stamp: MarkerStamp,
     ) -> Response {
-        let (world, key, offset) = (&self.world, replica.key(), replica.log_end());
+        let (world, key) = (&self.world, replica.key());
         replica
             .admit_marker(stamp)
             .inspect_err(|_| world.trace.count(self.node, "stale marker refused"))?;
-        let end = replica.append_marker(&marker, &self.admission(key), world.clock.timestamp())?;
-        let content = || std::iter::once(Content::Marker(marker.result));
-        world
-            .history(key)
-            .appended(replica.leader_epoch(), offset, marker.producer, content());
-        self.commit(replica, CommitTarget::SyncedRecords(end))
-            .await?;
-        world.check_acknowledged(self, key, offset, content());
+        replica.check_in_sync()?;
+        let appended = match self.coordinators.groups.end_transaction(key, &marker) {
+            Some(committed) => committed.boxed_local(),
+            None => {
+                let appended =
+                    replica.append_marker(&marker, &self.admission(key), world.clock.timestamp());
+                ready(appended.map(|_| world.history(key).appended_marker(&replica, &marker)))
+                    .boxed_local()
+            }
+        };
+        let end = replica.log_end();
+        confirm_marker(
+            appended,
+            self.commit(replica, CommitTarget::SyncedRecords(end)),
+        )
+        .await?;
+        let content = std::iter::once(Content::Marker(marker.result));
+        world.check_acknowledged(self, key, end.plus(-1), content);
         Ok(end)
     }
 

@@ -234,20 +234,20 @@ fn a_follower_starts_over_at_a_log_start_inside_a_batch() {
 #[test]
 fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() {
     let script = Script::start(plan(3, 2, Never));
-    let (coordinator, producer) = (&script.coordinator, script.coordinator.new_producer());
-    let marker = |result| script.stamp_marker(script.key, producer, result);
-    let first = coordinator.begin(producer, vec![script.key]);
+    let (ledger, producer) = (&script.ledger, script.ledger.new_producer());
+    let marker = |result| script.marker(producer, result);
+    let first = ledger.begin(None, producer, false);
     script.commit(Batch {
         producer,
         sequence: 0,
         transaction: Some(first),
         ..script.record()
     });
-    coordinator.decide(first, Commit);
+    ledger.request_commit(first);
     let late = marker(Commit);
     script.ask(marker(Commit)).unwrap();
     script.ask(marker(Commit)).unwrap();
-    let second = coordinator.begin(producer, vec![script.key]);
+    let second = ledger.begin(None, producer, false);
     script.commit(Batch {
         producer,
         sequence: 1,
@@ -255,7 +255,6 @@ fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() 
         ..script.record()
     });
     script.ask(late).unwrap_err();
-    coordinator.decide(second, Abort);
     script.ask(marker(Abort)).unwrap();
     script.finish();
 }
@@ -288,8 +287,8 @@ fn compaction_keeps_a_tombstone_for_an_absent_replica() {
 #[test]
 fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
     let script = Script::start(plan(3, 2, Never));
-    let producer = script.coordinator.new_producer();
-    let transaction = script.coordinator.begin(producer, vec![script.key]);
+    let producer = script.ledger.new_producer();
+    let transaction = script.ledger.begin(None, producer, false);
     let batch = Batch {
         producer,
         sequence: 0,
@@ -310,10 +309,7 @@ fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
         (Offset(2), 1)
     );
     assert_eq!(script.ask(Request::Consume(Offset::ZERO)), Ok(Offset(1)));
-    script.coordinator.decide(transaction, Abort);
-    script
-        .ask(script.stamp_marker(script.key, producer, Abort))
-        .unwrap();
+    script.ask(script.marker(producer, Abort)).unwrap();
     assert_eq!(script.ask(Request::Consume(Offset(1))), Ok(Offset(3)));
     script.finish();
 }
@@ -338,7 +334,7 @@ fn the_invariants_catch_broken_rules_in_these_scenarios() {
     );
     assert_caught(
         Flaw::NoMarkerSerial,
-        "a marker ends the wrong transaction",
+        "a transaction commits unasked",
         a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds,
     );
     assert_caught(

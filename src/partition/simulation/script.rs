@@ -10,9 +10,12 @@ use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::seeds::outcome_of;
 use super::world::{CLIENTS, Cluster, Stop, World};
-use crate::base::{NodeId, Offset};
+use crate::base::{NodeId, Offset, ProducerSession};
+use crate::cluster::reports::BrokerEpoch;
 use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
 use crate::partition::flaws::Flaw;
+use crate::partition::replication::{MarkerSerial, MarkerStamp};
+use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::storage::log_manager::PartitionKey;
 
 pub struct Script {
@@ -93,6 +96,28 @@ impl Script {
         self.ask(Request::Produce(self.record(), Acks::Leader))
             .unwrap();
         self.run_for(500);
+    }
+
+    /// As a coordinator would send it now.
+    pub fn marker(&self, producer: ProducerSession, result: TransactionResult) -> Request {
+        let serial = MarkerSerial {
+            coordinator_epoch: 0,
+            broker_epoch: BrokerEpoch(0),
+            number: self.ledger.next_number(),
+        };
+        let stamp = MarkerStamp {
+            leader_epoch: self.partition(self.key).leader_epoch,
+            coordinator_partition: 0,
+            serial,
+        };
+        Request::Marker(
+            EndMarker {
+                producer,
+                result,
+                coordinator_epoch: 0,
+            },
+            stamp,
+        )
     }
 
     pub fn record(&self) -> Batch {

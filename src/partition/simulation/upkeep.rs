@@ -41,6 +41,9 @@ impl Broker {
                     });
                 }
             }
+            if self.coordinators.has_cut_off_changed.take() {
+                self.host_coordinators();
+            }
             if !changes.is_empty() {
                 world.send(self.node, self.node, Message::IsrChanges(changes));
             }
@@ -61,8 +64,11 @@ impl Broker {
             (replica.key(), self.node),
             self.world.clock.now(),
         );
-        if replica.set_cut_off(is_cut_off) && is_cut_off {
-            self.world.trace.count(self.node, "leader cut off");
+        if replica.set_cut_off(is_cut_off) {
+            self.coordinators.has_cut_off_changed.set(true);
+            if is_cut_off {
+                self.world.trace.count(self.node, "leader cut off");
+            }
         }
     }
 
@@ -128,9 +134,9 @@ impl Broker {
         });
     }
 
-    /// Moves a replica to another core. `None` if it stays.
+    /// Moves a replica to another core. `None` if it stays, as a coordinator's does.
     pub async fn move_replica(&self, key: PartitionKey) -> Option<()> {
-        self.own_id()?;
+        self.own_id().filter(|_| !self.world.is_internal(key))?;
         let _lock = self.placement_lock.acquire(1).await;
         let (replica, from) = self.replica(key).zip(self.core_of(key))?;
         let to = self

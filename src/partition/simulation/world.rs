@@ -6,10 +6,10 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use super::broker::Broker;
-use super::clients::Coordinator;
 use super::history::History;
+use super::ledger::Ledger;
 use super::network::{Kind, Network};
-use super::plan::{Plan, pick};
+use super::plan::{Cleanup, Plan, pick};
 use super::scheduler::{Clock, Process};
 use super::trace::Trace;
 use crate::base::NodeId;
@@ -20,7 +20,7 @@ use crate::io::sim_disk::{SimDisk, SimRandom};
 use crate::storage::high_watermarks::SavedOffset;
 use crate::storage::log_manager::PartitionKey;
 
-/// The address of the clients and of their transaction coordinator.
+/// The address of the clients.
 pub const CLIENTS: NodeId = NodeId(0);
 /// A cluster without faults does whatever is expected of it within this time.
 const WAIT_MS_MAX: u64 = 60_000;
@@ -31,7 +31,7 @@ pub struct World {
     pub trace: Trace,
     pub network: RefCell<Network>,
     pub clients: Rc<Process>,
-    pub coordinator: Coordinator,
+    pub ledger: Ledger,
     /// Every image that a node has applied, by version.
     pub images: RefCell<BTreeMap<i64, MetadataImage>>,
     pub histories: RefCell<BTreeMap<PartitionKey, History>>,
@@ -85,7 +85,7 @@ impl Cluster {
             trace: Trace::new(&clock, plan.keeps_trace),
             network: RefCell::default(),
             clients: Process::new(&clock, CLIENTS, random.next_u64()),
-            coordinator: Coordinator::default(),
+            ledger: Ledger::new(plan.allows_unclean_election),
             images: RefCell::new(BTreeMap::from([(-1, MetadataImage::empty(""))])),
             histories: RefCell::default(),
             random: RefCell::new(random),
@@ -262,6 +262,24 @@ impl World {
 
     pub fn keys(&self) -> Vec<PartitionKey> {
         self.histories.borrow().keys().copied().collect()
+    }
+
+    /// Those that clients write to.
+    pub fn data_keys(&self) -> Vec<PartitionKey> {
+        let mut keys = self.keys();
+        keys.retain(|key| !self.is_internal(*key));
+        keys
+    }
+
+    pub fn is_internal(&self, key: PartitionKey) -> bool {
+        self.history(key).cleanup == Cleanup::Internal
+    }
+
+    pub fn key_of(&self, topic: &str) -> PartitionKey {
+        PartitionKey {
+            topic_id: self.image().topic(topic).expect("a planned topic").id,
+            partition: 0,
+        }
     }
 
     /// In the newest image.

@@ -10,7 +10,6 @@ use crate::coordinator::transaction::{Request, TransactionError as Error};
 use crate::protocol::marker::TransactionResult::{self, Abort, Commit};
 
 mod clocks;
-mod simulation;
 
 const ID: &str = "tx";
 const EXPIRATION_MS: i64 = 1_000_000;

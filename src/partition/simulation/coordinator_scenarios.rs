@@ -1,0 +1,159 @@
+//! Coordinators that fail with records that no follower has.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::clients::Load;
+use super::network::Kind;
+use super::plan::{Cleanup, Plan};
+use super::script::{assert_caught, plan};
+use super::seeds::outcome_of;
+use super::world::{CLIENTS, Cluster, Stop};
+use crate::base::NodeId;
+use crate::partition::coordinators::groups::OFFSETS_TOPIC;
+use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
+use crate::partition::flaws::Flaw;
+use crate::protocol::marker::TransactionResult::Commit;
+
+const SEEDS_MAX: u64 = 100;
+
+fn start(seed: u64) -> Cluster {
+    let mut plan = Plan {
+        seed,
+        ..plan(3, 2, Cleanup::Never)
+    };
+    plan.topics[0].name = "t1".to_owned();
+    plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
+    Cluster::start(plan)
+}
+
+/// The topic's leader loses its power, and all that it appended `meanwhile`.
+fn lose_leader(cluster: &Cluster, topic: &str, meanwhile: impl FnOnce()) {
+    let leader = cluster.partition(cluster.key_of(topic)).leader;
+    let links = || {
+        cluster
+            .plan
+            .nodes()
+            .map(|node| (leader, node, Kind::Fetched))
+    };
+    links().for_each(|link| cluster.hold(link));
+    meanwhile();
+    cluster.stop_node(leader, Stop::PowerLoss);
+    links().for_each(|link| drop(cluster.take_held(link)));
+    cluster.heal();
+}
+
+fn fail_over(topic: &str, seed: u64) {
+    let cluster = start(seed);
+    let load = Load::new(&cluster);
+    match topic {
+        OFFSETS_TOPIC => load.start_members(),
+        _ => load.start_transactional_producers(),
+    }
+    for _ in 0..3 {
+        cluster.run_for(500 + cluster.below(1_500));
+        lose_leader(&cluster, topic, || {
+            cluster.run_for(cluster.below(cluster.pick(&[10, 2_000])))
+        });
+    }
+    load.finish();
+    cluster.check_convergence();
+}
+
+#[test]
+fn promises_outlast_the_failover_of_a_coordinator() {
+    for seed in 0..3 {
+        fail_over(OFFSETS_TOPIC, seed);
+        fail_over(TRANSACTIONS_TOPIC, seed);
+    }
+}
+
+fn take_over_a_transactional_id() {
+    let cluster = start(1);
+    let load = Load::new(&cluster);
+    let init = |process| {
+        let load = Rc::clone(&load);
+        cluster.block_on(CLIENTS, async move {
+            let id = "a".into();
+            load.world
+                .clients
+                .timeout(2_000, load.init(&id, None, process))
+                .await?
+        })
+    };
+    let first = init(1).expect("the coordinator answers");
+    let commit = || {
+        let (load, number) = (
+            Rc::clone(&load),
+            cluster.ledger.begin(Some("a".into()), first, false),
+        );
+        cluster.block_on(CLIENTS, async move {
+            load.write(number, &mut BTreeMap::new()).await;
+            load.end(number, Commit).await
+        })
+    };
+    lose_leader(&cluster, TRANSACTIONS_TOPIC, || {
+        init(2);
+    });
+    cluster.check_convergence();
+    assert_eq!(commit(), Some(first), "the takeover was lost");
+    init(3).expect("the new coordinator answers");
+    assert_eq!(commit(), None);
+    cluster.check_convergence();
+}
+
+#[test]
+fn only_an_acknowledged_takeover_fences_a_producer() {
+    take_over_a_transactional_id();
+    assert_caught(
+        Flaw::OutputBeforeCommit,
+        "a fenced producer commits",
+        take_over_a_transactional_id,
+    );
+}
+
+#[test]
+fn the_ledger_catches_broken_rules_of_coordinators() {
+    use Flaw::{LoadBeforeCommit, NoResumeAfterLoad, OutputBeforeCommit};
+    let rows = [
+        (
+            OutputBeforeCommit,
+            OFFSETS_TOPIC,
+            "an acknowledged offset is lost",
+        ),
+        (
+            OutputBeforeCommit,
+            OFFSETS_TOPIC,
+            "a partition has two owners",
+        ),
+        (
+            OutputBeforeCommit,
+            TRANSACTIONS_TOPIC,
+            "a transaction has two outcomes",
+        ),
+        (
+            OutputBeforeCommit,
+            TRANSACTIONS_TOPIC,
+            "two producers have one epoch",
+        ),
+        (
+            LoadBeforeCommit,
+            OFFSETS_TOPIC,
+            "an acknowledged offset is lost",
+        ),
+        (
+            NoResumeAfterLoad,
+            TRANSACTIONS_TOPIC,
+            "no transaction hangs",
+        ),
+    ];
+    for (flaw, topic, violation) in rows {
+        let catches = |seed: &u64| {
+            flaw.during(|| outcome_of(|| fail_over(topic, *seed)))
+                .is_err_and(|message| message.contains(violation))
+        };
+        let seed = (0..SEEDS_MAX).find(catches);
+        println!("{flaw:?}: {violation:?} is reported by seed {seed:?}");
+        assert!(seed.is_some(), "no seed catches {flaw:?}: {violation}");
+    }
+}

@@ -1,0 +1,157 @@
+//! What clients were promised about transactions, offsets and assignments. An observation that contradicts an earlier
+//! one panics.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use crate::base::{LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, ProducerSession};
+use crate::coordinator::Text;
+use crate::protocol::marker::TransactionResult;
+
+#[derive(Default)]
+pub struct Ledger {
+    /// An unclean election may break any promise.
+    is_lenient: bool,
+    count: Cell<u64>,
+    pub transactions: RefCell<Vec<Transaction>>,
+    /// The producer process that was given each.
+    sessions: RefCell<BTreeMap<ProducerSession, u64>>,
+    /// The highest offset that was acknowledged or fetched.
+    pub offsets: RefCell<BTreeMap<GroupPartition, SeenOffset>>,
+    /// Members, by generation or member epoch.
+    owners: RefCell<BTreeMap<(GroupPartition, i32), Text>>,
+}
+
+pub type GroupPartition = (Text, PartitionIndex);
+
+/// An offset, and the epoch of the coordinator that told it.
+pub type SeenOffset = (Option<i64>, LeaderEpoch);
+
+#[derive(Debug, Clone)]
+pub struct Transaction {
+    /// `None` in a scenario that writes the markers itself.
+    pub transactional_id: Option<Text>,
+    pub producer: ProducerSession,
+    /// KIP-890, part 2.
+    pub has_own_epoch: bool,
+    /// Of the group coordinator that acknowledged its offset.
+    pub offset_epoch: Option<LeaderEpoch>,
+    is_commit_requested: bool,
+    /// Whether a later epoch had been acknowledged when the commit was requested.
+    is_fenced: bool,
+    result: Option<TransactionResult>,
+}
+
+impl Ledger {
+    pub fn new(is_lenient: bool) -> Self {
+        Self {
+            is_lenient,
+            ..Self::default()
+        }
+    }
+
+    /// Higher with each call.
+    pub fn next_number(&self) -> u64 {
+        self.count.update(|count| count + 1);
+        self.count.get()
+    }
+
+    pub fn new_producer(&self) -> ProducerSession {
+        ProducerSession {
+            id: ProducerId(self.next_number() as i64),
+            epoch: ProducerEpoch(0),
+        }
+    }
+
+    pub fn observe_session(&self, session: ProducerSession, process: u64) {
+        let first = *self.sessions.borrow_mut().entry(session).or_insert(process);
+        assert!(
+            self.is_lenient || first == process,
+            "two producers have one epoch: {session:?}"
+        );
+    }
+
+    /// Returns the transaction's number.
+    pub fn begin(
+        &self,
+        transactional_id: Option<Text>,
+        producer: ProducerSession,
+        has_own_epoch: bool,
+    ) -> u64 {
+        let mut transactions = self.transactions.borrow_mut();
+        transactions.push(Transaction {
+            transactional_id,
+            producer,
+            has_own_epoch,
+            offset_epoch: None,
+            is_commit_requested: false,
+            is_fenced: false,
+            result: None,
+        });
+        transactions.len() as u64 - 1
+    }
+
+    pub fn transaction(&self, number: u64) -> Transaction {
+        self.transactions.borrow()[number as usize].clone()
+    }
+
+    pub fn request_commit(&self, number: u64) {
+        let transaction = &mut self.transactions.borrow_mut()[number as usize];
+        let (sessions, own) = (self.sessions.borrow(), transaction.producer);
+        transaction.is_commit_requested = true;
+        transaction.is_fenced = sessions
+            .keys()
+            .any(|it| it.id == own.id && it.epoch > own.epoch);
+    }
+
+    /// From a response to EndTxn, a committed marker or a fetched offset: all must agree.
+    pub fn observe_result(&self, number: u64, result: TransactionResult, source: &str) {
+        let it = &mut self.transactions.borrow_mut()[number as usize];
+        let first = *it.result.get_or_insert(result);
+        let violation = match result {
+            _ if self.is_lenient => return,
+            TransactionResult::Commit if it.is_fenced => "a fenced producer commits",
+            TransactionResult::Commit if !it.is_commit_requested => "a transaction commits unasked",
+            _ if first != result => "a transaction has two outcomes",
+            _ => return,
+        };
+        panic!("{violation}: {source} says {result:?} for transaction {number}, {it:?}");
+    }
+
+    pub fn result_of(&self, number: u64) -> Option<TransactionResult> {
+        self.transactions.borrow()[number as usize].result
+    }
+
+    pub fn observe_offset(&self, partition: &GroupPartition, seen: SeenOffset) {
+        let mut offsets = self.offsets.borrow_mut();
+        if offsets.get(partition).is_none_or(|known| known.0 < seen.0) {
+            offsets.insert(partition.clone(), seen);
+        }
+    }
+
+    /// `known` is from before the fetch. A deposed coordinator may not know it.
+    pub fn check_fetched(
+        &self,
+        partition: &GroupPartition,
+        known: Option<SeenOffset>,
+        fetched: SeenOffset,
+    ) {
+        assert!(
+            self.is_lenient
+                || known.is_none_or(|known| fetched.0 >= known.0 || fetched.1 < known.1),
+            "an acknowledged offset is lost: {partition:?} had {known:?} and has {fetched:?}"
+        );
+        self.observe_offset(partition, fetched);
+    }
+
+    pub fn observe_owner(&self, partition: GroupPartition, generation: i32, member: &Text) {
+        let mut owners = self.owners.borrow_mut();
+        let first = owners
+            .entry((partition.clone(), generation))
+            .or_insert_with(|| member.clone());
+        assert!(
+            self.is_lenient || first == member,
+            "a partition has two owners: {first} and {member} have {partition:?} in generation {generation}"
+        );
+    }
+}
