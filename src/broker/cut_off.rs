@@ -11,11 +11,14 @@ use kafka_protocol::messages::{ApiKey, BrokerId};
 
 use super::Broker;
 use super::context::RequestContext;
+use super::errors::ResponseError;
+use super::fetch::Found;
 use crate::base::limits::REDIRECTED_CONNECTIONS_MAX;
 use crate::base::time::monotonic_now;
 use crate::base::{NodeId, TopicId};
 use crate::partition::redirection::Redirection;
-use crate::shard::messages::PartitionKey;
+use crate::shard::messages::{PartitionKey, ReadItem};
+use crate::shard::reads::CountedRead;
 
 /// A connection's state is dropped after one to two times this without a request.
 const IDLE_MAX: Duration = Duration::from_secs(10);
@@ -113,6 +116,35 @@ impl Broker {
                     partition.leader_id = BrokerId(node.0);
                 }
             }
+        }
+    }
+}
+
+/// A leader that is cut off gets no further records, so a consumer at the end of its log should look for another.
+pub(super) fn refuse_cut_off(
+    broker: &Broker,
+    redirection: &mut Redirection,
+    places: &[Result<ReadItem, ResponseError>],
+    found: &mut [Found],
+) {
+    let mut refuses_at_end = None;
+    for (place, found) in places.iter().zip(found) {
+        let Some(item) = place.ok().filter(|it| broker.shard.is_cut_off(it.key)) else {
+            continue;
+        };
+        let is_refused = match &*found {
+            Ok(CountedRead { read, .. }) if read.bytes == 0 && !read.has_more => {
+                *refuses_at_end.get_or_insert_with(|| redirection.refuses_at_end(monotonic_now()))
+            }
+            Ok(_) => false,
+            Err(error) => matches!(
+                error,
+                ResponseError::NotLeaderOrFollower | ResponseError::UnknownLeaderEpoch
+            ),
+        };
+        if is_refused {
+            *found = Err(ResponseError::NotLeaderOrFollower);
+            redirection.record_refusal(item.key);
         }
     }
 }

@@ -11,6 +11,7 @@ use kafka_protocol::messages::ApiKey;
 
 use super::authorization::records::{FetchCheck, Fetcher};
 use super::context::RequestContext;
+use super::cut_off::refuse_cut_off;
 use super::dispatch::BrokerOutcome;
 use super::errors::{ResponseError, partition_code, session_code};
 use super::fetch_session::{
@@ -21,7 +22,6 @@ use super::redirects::Redirects;
 use super::replica_selector::{self, PreferredReplicas};
 use super::{Broker, find_topic, key_of};
 use crate::base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_RESPONSE_BYTES_MAX};
-use crate::base::time::monotonic_now;
 use crate::base::{Offset, TimestampMs, TopicId};
 use crate::cluster::MetadataImage;
 use crate::io::disk::Extent;
@@ -31,7 +31,6 @@ use crate::net::{Outcome, Reply};
 use crate::observability::request_log::Refused;
 use crate::observability::request_trace::RequestTrace;
 use crate::partition::PartitionError;
-use crate::partition::redirection::Redirection;
 use crate::partition::state::Isolation;
 use crate::protocol::fetch::{
     FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse, ForgottenTopic, Piece,
@@ -60,7 +59,7 @@ struct Terms {
 }
 
 /// What came of one partition: what was read, or a code.
-type Found = Result<CountedRead, ResponseError>;
+pub(super) type Found = Result<CountedRead, ResponseError>;
 
 fn reads(found: &[Found]) -> impl Iterator<Item = &PartitionRead> {
     found.iter().flatten().map(|counted| &counted.read)
@@ -154,35 +153,6 @@ pub(super) async fn handle(
             )
         }
         Err(error) => refused(&header, error, trace),
-    }
-}
-
-/// A leader that is cut off gets no further records, so a consumer at the end of its log should look for another.
-fn refuse_cut_off(
-    broker: &Broker,
-    redirection: &mut Redirection,
-    places: &[Result<ReadItem, ResponseError>],
-    found: &mut [Found],
-) {
-    let mut refuses_at_end = None;
-    for (place, found) in places.iter().zip(found) {
-        let Some(item) = place.ok().filter(|it| broker.shard.is_cut_off(it.key)) else {
-            continue;
-        };
-        let is_refused = match &*found {
-            Ok(CountedRead { read, .. }) if read.bytes == 0 && !read.has_more => {
-                *refuses_at_end.get_or_insert_with(|| redirection.refuses_at_end(monotonic_now()))
-            }
-            Ok(_) => false,
-            Err(error) => matches!(
-                error,
-                ResponseError::NotLeaderOrFollower | ResponseError::UnknownLeaderEpoch
-            ),
-        };
-        if is_refused {
-            *found = Err(ResponseError::NotLeaderOrFollower);
-            redirection.record_refusal(item.key);
-        }
     }
 }
 
