@@ -21,6 +21,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures_lite::future::{pending, yield_now};
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::SplitMix64;
 
 use super::disk::{Disk, DiskFile, OpenMode, Space};
 use super::splice::SpliceSource;
@@ -40,19 +42,15 @@ const DELAY_TURNS_MAX: u64 = 3;
 
 /// A small generator whose sequence is fixed by its seed for good (SplitMix64).
 #[derive(Debug, Clone)]
-pub struct SimRandom(u64);
+pub struct SimRandom(SplitMix64);
 
 impl SimRandom {
     pub fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::seed_from_u64(seed))
     }
 
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Below `bound`, which is not zero.

@@ -39,7 +39,7 @@ use std::time::Duration;
 
 use raft::prelude::MessageType;
 use raft::{RawNode, SnapshotStatus, StateRole};
-use rand::rngs::StdRng;
+use rand::rngs::ChaCha12Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::addressing::Destination;
@@ -127,7 +127,7 @@ pub(crate) struct QuorumStatus {
 pub(crate) struct Quorum<F: MetadataFiles> {
     files: F,
     settings: QuorumSettings,
-    random: StdRng,
+    random: ChaCha12Rng,
     raft: RawNode<RaftLog>,
     /// `None` until an empty node has founded a cluster or received a snapshot.
     stored: Option<Stored<F>>,
@@ -161,7 +161,7 @@ pub(crate) struct Quorum<F: MetadataFiles> {
 impl<F: MetadataFiles + Clone> Quorum<F> {
     /// The caller holds the directory's lock. A single node is its own controller when this returns.
     pub fn open(files: F, settings: QuorumSettings, now: Duration) -> Result<Self, QuorumError> {
-        let mut random = StdRng::seed_from_u64(settings.seed);
+        let mut random = ChaCha12Rng::seed_from_u64(settings.seed);
         let new_id = random.random_range(1..=RaftId::MAX);
         let (opened, rejoining) = match directory::open(&files, &settings, new_id) {
             Ok(opened) => (opened, None),

@@ -331,3 +331,10 @@ fn the_same_seed_gives_the_same_disk_after_a_crash() {
         assert_eq!(outcomes(seed), outcomes(seed), "seed {seed}");
     }
 }
+
+#[test]
+fn a_seed_gives_the_sequence_of_earlier_releases() {
+    let mut random = SimRandom::new(1);
+    assert_eq!(random.next_u64(), 0x910a_2dec_8902_5cc1);
+    assert_eq!(random.next_u64(), 0xbeeb_8da1_658e_ec67);
+}
