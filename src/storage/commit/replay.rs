@@ -10,6 +10,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -19,10 +20,11 @@ use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::base::{PartitionIndex, ShardId, TopicId};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::storage::checkpoint::MergedCheckpoint;
-use survey::Survey;
+use shared::SharedLogs;
 
 pub(crate) mod remains;
-pub(crate) mod survey;
+pub(crate) mod shared;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -98,7 +100,7 @@ fn detached(mut entry: Entry) -> Entry {
 
 /// Reads what all commit logs of a data directory hold of the partitions that `is_wanted` names.
 /// While the number of shards stays the same, a partition's entries are in the log of the shard where it
-/// starts, and in those whose checkpoint says that it was a guest there.
+/// starts, and in those whose checkpoint says that it was a guest there. This is what a startup reads for one shard.
 ///
 /// # Errors
 /// A log is damaged where it was acknowledged, or cannot be read.
@@ -110,20 +112,11 @@ pub async fn read_all<D: Disk>(
     shard_count: u16,
     is_wanted: impl Fn(TopicId, PartitionIndex) -> bool,
 ) -> Result<LoggedEntries, ReplayError> {
-    let survey = Survey::read(disk, data_dir, checkpoints, shard_count).await?;
-    let mut merged = LoggedEntries {
-        generation: survey.generation,
-        ..LoggedEntries::default()
-    };
-    let is_wanted = |entry: &Entry| is_wanted(entry.place.topic_id, entry.place.partition);
-    merged.add(survey.carried.into_iter().filter(is_wanted));
-    for log in survey.logs.iter().filter(|log| log.may_hold(shard)) {
-        let log = log.read(disk).await?;
-        merged.torn_groups += log.torn_groups;
-        merged.add(log.entries.into_iter().filter(is_wanted));
-    }
-    merged.put_in_order();
-    Ok(merged)
+    let shard_of = |topic_id, partition| is_wanted(topic_id, partition).then_some(shard);
+    let logs = SharedLogs::open(disk, data_dir, checkpoints, shard_count, &shard_of).await?;
+    let logged = logs.take(disk, shard, &shard_of).await;
+    drop(logs);
+    logged.map_err(|error| Arc::into_inner(error).expect("only the logs shared the error"))
 }
 
 /// The files of a core that have a header.
