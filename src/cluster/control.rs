@@ -1,8 +1,8 @@
-//! The control loop: commands in, one after the other; images out.
+//! How commands reach the control plane, which decides them in [`Batch`]es.
 //!
 //! ```text
 //!   shards, admin                     quorum thread
-//!   ControlHandle --(bounded)--> decide -> append + flush -> apply -> publish -> reply
+//!   ControlHandle --(bounded)--> decide -> commit -> apply -> publish -> reply
 //! ```
 //!
 //! A reply is sent when the records are durable *and* every shard has the image that holds them:
@@ -10,20 +10,18 @@
 //! share one append.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use super::controller::elect_leaders::{ElectionResults, ElectionType};
 use super::controller::group_configs::{GroupEdits, GroupRefusals};
 use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::security::SecurityRefusals;
 use super::controller::{
-    Command, ConfigChange, ConfigResult, ControllerContext, ControllerError, ControllerErrorKind,
-    DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
-    PartitionGrowthResult, ProducerIdBlock, Reply, TopicSelector,
+    Command, ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, DeleteTopicResult,
+    FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth, PartitionGrowthResult,
+    ProducerIdBlock, Reply, TopicSelector,
 };
-use super::image::{BrokerImage, MetadataImage};
+use super::image::BrokerImage;
 use super::quorum::{QuorumDescription, QuorumRequest};
-use super::store::{MetadataStore, StoreError};
 use crate::base::NodeId;
 use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::io::ring::across_threads;
@@ -33,6 +31,8 @@ use crate::storage::log_manager::PartitionKey;
 
 mod batch;
 
+#[allow(deprecated)]
+pub use super::compat::run;
 pub(crate) use batch::{Batch, Request};
 
 /// The commands that may wait. Beyond it, [`ControlHandle::submit`] waits.
@@ -40,7 +40,7 @@ pub(super) const QUEUED_COMMANDS_MAX: usize = 1024;
 
 type Answer<T = Reply> = Result<T, ControllerError>;
 
-/// The receiving end, for [`run`].
+/// The receiving end, for the control plane.
 pub struct ControlReceiver(flume::Receiver<Request>);
 
 impl ControlReceiver {
@@ -49,11 +49,11 @@ impl ControlReceiver {
     }
 }
 
-/// Sends commands to the control loop, from any executor or thread.
+/// Sends commands to the control plane, from any executor or thread.
 #[derive(Debug, Clone)]
 pub struct ControlHandle(flume::Sender<Request>);
 
-/// A handle and its receiver. The loop ends when all handles are gone.
+/// A handle and its receiver.
 pub fn control_channel() -> (ControlHandle, ControlReceiver) {
     let (sender, receiver) = flume::bounded(QUEUED_COMMANDS_MAX);
     (ControlHandle(sender), ControlReceiver(receiver))
@@ -252,69 +252,3 @@ pub(super) fn stopping() -> ControllerError {
 fn mismatch(reply: &Reply) -> ControllerError {
     ControllerErrorKind::UnknownServerError.with(format!("The controller answered {reply:?}."))
 }
-
-/// Runs until all handles are gone, or the store fails: then the process must end, for what the
-/// disk holds is known only to recovery. Every command gets an answer.
-///
-/// `publish` resolves when all shards have applied the image. It is first called with the next
-/// image that a command makes: `image` itself the shards have already.
-pub async fn run<S, P>(
-    mut store: S,
-    image: MetadataImage,
-    receiver: ControlReceiver,
-    mut context: ControllerContext,
-    mut publish: P,
-) -> Result<(), StoreError>
-where
-    S: MetadataStore,
-    P: AsyncFnMut(Arc<MetadataImage>),
-{
-    let mut image = Arc::new(image);
-    while let Ok(first) = receiver.0.recv_async().await {
-        let mut group = Batch::new(&image);
-        let mut next = Some(first);
-        while let Some(request) = next {
-            if matches!(request, Request::AlterGroupConfigs { .. }) && !store.supports_entries() {
-                let message = "This metadata store cannot hold group configs.";
-                request.refuse(ControllerErrorKind::InvalidRequest.with(message));
-            } else {
-                group.decide(&request, &mut context);
-            }
-            next = group
-                .has_room()
-                .then(|| receiver.0.try_recv().ok())
-                .flatten();
-        }
-        // A snapshot drops the log's frames of format 2, so that earlier releases can start again.
-        let ends_group_configs = image.configured_groups().next().is_some()
-            && group.image.configured_groups().next().is_none();
-        if !group.entries.is_empty() {
-            if let Err(error) = store.append_entries(&group.entries) {
-                let kind = ControllerErrorKind::StorageError;
-                group.refuse(&kind.with(error.to_string()));
-                if error.is_refusal() {
-                    tracing::warn!(%error, "a change of the metadata was refused");
-                    continue;
-                }
-                return Err(error);
-            }
-            group.log_events();
-            image = Arc::new(group.image.clone());
-            publish(image.clone()).await;
-        }
-        group.answer();
-        if store.is_snapshot_due() || ends_group_configs {
-            match store.snapshot(&image) {
-                Ok(()) => tracing::debug!(version = image.version(), "metadata snapshot written"),
-                Err(error) if error.is_refusal() => {
-                    tracing::warn!(%error, "no metadata snapshot was written");
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests;

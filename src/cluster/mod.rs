@@ -1,7 +1,7 @@
 //! What the cluster knows of itself: topics, partitions, brokers, settings, producer ids.
 //!
 //! In reading order: the image and the records that change it; the controller, which decides;
-//! the store, which makes decisions durable; the control loop, which ties them together.
+//! the quorum, which makes decisions durable; the control plane, which ties them together.
 //!
 //! Deliberately absent: record bytes, sockets, and any other way to change an image than
 //! [`MetadataImage::apply`](image::MetadataImage::apply) and its counterpart for [`entries`].
@@ -24,6 +24,8 @@ pub(crate) mod addressing;
 pub mod control;
 mod events;
 pub(crate) mod plane;
+
+mod compat;
 
 pub use control::{ControlHandle, control_channel};
 pub use controller::{

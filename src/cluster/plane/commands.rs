@@ -111,3 +111,6 @@ impl Commands {
         (self.in_flight, self.waiting_since) = (None, None);
     }
 }
+
+#[cfg(test)]
+mod tests;

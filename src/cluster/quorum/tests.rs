@@ -11,7 +11,6 @@ use crate::cluster::entries::MetadataEntry;
 use crate::cluster::identity::write_identity;
 use crate::cluster::records::MetadataRecord;
 use crate::cluster::store::sim::{Faults, SimFiles};
-use crate::cluster::store::{LocalMetadataStore, MetadataStore};
 use crate::config::cluster::ControllerListener;
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::sim_disk::SimRandom;
@@ -347,7 +346,13 @@ fn a_misconfigured_node_is_told_why_and_changes_nothing() {
 }
 
 #[test]
+#[allow(
+    deprecated,
+    reason = "only the retired writer makes directories of format 1"
+)]
 fn a_migration_survives_a_crash_at_every_step() {
+    use crate::cluster::store::{LocalMetadataStore, MetadataStore};
+
     let identity = Identity {
         node_id: NodeId(1),
         cluster_id: "MkU3OEVBNTcwNTJENDM2Qg".to_owned(),

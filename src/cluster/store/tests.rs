@@ -1,13 +1,20 @@
+#![allow(
+    deprecated,
+    reason = "only the retired writer makes directories of format 1"
+)]
+
 use std::path::Path;
 
 use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::super::image::PartitionImage;
-use super::frame::{FRAME_HEADER_BYTES, contains_frame, decode_frame};
+use super::frame::{FRAME_HEADER_BYTES, contains_frame, decode_frame, encode_frame};
 use super::sim::{Faults, SimFiles};
 use super::*;
 use crate::base::{NodeId, ProducerId, TopicId};
+use crate::cluster::MetadataRecord;
+use crate::cluster::entries::MetadataEntry;
 use crate::io::sim_disk::SimRandom;
 
 const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";

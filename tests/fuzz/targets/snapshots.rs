@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ringmain::base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use ringmain::cluster::MetadataImage;
 use ringmain::cluster::fuzzing::{read_log, write_log};
-use ringmain::cluster::store::{LocalMetadataStore, MetadataFiles, MetadataStore, SnapshotPolicy};
+use ringmain::cluster::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
 use ringmain::partition::{AppendedBatch, ProducerStates};
 use ringmain::storage::aborted::{AbortedTransaction, encode_aborted};
 use ringmain_fuzz::disk::data_dir;
@@ -181,7 +181,10 @@ fn open(files: &MemoryFiles) -> Option<(LocalMetadataStore<MemoryFiles>, Metadat
     LocalMetadataStore::open_on(files.clone(), data_dir(), CLUSTER_ID, policy).ok()
 }
 
+#[allow(deprecated, reason = "only the retired writer makes directories of format 1")]
 fn format_1_seed(in_snapshot: usize) -> Vec<u8> {
+    use ringmain::cluster::store::MetadataStore;
+
     let (files, entries) = (MemoryFiles::default(), entries());
     let (snapshot, log) = entries.split_at(in_snapshot);
     let (mut store, _) = open(&files).unwrap();

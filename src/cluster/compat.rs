@@ -1,0 +1,142 @@
+//! Released items that the broker no longer uses.
+#![allow(deprecated)]
+
+use std::sync::Arc;
+
+use super::control::{Batch, ControlReceiver, Request};
+use super::store::{MetadataStore, StoreError};
+use super::{ControllerContext, ControllerErrorKind, MetadataImage};
+
+/// Runs until all handles are gone, or the store fails: then the process must end, for what the
+/// disk holds is known only to recovery. Every command gets an answer.
+///
+/// `publish` resolves when all shards have applied the image. It is first called with the next
+/// image that a command makes: `image` itself the shards have already.
+#[deprecated(
+    note = "a broker commits commands through its quorum; use `cli::serve::run` to run one"
+)]
+pub async fn run<S, P>(
+    mut store: S,
+    image: MetadataImage,
+    receiver: ControlReceiver,
+    mut context: ControllerContext,
+    mut publish: P,
+) -> Result<(), StoreError>
+where
+    S: MetadataStore,
+    P: AsyncFnMut(Arc<MetadataImage>),
+{
+    let mut image = Arc::new(image);
+    while let Ok(first) = receiver.requests().recv_async().await {
+        let mut group = Batch::new(&image);
+        let mut next = Some(first);
+        while let Some(request) = next {
+            if matches!(request, Request::AlterGroupConfigs { .. }) && !store.supports_entries() {
+                let message = "This metadata store cannot hold group configs.";
+                request.refuse(ControllerErrorKind::InvalidRequest.with(message));
+            } else {
+                group.decide(&request, &mut context);
+            }
+            next = group
+                .has_room()
+                .then(|| receiver.requests().try_recv().ok())
+                .flatten();
+        }
+        // A snapshot drops the log's frames of format 2, so that earlier releases can start again.
+        let ends_group_configs = image.configured_groups().next().is_some()
+            && group.image.configured_groups().next().is_none();
+        if !group.entries.is_empty() {
+            if let Err(error) = store.append_entries(&group.entries) {
+                let kind = ControllerErrorKind::StorageError;
+                group.refuse(&kind.with(error.to_string()));
+                if error.is_refusal() {
+                    tracing::warn!(%error, "a change of the metadata was refused");
+                    continue;
+                }
+                return Err(error);
+            }
+            group.log_events();
+            image = Arc::new(group.image.clone());
+            publish(image.clone()).await;
+        }
+        group.answer();
+        if store.is_snapshot_due() || ends_group_configs {
+            match store.snapshot(&image) {
+                Ok(()) => tracing::debug!(version = image.version(), "metadata snapshot written"),
+                Err(error) if error.is_refusal() => {
+                    tracing::warn!(%error, "no metadata snapshot was written");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::path::Path;
+
+    use futures_lite::future::{block_on, zip};
+
+    use super::*;
+    use crate::base::TopicId;
+    use crate::cluster::store::sim::{Faults, SimFiles};
+    use crate::cluster::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
+    use crate::cluster::{Defaults, control_channel};
+
+    #[test]
+    fn run_stores_and_publishes_before_it_answers_and_ends_when_the_store_fails() {
+        let (files, dir) = (SimFiles::new(0), Path::new("/data"));
+        files.create_dir_all(dir).unwrap();
+        let policy = SnapshotPolicy {
+            records_max: 1,
+            ..SnapshotPolicy::default()
+        };
+        let open = || LocalMetadataStore::open_on(files.clone(), dir, "cluster", policy).unwrap();
+        let context = ControllerContext {
+            features: &[],
+            defaults: Defaults::default(),
+            new_topic_id: Box::new(TopicId::random),
+            validate_topic_configs: Box::new(|_| Ok(())),
+            validate_broker_configs: Box::new(|_| Ok(())),
+        };
+        let ((store, image), (handle, receiver)) = (open(), control_channel());
+        let published = RefCell::new(Vec::new());
+        let publish =
+            async |image: Arc<MetadataImage>| published.borrow_mut().push(image.version());
+        let client = async {
+            let allocate = async |faults| {
+                files.set_faults(faults);
+                let block = handle.allocate_producer_ids().await;
+                block.map(|it| it.first.0).map_err(|it| it.kind)
+            };
+            let full = Faults {
+                full_at: Some(1),
+                ..Faults::default()
+            };
+            assert_eq!(allocate(full).await, Err(ControllerErrorKind::StorageError));
+            assert_eq!(allocate(Faults::default()).await, Ok(0));
+            assert_eq!(*published.borrow(), [1]);
+            let names = files.list_dir(&dir.join("metadata")).unwrap();
+            assert!(names.iter().any(|it| it.ends_with(".snapshot")));
+            let failing = Faults {
+                sync_fails_at: Some(2),
+                ..Faults::default()
+            };
+            assert_eq!(
+                allocate(failing).await,
+                Err(ControllerErrorKind::StorageError)
+            );
+            assert_eq!(
+                allocate(Faults::default()).await,
+                Err(ControllerErrorKind::NotController)
+            );
+        };
+        let (end, ()) = block_on(zip(run(store, image, receiver, context, publish), client));
+        assert!(matches!(end, Err(StoreError::Io { .. })));
+        files.power_cut();
+        assert!(open().1.version() >= 1);
+    }
+}
