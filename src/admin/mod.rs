@@ -22,8 +22,12 @@ mod state;
 pub(crate) mod stats;
 mod status;
 
+mod compat;
+
+#[allow(deprecated)]
+pub use compat::serve;
 pub(crate) use listener::Peer;
 pub(crate) use server::serve_with;
-pub use server::{AdminError, serve, serve_until};
+pub use server::{AdminError, serve_until};
 pub use state::{AdminState, MovedPartition};
 pub use status::{OfflinePartition, ShardStatus, Status};

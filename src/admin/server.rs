@@ -35,12 +35,8 @@ pub enum AdminError {
     Stopped(io::Error),
 }
 
-/// [`serve_until`] the runtime ends. A failure is logged: the broker works on without it.
-pub async fn serve(listener: std::net::TcpListener, state: AdminState) {
-    serve_with(listener, state, Router::new()).await;
-}
-
-/// [`serve`] with further routes, which check access themselves.
+/// Serves until the runtime ends, with further routes, which check access themselves. A failure is logged: the broker
+/// works on without it.
 pub(crate) async fn serve_with(listener: std::net::TcpListener, state: AdminState, more: Router) {
     if let Err(error) = run(listener, state, more, std::future::pending()).await {
         tracing::error!(%error, "no admin interface");

@@ -1,6 +1,6 @@
 //! Who has sent a request, and what that caller may do.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use kafka_protocol::messages::ApiKey;
@@ -11,7 +11,7 @@ use super::errors::ResponseError;
 use super::throttling::Meter;
 use crate::net::ConnectionContext;
 use crate::security::acl::{Caller, Operation, ResourceType, Rules};
-use crate::security::{ANONYMOUS, audit};
+use crate::security::audit;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -29,23 +29,9 @@ pub(crate) struct RequestContext {
 
 impl RequestContext {
     pub fn new(broker: &Broker, connection: &ConnectionContext, api: ApiKey) -> Self {
-        Self::of(
-            broker,
-            Rc::clone(&connection.principal),
-            connection.peer.ip(),
-            api,
-        )
-    }
-
-    /// For the public handlers that are not told their caller.
-    pub fn anonymous(broker: &Broker, api: ApiKey) -> Self {
-        Self::of(broker, ANONYMOUS.into(), Ipv4Addr::UNSPECIFIED.into(), api)
-    }
-
-    fn of(broker: &Broker, principal: Rc<str>, address: IpAddr, api: ApiKey) -> Self {
         Self {
-            principal,
-            address,
+            principal: Rc::clone(&connection.principal),
+            address: connection.peer.ip(),
             api,
             rules: broker.rules(),
             redirection: None,

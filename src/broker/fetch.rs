@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::ApiKey;
-
 use super::authorization::records::{FetchCheck, Fetcher};
 use super::context::RequestContext;
 use super::cut_off::refuse_cut_off;
@@ -40,6 +38,9 @@ use crate::protocol::frame::RequestHeader;
 use crate::protocol::leader_hints::{FETCH_HINTS_FROM, LeaderHints};
 use crate::shard::messages::{PartitionKey, PartitionRead, ReadItem, SharedExtent, Watcher};
 use crate::shard::reads::{CountedRead, Read, Unwatch};
+
+#[allow(deprecated)]
+pub use super::compat::fetch;
 
 /// Topics are named by id from this version on (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
@@ -78,18 +79,6 @@ pub fn response_bytes_max(broker: &Broker, request: &FetchRequest, is_core_over:
         .unwrap_or(0)
         .min(broker.config().fetch_max_bytes)
         .min(limit)
-}
-
-/// Answers with `bytes_max` bytes of records at most, a first batch apart.
-pub async fn fetch(
-    broker: Rc<Broker>,
-    header: RequestHeader,
-    request: FetchRequest,
-    bytes_max: usize,
-) -> BrokerOutcome {
-    let caller = RequestContext::anonymous(&broker, ApiKey::Fetch);
-    let trace = RequestTrace::default();
-    handle(broker, &caller, header, request, bytes_max, &trace).await
 }
 
 pub(super) async fn handle(

@@ -12,9 +12,8 @@ use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{
-    ApiKey, BrokerId, DescribeClusterRequest, DescribeClusterResponse,
-    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
-    MetadataResponse, TopicName,
+    BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -31,6 +30,9 @@ use crate::security::acl::Operation::{Create, Describe};
 use crate::security::acl::ResourceType::{Cluster, Topic};
 use crate::shard::messages::PartitionKey;
 
+#[allow(deprecated)]
+pub use super::compat::{describe_topic_partitions, metadata};
+
 /// The bits of operations on a topic that the anonymous principal may do without an authorizer:
 /// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS (KIP-430).
 const TOPIC_OPERATIONS: i32 =
@@ -40,11 +42,6 @@ const TOPIC_OPERATIONS: i32 =
 const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 /// "Not asked for."
 pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
-
-pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -> MetadataResponse {
-    let context = RequestContext::anonymous(broker, ApiKey::Metadata);
-    handle_metadata(broker, &context, version, request).await
-}
 
 pub(super) async fn handle_metadata(
     broker: &Broker,
@@ -295,16 +292,6 @@ pub fn describe_cluster(
                 .collect(),
         )
         .with_cluster_authorized_operations(operations)
-}
-
-/// Topics in order of name, cut after a number of partitions; the cursor says where to go on
-/// (KIP-966).
-pub fn describe_topic_partitions(
-    broker: &Broker,
-    request: DescribeTopicPartitionsRequest,
-) -> DescribeTopicPartitionsResponse {
-    let context = RequestContext::anonymous(broker, ApiKey::DescribeTopicPartitions);
-    handle_describe_topic_partitions(broker, &context, request)
 }
 
 pub(super) fn handle_describe_topic_partitions(

@@ -43,6 +43,8 @@ pub mod transactions;
 mod users;
 mod view;
 
+mod compat;
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -2,8 +2,6 @@
 
 use std::rc::Rc;
 
-use kafka_protocol::messages::ApiKey;
-
 use super::authorization::records::{may_produce, may_produce_transaction};
 use super::context::RequestContext;
 use super::dispatch::{BrokerOutcome, BrokerStarted};
@@ -30,11 +28,8 @@ use crate::shard::calls::Replies;
 use crate::shard::commits::{Produce, ProduceReply, deadline_after};
 use crate::shard::messages::ProduceItem;
 
-/// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
-pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> BrokerStarted {
-    let context = RequestContext::anonymous(broker, ApiKey::Produce);
-    handle(broker, &context, header, frame, None).await
-}
+#[allow(deprecated)]
+pub use super::compat::produce;
 
 pub(super) async fn handle(
     broker: &Broker,

@@ -19,6 +19,9 @@ use crate::security::acl::Operation;
 use crate::security::image::SecurityChange;
 use crate::security::quota::{EntityName, QuotaEdits, QuotaEntity, QuotaKey, QuotaValue};
 
+#[allow(deprecated)]
+pub use super::compat::describe_client_quotas;
+
 /// How a component of the filter matches (KIP-546).
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -27,17 +30,7 @@ const MATCH_SPECIFIED: i8 = 2;
 /// Entity types with their names; `None` is the default.
 type Components<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
-/// The response of a cluster without quotas.
-pub fn describe_client_quotas(
-    request: DescribeClientQuotasRequest,
-) -> DescribeClientQuotasResponse {
-    match check_filter(&request.components) {
-        Ok(()) => DescribeClientQuotasResponse::default().with_entries(Some(Vec::new())),
-        Err((code, message)) => refuse_describe(Refusal::new(code, &message)),
-    }
-}
-
-fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
+pub(super) fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
     DescribeClientQuotasResponse::default()
         .with_error_code(refusal.code.code())
         .with_error_message(Some(refusal.message))
@@ -98,7 +91,7 @@ pub(crate) async fn handle_describe(
     DescribeClientQuotasResponse::default().with_entries(Some(entries))
 }
 
-fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, String)> {
+pub(super) fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, String)> {
     let invalid = |message: String| Err((ResponseError::InvalidRequest, message));
     let mut kinds = BTreeSet::new();
     for component in components {

@@ -19,8 +19,8 @@ use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
 use super::replicas::{Refusal, find};
 use crate::base::NodeId;
-use crate::cluster::controller::reassign::{self, ReassignError, ReassignErrors, Reassignments};
-use crate::cluster::{ControllerError, ControllerErrorKind, MetadataImage};
+use crate::cluster::controller::reassign::{ReassignError, ReassignErrors, Reassignments};
+use crate::cluster::{ControllerError, MetadataImage};
 
 /// Resolves when this node has all metadata that was committed before.
 pub(super) async fn catch_up(broker: &Broker) -> Result<(), ControllerError> {
@@ -43,24 +43,10 @@ pub(super) async fn alter(
     alter_response(&image, request, result)
 }
 
-/// Answers from the image alone, which is enough on a single node. If replicas would have to change, the answer is
-/// NOT_CONTROLLER.
-pub fn alter_partition_reassignments(
-    broker: &Broker,
-    request: AlterPartitionReassignmentsRequest,
-) -> AlterPartitionReassignmentsResponse {
-    let image = broker.image();
-    let (drafts, errors) = reassign::decide(&image, &wanted(&image, &request));
-    let result = match drafts.entries().is_empty() {
-        true => Ok(errors),
-        false => {
-            Err(ControllerErrorKind::NotController.with("The reassignment needs the controller."))
-        }
-    };
-    alter_response(&image, request, result)
-}
-
-fn wanted(image: &MetadataImage, request: &AlterPartitionReassignmentsRequest) -> Reassignments {
+pub(super) fn wanted(
+    image: &MetadataImage,
+    request: &AlterPartitionReassignmentsRequest,
+) -> Reassignments {
     let targets = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().filter_map(|partition| {
             let (key, _) = find(image, &topic.name, partition.partition_index).ok()?;
@@ -77,7 +63,7 @@ fn wanted(image: &MetadataImage, request: &AlterPartitionReassignmentsRequest) -
     }
 }
 
-fn alter_response(
+pub(super) fn alter_response(
     image: &MetadataImage,
     request: AlterPartitionReassignmentsRequest,
     result: Result<ReassignErrors, ControllerError>,
@@ -173,13 +159,6 @@ pub(super) async fn list(
     ListPartitionReassignmentsResponse::default()
         .with_error_message(None)
         .with_topics(topics.collect())
-}
-
-/// The answer of a single node, which has nowhere to move a replica.
-pub fn list_partition_reassignments(
-    _: ListPartitionReassignmentsRequest,
-) -> ListPartitionReassignmentsResponse {
-    ListPartitionReassignmentsResponse::default().with_error_message(None)
 }
 
 pub(super) async fn unregister_broker(

@@ -9,13 +9,14 @@ use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
 use crate::base::PartitionIndex;
 
-use crate::cluster::controller::elect_leaders::{
-    ElectionResult, ElectionResults, ElectionType, decide,
-};
+use crate::cluster::controller::elect_leaders::{ElectionResult, ElectionResults, ElectionType};
 use crate::cluster::{MetadataImage, PartitionImage};
 use crate::storage::log_manager::PartitionKey;
 
-pub use super::reassignments::{alter_partition_reassignments, list_partition_reassignments};
+#[allow(deprecated)]
+pub use super::compat::{
+    alter_partition_reassignments, elect_leaders, list_partition_reassignments,
+};
 
 pub(super) type Refusal = (ResponseError, String);
 
@@ -58,24 +59,7 @@ pub(super) async fn hold_elections(
     election_response(&image, request, &results)
 }
 
-/// Answers from the image alone, which is enough on a single node. If a leader would have to change, the answer is
-/// NOT_CONTROLLER.
-pub fn elect_leaders(broker: &Broker, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let image = broker.image();
-    let results = wanted_elections(&image, &request).and_then(|(kind, partitions)| {
-        let (_, results) = decide(&image, kind, partitions.as_ref(), &BTreeSet::new());
-        if results.values().any(|it| *it == ElectionResult::Elected) {
-            return Err((
-                ResponseError::NotController,
-                "The election needs the controller.".to_owned(),
-            ));
-        }
-        Ok(results)
-    });
-    election_response(&image, request, &results)
-}
-
-fn wanted_elections(
+pub(super) fn wanted_elections(
     image: &MetadataImage,
     request: &ElectLeadersRequest,
 ) -> Result<(ElectionType, Option<BTreeSet<PartitionKey>>), Refusal> {
@@ -103,7 +87,7 @@ fn wanted_elections(
     Ok((kind, partitions))
 }
 
-fn election_response(
+pub(super) fn election_response(
     image: &MetadataImage,
     request: ElectLeadersRequest,
     results: &Result<ElectionResults, Refusal>,

@@ -8,11 +8,14 @@ use std::time::Duration;
 use super::configs::{ConfigEntry, Resource};
 use super::connection::{Client, ConnectOptions};
 use super::connector::Connector;
-use super::error::{ClientError, is_retriable};
+use super::error::ClientError;
 use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::retry::Retry;
 use super::topics::{PartitionSizes, PerPartition};
 use crate::config::client::ClientProperties;
+
+#[allow(deprecated)]
+pub use super::compat::patiently;
 
 /// How long a command waits for one broker to learn of its change.
 pub(super) const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -31,21 +34,6 @@ pub struct Cluster {
     others: BTreeMap<String, Client>,
     /// The brokers that the cluster last listed; one of them replaces a lost `home`.
     known: Vec<String>,
-}
-
-/// Asks again while a broker says that it will be ready soon: a topic that was just made may have no leader yet.
-pub fn patiently<Asked, T>(
-    asked: &mut Asked,
-    timeout: Duration,
-    mut ask: impl FnMut(&mut Asked) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let retry = Retry::new(timeout);
-    loop {
-        match ask(asked) {
-            Err(ClientError::Refused { code, .. }) if is_retriable(code) && retry.wait() => {}
-            other => return other,
-        }
-    }
 }
 
 impl Cluster {
@@ -111,7 +99,7 @@ impl Cluster {
         &self.connector
     }
 
-    /// Asks again as long as the options' timeout, like [`patiently`]; and over new connections where one was
+    /// Asks again as long as the options' timeout while a broker is not ready, and over new connections where one was
     /// lost. Brokers close those that were silent for long, and all when they stop.
     pub fn patiently<T>(
         &mut self,

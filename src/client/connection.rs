@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -48,7 +47,7 @@ impl Default for ConnectOptions {
 /// A connection that asks one thing at a time.
 #[derive(Debug)]
 pub struct Client {
-    stream: Stream,
+    pub(super) stream: Stream,
     address: String,
     connector: Connector,
     versions: BTreeMap<i16, (i16, i16)>,
@@ -382,11 +381,6 @@ impl Client {
             api,
             source,
         }
-    }
-
-    /// The socket, for a caller that speaks the protocol itself from here on.
-    pub fn into_stream(self) -> TcpStream {
-        self.stream.into_socket()
     }
 
     /// For a caller that writes and reads frames itself. It must heed [`Self::must_reauthenticate`].

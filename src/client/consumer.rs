@@ -124,17 +124,7 @@ pub struct ConsumerOptions {
 }
 
 impl Consumer {
-    /// Starts to read. `topic` has a leader for each partition of `stretches`.
-    pub fn start(
-        cluster: &mut Cluster,
-        topic: &TopicInfo,
-        stretches: &[Stretch],
-        options: ConsumerOptions,
-    ) -> Result<Self, ClientError> {
-        Self::start_topics(cluster, &[(topic, stretches.to_vec())], options)
-    }
-
-    /// Like [`Consumer::start`], for several topics at once.
+    /// Starts to read. Each topic has a leader for each partition of its stretches.
     pub(crate) fn start_topics(
         cluster: &mut Cluster,
         topics: &[(&TopicInfo, Vec<Stretch>)],

@@ -51,18 +51,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Joins a group for one topic; `member_id` is empty, or that of the membership before. Waits
-    /// for the other members.
-    pub fn join(
-        cluster: &mut Cluster,
-        group: &str,
-        topic: &str,
-        member_id: &str,
-    ) -> Result<Self, ClientError> {
-        Self::join_topics(cluster, group, &[topic], member_id)
-    }
-
-    /// Like [`Membership::join`], for several topics.
+    /// Joins a group; `member_id` is empty, or that of the membership before. Waits for the other members.
     pub(crate) fn join_topics(
         cluster: &mut Cluster,
         group: &str,

@@ -1,11 +1,23 @@
 //! Released items that the broker no longer uses.
 #![allow(deprecated)]
 
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::control::{Batch, ControlReceiver, Request};
-use super::store::{MetadataStore, StoreError};
-use super::{ControllerContext, ControllerErrorKind, MetadataImage};
+use super::control::{Batch, ControlReceiver, Request, mismatch};
+use super::controller::{
+    ConfigEdit, DeleteTopicResult, NewTopic, NewTopicResult, PartitionGrowth,
+    PartitionGrowthResult, ProducerIdBlock, TopicSelector,
+};
+use super::identity::{DataDirectoryError, Identity, lock_for_node, read_identity, write_identity};
+use super::image::Overrides;
+use super::store::{MetadataStore, RealFiles, StoreError};
+use super::{
+    BrokerImage, Command, ControlHandle, ControllerContext, ControllerError, ControllerErrorKind,
+    MetadataImage, Reply, TopicImage,
+};
+use crate::base::{NodeId, TopicId};
 
 /// Runs until all handles are gone, or the store fails: then the process must end, for what the
 /// disk holds is known only to recovery. Every command gets an answer.
@@ -73,18 +85,158 @@ where
     Ok(())
 }
 
+impl ControlHandle {
+    #[deprecated(note = "use `submit`")]
+    pub async fn register_broker(&self, broker: BrokerImage) -> Result<(), ControllerError> {
+        match self.submit(Command::RegisterBroker(broker)).await? {
+            Reply::BrokerRegistered => Ok(()),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// One result for each distinct name.
+    #[deprecated(note = "use `submit`")]
+    pub async fn create_topics(
+        &self,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+    ) -> Result<Vec<NewTopicResult>, ControllerError> {
+        let command = Command::CreateTopics {
+            topics,
+            validate_only,
+        };
+        match self.submit(command).await? {
+            Reply::TopicsCreated(results) => Ok(results),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// One result for each distinct topic.
+    #[deprecated(note = "use `submit`")]
+    pub async fn delete_topics(
+        &self,
+        topics: Vec<TopicSelector>,
+    ) -> Result<Vec<DeleteTopicResult>, ControllerError> {
+        match self.submit(Command::DeleteTopics { topics }).await? {
+            Reply::TopicsDeleted(results) => Ok(results),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// One result for each distinct name.
+    #[deprecated(note = "use `submit`")]
+    pub async fn create_partitions(
+        &self,
+        topics: Vec<PartitionGrowth>,
+        validate_only: bool,
+    ) -> Result<Vec<PartitionGrowthResult>, ControllerError> {
+        let command = Command::CreatePartitions {
+            topics,
+            validate_only,
+        };
+        match self.submit(command).await? {
+            Reply::PartitionsCreated(results) => Ok(results),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// Producer ids that nobody else has or will have.
+    #[deprecated(note = "use `submit`")]
+    pub async fn allocate_producer_ids(&self) -> Result<ProducerIdBlock, ControllerError> {
+        match self.submit(Command::AllocateProducerIds).await? {
+            Reply::ProducerIds(block) => Ok(block),
+            other => Err(mismatch(&other)),
+        }
+    }
+}
+
+impl ConfigEdit {
+    /// AlterConfigs: the overrides are these, whatever they were.
+    #[deprecated(note = "use `from_fn`")]
+    pub fn replace(overrides: Overrides) -> Self {
+        Self::from_fn(move |_| Ok(overrides.clone()))
+    }
+}
+
+impl MetadataImage {
+    /// The topics from `name` on (itself included), in order: a page of a long listing.
+    #[deprecated(note = "use `topics` with `skip_while`")]
+    pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &Arc<TopicImage>> {
+        self.topics().skip_while(move |topic| *topic.name < *name)
+    }
+}
+
+/// A data directory that this process holds, until the value is dropped.
+#[deprecated(
+    note = "makes a directory of format 1; use `read_identity`, or let a broker make the directory"
+)]
+#[derive(Debug)]
+pub struct DataDirectory {
+    path: PathBuf,
+    identity: Identity,
+    /// Its lock goes with the open file, however the process ends.
+    _lock: File,
+}
+
+impl DataDirectory {
+    /// Creates the directory where it is missing, locks it, and reads who lives there; at the
+    /// first start that is `node_id`, in a new cluster. Blocks.
+    ///
+    /// Another broker's directory, or one whose identity or metadata is lost, is refused unchanged.
+    pub fn open(path: &Path, node_id: NodeId) -> Result<Self, DataDirectoryError> {
+        let lock = lock_for_node(path, node_id)?;
+        let identity = match read_identity(path)? {
+            Some(identity) => identity,
+            None => {
+                // Kafka makes and prints all of its UUIDs as it does topic ids.
+                let identity = Identity {
+                    node_id,
+                    cluster_id: TopicId::random().to_string(),
+                    directory_id: TopicId::random().to_string(),
+                };
+                write_identity(&RealFiles, path, &identity, 1)?;
+                identity
+            }
+        };
+        Ok(Self {
+            path: path.to_owned(),
+            identity,
+            _lock: lock,
+        })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
-    use std::path::Path;
 
     use futures_lite::future::{block_on, zip};
 
     use super::*;
-    use crate::base::TopicId;
     use crate::cluster::store::sim::{Faults, SimFiles};
     use crate::cluster::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
     use crate::cluster::{Defaults, control_channel};
+
+    #[test]
+    fn the_identity_is_made_once_and_kept() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("not/there/yet");
+        let first = DataDirectory::open(&path, NodeId(7)).unwrap();
+        let identity = first.identity().clone();
+        assert_eq!(identity.node_id, NodeId(7));
+        assert_ne!(identity.cluster_id, identity.directory_id);
+        drop(first);
+        let second = DataDirectory::open(&path, NodeId(7)).unwrap();
+        assert_eq!(second.identity(), &identity);
+    }
 
     #[test]
     fn run_stores_and_publishes_before_it_answers_and_ends_when_the_store_fails() {

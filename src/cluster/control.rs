@@ -16,11 +16,8 @@ use super::controller::group_configs::{GroupEdits, GroupRefusals};
 use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::security::SecurityRefusals;
 use super::controller::{
-    Command, ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, DeleteTopicResult,
-    FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth, PartitionGrowthResult,
-    ProducerIdBlock, Reply, TopicSelector,
+    Command, ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, FeatureUpdate, Reply,
 };
-use super::image::BrokerImage;
 use super::quorum::{QuorumDescription, QuorumRequest};
 use crate::base::NodeId;
 use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
@@ -154,56 +151,6 @@ impl ControlHandle {
         self.call(|reply| Request::Quorum(request, reply)).await
     }
 
-    pub async fn register_broker(&self, broker: BrokerImage) -> Result<(), ControllerError> {
-        match self.submit(Command::RegisterBroker(broker)).await? {
-            Reply::BrokerRegistered => Ok(()),
-            other => Err(mismatch(&other)),
-        }
-    }
-
-    /// One result for each distinct name.
-    pub async fn create_topics(
-        &self,
-        topics: Vec<NewTopic>,
-        validate_only: bool,
-    ) -> Result<Vec<NewTopicResult>, ControllerError> {
-        let command = Command::CreateTopics {
-            topics,
-            validate_only,
-        };
-        match self.submit(command).await? {
-            Reply::TopicsCreated(results) => Ok(results),
-            other => Err(mismatch(&other)),
-        }
-    }
-
-    /// One result for each distinct topic.
-    pub async fn delete_topics(
-        &self,
-        topics: Vec<TopicSelector>,
-    ) -> Result<Vec<DeleteTopicResult>, ControllerError> {
-        match self.submit(Command::DeleteTopics { topics }).await? {
-            Reply::TopicsDeleted(results) => Ok(results),
-            other => Err(mismatch(&other)),
-        }
-    }
-
-    /// One result for each distinct name.
-    pub async fn create_partitions(
-        &self,
-        topics: Vec<PartitionGrowth>,
-        validate_only: bool,
-    ) -> Result<Vec<PartitionGrowthResult>, ControllerError> {
-        let command = Command::CreatePartitions {
-            topics,
-            validate_only,
-        };
-        match self.submit(command).await? {
-            Reply::PartitionsCreated(results) => Ok(results),
-            other => Err(mismatch(&other)),
-        }
-    }
-
     /// One result for each distinct resource.
     pub async fn alter_configs(
         &self,
@@ -235,20 +182,12 @@ impl ControlHandle {
             other => Err(mismatch(&other)),
         }
     }
-
-    /// Producer ids that nobody else has or will have.
-    pub async fn allocate_producer_ids(&self) -> Result<ProducerIdBlock, ControllerError> {
-        match self.submit(Command::AllocateProducerIds).await? {
-            Reply::ProducerIds(block) => Ok(block),
-            other => Err(mismatch(&other)),
-        }
-    }
 }
 
 pub(super) fn stopping() -> ControllerError {
     ControllerErrorKind::NotController.with("The controller is stopping.")
 }
 
-fn mismatch(reply: &Reply) -> ControllerError {
+pub(super) fn mismatch(reply: &Reply) -> ControllerError {
     ControllerErrorKind::UnknownServerError.with(format!("The controller answered {reply:?}."))
 }

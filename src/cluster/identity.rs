@@ -22,22 +22,13 @@ use crate::base::{NodeId, TopicId};
 use super::directory_check::check_directory;
 use super::store::files::{MetadataFiles, RealFiles, publish_file};
 
+#[allow(deprecated)]
+pub use super::compat::DataDirectory;
+
 /// The layout of the data directory that this version writes, and to which it migrates format 1.
 pub const DATA_FORMAT_VERSION: u32 = 2;
-/// Its metadata is a [`LocalMetadataStore`](super::store::LocalMetadataStore).
-const LOCAL_STORE_FORMAT: u32 = 1;
-
 pub(super) const IDENTITY_FILE_NAME: &str = "ringmain.json";
 pub(super) const LOCK_FILE_NAME: &str = ".lock";
-
-/// A data directory that this process holds, until the value is dropped.
-#[derive(Debug)]
-pub struct DataDirectory {
-    path: PathBuf,
-    identity: Identity,
-    /// Its lock goes with the open file, however the process ends.
-    _lock: File,
-}
 
 /// Who lives in the directory. Made at the first start, never changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,34 +91,8 @@ pub enum DataDirectoryError {
     },
 }
 
-impl DataDirectory {
-    /// Creates the directory where it is missing, locks it, and reads who lives there; at the
-    /// first start that is `node_id`, in a new cluster. Blocks.
-    ///
-    /// Another broker's directory, or one whose identity or metadata is lost, is refused unchanged.
-    pub fn open(path: &Path, node_id: NodeId) -> Result<Self, DataDirectoryError> {
-        let lock = lock_for_node(path, node_id)?;
-        let identity = match read_identity(path)? {
-            Some(identity) => identity,
-            None => create_identity(path, node_id)?,
-        };
-        Ok(Self {
-            path: path.to_owned(),
-            identity,
-            _lock: lock,
-        })
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub fn identity(&self) -> &Identity {
-        &self.identity
-    }
-}
-
-/// [`DataDirectory::open`] without making an identity: an empty node takes its cluster's. The lock goes with the file.
+/// Creates the directory where it is missing and locks it; the lock goes with the file. Another broker's directory, or
+/// one whose identity or metadata is lost, is refused unchanged.
 pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDirectoryError> {
     check_directory(path)?;
     if path.is_dir() {
@@ -279,16 +244,6 @@ pub(super) fn read_identity_on(
     )))
 }
 
-fn create_identity(directory: &Path, node_id: NodeId) -> Result<Identity, DataDirectoryError> {
-    let identity = Identity {
-        node_id,
-        cluster_id: random_kafka_uuid(),
-        directory_id: random_kafka_uuid(),
-    };
-    write_identity(&RealFiles, directory, &identity, LOCAL_STORE_FORMAT)?;
-    Ok(identity)
-}
-
 pub(super) fn write_identity(
     files: &impl MetadataFiles,
     directory: &Path,
@@ -316,48 +271,35 @@ pub(super) fn write_identity(
     Ok(())
 }
 
-/// Kafka makes and prints all of its UUIDs as it does topic ids.
-fn random_kafka_uuid() -> String {
-    TopicId::random().to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn message(result: Result<DataDirectory, DataDirectoryError>) -> String {
+    fn message(result: Result<File, DataDirectoryError>) -> String {
         result.expect_err("must be refused").to_string()
-    }
-
-    #[test]
-    fn the_identity_is_made_once_and_kept() {
-        let parent = tempfile::tempdir().unwrap();
-        let path = parent.path().join("not/there/yet");
-        let first = DataDirectory::open(&path, NodeId(7)).unwrap();
-        let identity = first.identity().clone();
-        assert_eq!(identity.node_id, NodeId(7));
-        assert_ne!(identity.cluster_id, identity.directory_id);
-        drop(first);
-        let second = DataDirectory::open(&path, NodeId(7)).unwrap();
-        assert_eq!(second.identity(), &identity);
     }
 
     #[test]
     fn a_held_directory_is_refused_and_names_its_holder() {
         let directory = tempfile::tempdir().unwrap();
-        let held = DataDirectory::open(directory.path(), NodeId(1)).unwrap();
-        let text = message(DataDirectory::open(directory.path(), NodeId(1)));
+        let held = lock_for_node(directory.path(), NodeId(1)).unwrap();
+        let text = message(lock_for_node(directory.path(), NodeId(1)));
         assert!(text.contains("held by another process"), "{text}");
         assert!(text.contains(&std::process::id().to_string()), "{text}");
         drop(held);
-        DataDirectory::open(directory.path(), NodeId(1)).unwrap();
+        lock_for_node(directory.path(), NodeId(1)).unwrap();
     }
 
     #[test]
     fn another_node_id_is_refused_with_the_remedy() {
         let directory = tempfile::tempdir().unwrap();
-        DataDirectory::open(directory.path(), NodeId(3)).unwrap();
-        let text = message(DataDirectory::open(directory.path(), NodeId(4)));
+        let identity = Identity {
+            node_id: NodeId(3),
+            cluster_id: TopicId::random().to_string(),
+            directory_id: TopicId::random().to_string(),
+        };
+        write_identity(&RealFiles, directory.path(), &identity, 1).unwrap();
+        let text = message(lock_for_node(directory.path(), NodeId(4)));
         assert!(text.contains("set node.id = 3"), "{text}");
     }
 
@@ -366,11 +308,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("file");
         std::fs::write(&file, "").unwrap();
-        let text = message(DataDirectory::open(&file.join("below"), NodeId(1)));
+        let text = message(lock_for_node(&file.join("below"), NodeId(1)));
         assert!(text.contains("cannot be created"), "{text}");
         // Permission bits do not hold root back; a directory in the lock's place holds everybody.
         std::fs::create_dir(directory.path().join(LOCK_FILE_NAME)).unwrap();
-        let text = message(DataDirectory::open(directory.path(), NodeId(1)));
+        let text = message(lock_for_node(directory.path(), NodeId(1)));
         assert!(text.contains("is not writable"), "{text}");
     }
 
@@ -392,13 +334,13 @@ mod tests {
         for (contents, expected) in table {
             let directory = tempfile::tempdir().unwrap();
             std::fs::write(directory.path().join(IDENTITY_FILE_NAME), &contents).unwrap();
-            let text = message(DataDirectory::open(directory.path(), NodeId(1)));
+            let text = message(lock_for_node(directory.path(), NodeId(1)));
             assert!(text.contains(expected), "{contents}: {text}");
             let kept = std::fs::read_to_string(directory.path().join(IDENTITY_FILE_NAME)).unwrap();
             assert_eq!(kept, contents, "the file was changed");
         }
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join(IDENTITY_FILE_NAME), good).unwrap();
-        DataDirectory::open(directory.path(), NodeId(1)).unwrap();
+        lock_for_node(directory.path(), NodeId(1)).unwrap();
     }
 }

@@ -228,14 +228,6 @@ impl MetadataImage {
         self.topics_by_name.values()
     }
 
-    /// The topics from `name` on (itself included), in order: a page of a long listing.
-    pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &Arc<TopicImage>> {
-        use std::ops::Bound;
-        self.topics_by_name
-            .range::<str, _>((Bound::Included(name), Bound::Unbounded))
-            .map(|(_, topic)| topic)
-    }
-
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics_by_name.get(name)
     }

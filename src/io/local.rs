@@ -15,6 +15,7 @@ use std::task::{Context, Poll, Waker};
 use futures_lite::future::poll_once;
 use slab::Slab;
 
+mod compat;
 #[cfg(test)]
 mod tests;
 
@@ -74,11 +75,6 @@ impl<T> OneshotSender<T> {
         slot.value = Some(value);
         Ok(()) // Drop wakes
     }
-
-    /// Nobody waits any more: the work for the answer can be skipped.
-    pub fn is_abandoned(&self) -> bool {
-        !self.0.borrow().receiver_alive
-    }
 }
 
 impl<T> Drop for OneshotSender<T> {
@@ -97,13 +93,6 @@ impl<T> Drop for OneshotSender<T> {
 /// Resolves to the value, or to [`Abandoned`].
 #[derive(Debug)]
 pub struct OneshotReceiver<T>(Rc<RefCell<Slot<T>>>);
-
-impl<T> OneshotReceiver<T> {
-    /// The value, if it is there already.
-    pub fn try_take(&mut self) -> Option<T> {
-        self.0.borrow_mut().value.take()
-    }
-}
 
 impl<T> Future for OneshotReceiver<T> {
     type Output = Result<T, Abandoned>;
@@ -455,15 +444,6 @@ pub struct Permit {
 impl Permit {
     pub fn count(&self) -> usize {
         self.count
-    }
-
-    /// Gives back all but `count` permits; keeps what it has when that is less.
-    pub fn shrink_to(&mut self, count: usize) {
-        let surplus = self.count.saturating_sub(count);
-        if surplus > 0 {
-            self.count -= surplus;
-            self.stock.give_back(surplus);
-        }
     }
 }
 

@@ -2,7 +2,7 @@
 //! the same order.
 //!
 //! ```text
-//!   socket -> FrameReader -> Service::start -> queue of outcomes -> reply::send -> socket
+//!   socket -> FrameReader -> Service::start -> queue of outcomes -> reply::send_over -> socket
 //!             (reader task)   in order          (writer task, in order)
 //! ```
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_lite::future::poll_once;
 use tracing::debug;
 
-use super::frame_reader::{Frame, FrameError, FrameReader, RequestBudget};
+use super::frame_reader::{Frame, FrameError, FrameReader};
 use super::reply::{self, Reply, SentBytes};
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
@@ -27,7 +27,9 @@ use crate::io::executor;
 use crate::io::local::Notify;
 use crate::io::socket::Socket;
 use crate::observability::request_trace::now_ns;
-use crate::security::ANONYMOUS;
+
+#[allow(deprecated)]
+pub use super::compat::serve_connection;
 
 /// Who is at the other end.
 #[derive(Debug, Clone)]
@@ -79,22 +81,6 @@ pub trait Service<F: DiskFile>: 'static {
 const TURN_BYTES: usize = 512 << 10;
 
 /// Serves a connection until either side ends it; returns why.
-pub async fn serve_connection<F: DiskFile, S: Service<F>>(
-    socket: Rc<Socket>,
-    service: Rc<S>,
-    frame_bytes_max: usize,
-    budget: RequestBudget,
-    unsent: Rc<ConnectionUnsent>,
-) -> FrameError {
-    let context = ConnectionContext {
-        peer: socket.peer(),
-        principal: ANONYMOUS.into(),
-    };
-    let reader = FrameReader::new(socket, frame_bytes_max, budget);
-    serve_frames(reader, context, service, unsent).await
-}
-
-/// As [`serve_connection`], for a caller that is known.
 pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
     mut reader: FrameReader,
     context: ConnectionContext,

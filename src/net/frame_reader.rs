@@ -2,7 +2,6 @@
 //! that many bytes (Kafka protocol, "common request and response structure").
 
 use std::io;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -16,7 +15,6 @@ use crate::base::limits::{
 };
 use crate::io::executor;
 use crate::io::local::{Permit, Semaphore};
-use crate::io::socket::Socket;
 use crate::observability::request_trace::now_ns;
 
 /// Why no further frame can be read. The connection is closed in every case.
@@ -102,10 +100,6 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    pub fn new(socket: Rc<Socket>, frame_bytes_max: usize, budget: RequestBudget) -> Self {
-        Self::over(Transport::plain(socket), frame_bytes_max, budget)
-    }
-
     pub(crate) fn over(
         transport: Transport,
         frame_bytes_max: usize,

@@ -26,7 +26,11 @@ pub(crate) mod tls;
 pub(crate) mod transport;
 pub mod unsent;
 
-pub use connection::{ConnectionContext, Outcome, Service, Started, serve_connection};
+mod compat;
+
+#[allow(deprecated)]
+pub use compat::serve_connection;
+pub use connection::{ConnectionContext, Outcome, Service, Started};
 pub use frame_reader::{Frame, FrameError, RequestBudget};
 pub use reply::{Reply, SentBytes};
 pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};

@@ -3,7 +3,6 @@
 
 use std::io;
 use std::ops::Range;
-use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -14,8 +13,10 @@ use crate::base::limits::{
 };
 use crate::io::disk::{DiskFile, Extent};
 use crate::io::pace;
-use crate::io::socket::Socket;
 use crate::io::splice::{SpliceSource, Splicer};
+
+#[allow(deprecated)]
+pub use super::compat::send;
 
 /// The bytes of one response frame, its length prefix included, in order. `S` is a file that can
 /// cross cores ([`DiskFile::Shared`]).
@@ -60,16 +61,7 @@ pub struct SentBytes {
 }
 
 /// Sends a reply. `charge` is told what is read from files for it. After an error the stream is in the middle of a
-/// frame: the caller closes it.
-pub async fn send<F: DiskFile>(
-    socket: &Rc<Socket>,
-    reply: Reply<F::Shared>,
-    charge: &ReplyCharge,
-) -> io::Result<SentBytes> {
-    send_over::<F>(&Transport::plain(Rc::clone(socket)), reply, charge).await
-}
-
-/// As [`send`]. What has to be encrypted cannot be spliced, and is read from its file.
+/// frame: the caller closes it. What has to be encrypted cannot be spliced, and is read from its file.
 pub(crate) async fn send_over<F: DiskFile>(
     transport: &Transport,
     reply: Reply<F::Shared>,

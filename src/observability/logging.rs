@@ -18,6 +18,9 @@ use tracing_subscriber::{EnvFilter, Layer, reload};
 use crate::base::text::printable;
 use crate::config::observability::LogFormat;
 
+#[allow(deprecated)]
+pub use super::compat::init;
+
 pub(crate) use output::{defer, flush, start_thread};
 
 /// The variable that says what is logged, as `tracing` writes filters: `debug`, or
@@ -30,10 +33,6 @@ static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
 /// Sends events to stderr, those of level info and above unless `RINGMAIN_LOG` says otherwise. A
 /// second call does nothing: tests of one process share the first one's.
-pub fn init() {
-    init_with(LogFormat::Text);
-}
-
 pub(crate) fn init_with(format: LogFormat) {
     let asked = std::env::var(LEVEL_VARIABLE).ok();
     let (filter, complaint) = filter(asked.as_deref());

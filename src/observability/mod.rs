@@ -23,6 +23,8 @@ pub mod shard_metrics;
 pub(crate) mod snapshot;
 pub(crate) mod traffic;
 
+mod compat;
+
 pub use executor_usage::{CoreTime, ExecutorUsage, RingUsage};
 pub use health::Health;
 pub use registry::MetricsRegistry;

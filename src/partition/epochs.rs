@@ -6,9 +6,8 @@
 //! epoch       0    │    3     │      5
 //! ```
 
-use std::fmt::Write;
-
 use crate::base::{LeaderEpoch, Offset};
+use crate::storage::partition_files::encode_leader_epochs;
 
 use super::error::CorruptCheckpoint;
 
@@ -161,12 +160,9 @@ impl LeaderEpochs {
     /// The contents of `leader-epoch-checkpoint`: version `0`, the count, then a line
     /// `epoch start` for each.
     pub fn encode(&self) -> String {
-        let mut text = format!("0\n{}\n", self.0.len());
-        for (epoch, start) in &self.0 {
-            // Writing to a String cannot fail.
-            let _ = writeln!(text, "{epoch} {start}");
-        }
-        text
+        encode_leader_epochs(&Vec::from_iter(
+            self.0.iter().map(|(epoch, start)| (*epoch, *start)),
+        ))
     }
 
     /// Reads `leader-epoch-checkpoint`. It may be staler than the log: truncate it to the log's

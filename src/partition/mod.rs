@@ -39,6 +39,8 @@ mod simulation;
 pub mod state;
 pub mod transactions;
 
+mod compat;
+
 pub use epochs::{EpochEnd, LeaderEpochs};
 pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;

@@ -418,13 +418,8 @@ impl ProducerStates {
         Some(first_offset)
     }
 
-    /// Records a batch found in the log after the snapshot, without judging it. Batches that the
-    /// state covers already, and batches without a producer id, change nothing.
-    pub fn replay(&mut self, batch: AppendedBatch, now: TimestampMs) {
-        self.apply(batch, now);
-    }
-
-    /// [`replay`](Self::replay), which also tells whether a transaction begins with the batch.
+    /// Records a batch of the log without judging it, and returns whether a transaction begins with it. Batches that
+    /// the state covers already, and batches without a producer id, change nothing.
     pub(crate) fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
         let covered = self
             .producers

@@ -2,6 +2,7 @@
 
 mod admitting;
 pub(crate) mod commit;
+mod compat;
 pub(crate) mod copying;
 mod cost;
 mod divergence;
@@ -42,7 +43,7 @@ use crate::storage::log::Expiry;
 use crate::storage::log_manager::salvage;
 use crate::storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
-    encode_partition_metadata, place_file,
+    place_partition_metadata,
 };
 use crate::storage::truncation::{PENDING_TRUNCATION, finish_pending};
 use crate::storage::{
@@ -330,16 +331,6 @@ impl<D: Disk> Partition<D> {
             .await?)
     }
 
-    /// The same, and on stable media here even where `flush.messages` lets them be committed before.
-    ///
-    /// # Errors
-    /// As [`Partition::wait_committed`].
-    pub async fn wait_flushed(&self, end: Offset) -> Result<(), PartitionError> {
-        Ok(self
-            .wait_for(self.commit_wait(CommitTarget::SyncedRecords(end), None))
-            .await?)
-    }
-
     /// Finds committed records from `offset` on: whole batches, of `bytes_max` together at most. A
     /// first batch that is larger is found all the same with `at_least_one` (KIP-74).
     ///
@@ -535,16 +526,8 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Moves the log's start past what the topic need not keep. What belongs to it is as for
-    /// [`Partition::delete_records`]; [`Partition::has_old_segments`] says whether it is due.
-    ///
-    /// # Errors
-    /// A file is damaged, or the device failed or is full.
-    pub async fn expire_records(&self, now: TimestampMs) -> std::io::Result<()> {
-        self.apply_retention(now).await.map(drop)
-    }
-
-    /// [`Partition::expire_records`], and what it deleted.
+    /// Moves the log's start past what the topic need not keep, and returns what that deleted. The caller goes on as
+    /// after [`Partition::delete_records`].
     pub(crate) async fn apply_retention(
         &self,
         now: TimestampMs,
@@ -632,42 +615,6 @@ impl<D: Disk> Partition<D> {
         self.log.remove_old_segments(below).await
     }
 
-    /// Flushes, and says from where recovery may begin.
-    pub async fn checkpoint(&self) -> PartitionCheckpoint {
-        self.log.checkpoint().await
-    }
-
-    /// See [`Log::carried_over`].
-    ///
-    /// # Errors
-    /// They are not in memory.
-    pub fn carried_over(&self) -> std::io::Result<Option<Entry>> {
-        self.log.carried_over()
-    }
-
-    /// See [`Log::log_carried_over`].
-    ///
-    /// # Errors
-    /// The device failed or is full.
-    pub async fn log_carried_over(&self) -> std::io::Result<()> {
-        self.log.log_carried_over().await
-    }
-
-    /// Flushes, trims and ends. The checkpoint returned describes the log's end.
-    ///
-    /// # Errors
-    /// Something could not be written: recovery will find the log as after a crash.
-    pub async fn close(&self) -> std::io::Result<PartitionCheckpoint> {
-        let _lock = self.lock_edits().await;
-        self.resign();
-        self.log.close().await
-    }
-
-    /// What [`Partition::checkpoint`] last said, without any work.
-    pub fn last_checkpoint(&self) -> PartitionCheckpoint {
-        self.log.last_checkpoint()
-    }
-
     /// Ends, and renames the folder out of the way: its name is free when this resolves. The folder
     /// returned is to be removed.
     ///
@@ -728,8 +675,7 @@ async fn prepare_folder<D: Disk>(
             disk.create_dir_all(dir)
                 .await
                 .map_err(|error| cannot("make", error))?;
-            let text = encode_partition_metadata(setup.identity.topic_id);
-            place_file(disk, dir, PARTITION_METADATA, text.as_bytes())
+            place_partition_metadata(disk, dir, setup.identity.topic_id)
                 .await
                 .map_err(|error| cannot("write into", error))?;
         }

@@ -21,6 +21,7 @@ use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
 use super::error::PartitionError;
 
+mod compat;
 #[cfg(test)]
 mod tests;
 
@@ -488,17 +489,5 @@ impl PartitionState {
             });
         }
         Ok(())
-    }
-
-    /// Replicas in the ISR that have not caught up within `lag_ms_max`
-    /// (`replica.lag.time.max.ms`) and should leave it.
-    pub fn laggards(&self, now: TimestampMs, lag_ms_max: i64) -> impl Iterator<Item = NodeId> {
-        self.followers
-            .iter()
-            .filter(|one| self.assignment.in_sync.contains(&one.node))
-            .filter(move |one| {
-                one.fetched < self.log_end && now.0.saturating_sub(one.caught_up_at.0) > lag_ms_max
-            })
-            .map(|one| one.node)
     }
 }

@@ -34,6 +34,8 @@ pub(crate) mod utf8;
 pub mod versions;
 pub mod wire;
 
+mod compat;
+
 use bytes::Bytes;
 use kafka_protocol::protocol::Decodable;
 

@@ -9,6 +9,9 @@ use super::wire::{Reader, WireError, Writer};
 use crate::base::{Offset, PartitionIndex, TimestampMs, TopicId};
 use crate::protocol::records::RecordError;
 
+#[allow(deprecated)]
+pub use super::compat::encode_response;
+
 const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 13;
 
@@ -135,10 +138,6 @@ pub struct ProducePartitionResponse {
 }
 
 /// Writes the whole response frame.
-pub fn encode_response(request: &RequestHeader, topics: &[ProduceTopicResponse]) -> Bytes {
-    encode_with_hints(request, topics, &LeaderHints::default(), 0)
-}
-
 pub(crate) fn encode_with_hints(
     request: &RequestHeader,
     topics: &[ProduceTopicResponse],
@@ -260,7 +259,7 @@ mod tests {
                 error_message: Some("all of it".to_owned()),
             };
             let response = [ProduceTopicResponse { topic, partitions: vec![partition] }];
-            let mut bytes = encode_response(&header(version), &response);
+            let mut bytes = encode_with_hints(&header(version), &response, &LeaderHints::default(), 0);
             prop_assert_eq!(bytes.get_i32() as usize, bytes.len());
             prop_assert_eq!(bytes.get_i32(), 5);
             if version >= FLEXIBLE_FROM {

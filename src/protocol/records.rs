@@ -1,5 +1,4 @@
-//! Inside a batch: what Kafka checks of the records that a client sends (its `LogValidator`), and
-//! look-ups by time.
+//! Inside a batch: what Kafka checks of the records that a client sends (its `LogValidator`).
 
 #[cfg(test)]
 mod equivalence_tests;
@@ -17,6 +16,9 @@ use super::compression::{
 use crate::base::limits::{BATCH_HEADER_BYTES, PRODUCED_RECORDS_BYTES_MAX};
 use crate::base::{Offset, TimestampMs};
 use walk::{SliceSource, Source, StreamSource, SummedSource, damaged, walk};
+
+#[allow(deprecated)]
+pub use super::compat::{first_not_older, recompress};
 
 /// What a topic demands of records.
 #[derive(Debug, Clone, Copy)]
@@ -241,20 +243,11 @@ fn unreadable(error: io::Error) -> RecordsError {
     RecordsError::Invalid(format!("the records of a batch are damaged: {error}"))
 }
 
-/// A valid batch with its records in another compression, at the level that `compress_at` takes.
+/// A valid batch with its records in another compression, at the level that `compress_at` takes. `records_bytes` is
+/// their size without compression, if known.
 ///
 /// # Errors
 /// [`RecordsError::TooLarge`]: it has more than `bytes_max` then.
-pub fn recompress(
-    batch: &[u8],
-    compression: Compression,
-    level: Option<i32>,
-    bytes_max: usize,
-) -> Result<BytesMut, RecordsError> {
-    recompress_sized(batch, compression, level, bytes_max, None)
-}
-
-/// The same where the size of the records without compression may be known.
 pub(super) fn recompress_sized(
     batch: &[u8],
     compression: Compression,
@@ -430,31 +423,6 @@ pub fn for_each_record(
     }
     let stream = decompressor(compression, bytes)?;
     walk(header, &mut StreamSource::new(stream), &mut visit)
-}
-
-/// The first record of a whole batch that is not older than `timestamp` and not below `from`.
-pub fn first_not_older(
-    batch: &[u8],
-    timestamp: TimestampMs,
-    from: Offset,
-) -> io::Result<Option<(TimestampMs, Offset)>> {
-    let header = BatchHeader::parse_checked(batch).map_err(io::Error::other)?;
-    let compression = header.attributes.compression();
-    let compression = compression.ok_or_else(|| damaged("a batch has an unknown compression"))?;
-    let mut found = None;
-    let records = &batch[BATCH_HEADER_BYTES..header.total_bytes];
-    for_each_record(&header, compression, records, |record| {
-        // With the broker's clock all records of a batch have the batch's time.
-        let own = match header.attributes.is_log_append_time() {
-            true => header.max_timestamp,
-            false => record.timestamp,
-        };
-        let offset = header.base_offset.plus(i64::from(record.offset_delta));
-        if found.is_none() && own >= timestamp && offset >= from {
-            found = Some((own, offset));
-        }
-    })?;
-    Ok(found)
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@
 mod append;
 mod carried;
 mod compaction;
+mod compat;
 mod data_dir;
 mod decode;
 #[cfg(fuzzing)]
@@ -82,10 +83,11 @@ use upkeep::Upkeep;
 
 pub use append::AppendBatch;
 pub use compaction::{Compacted, CompactionPace, CompactionRules, Replacement};
+#[allow(deprecated)]
+pub use compat::remove_doomed_dirs;
 pub use keys::KEY_BYTES;
 #[cfg(test)]
 pub use lifecycle::SegmentInfo;
-pub use lifecycle::remove_doomed_dirs;
 pub use moving::LogParts;
 pub use reader::ReadOutcome;
 pub use recovery::RecoveryReport;

@@ -32,6 +32,8 @@ pub(crate) mod truncation;
 
 pub(crate) mod waiters;
 
+mod compat;
+
 pub use aborted::AbortedTransaction;
 pub use batch_view::{BatchFault, BatchView};
 pub use checkpoint::PartitionCheckpoint;

@@ -6,6 +6,9 @@ use std::path::Path;
 use crate::base::{LeaderEpoch, Offset, TopicId};
 use crate::io::disk::Disk;
 
+#[allow(deprecated)]
+pub use super::compat::create_partition_dir;
+
 pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 
@@ -145,20 +148,14 @@ pub fn decode_compaction_mark(text: &str) -> Result<CompactionMark, PartitionFil
     }
 }
 
-/// Makes a partition's folder with its `partition.metadata`. The folder's own entry becomes durable
-/// with the log's first append; until then a crash may take it, and it is made again.
-///
-/// # Errors
-/// The device failed.
-pub async fn create_partition_dir<D: Disk>(
+/// Writes `partition.metadata` into a new folder, whose own entry becomes durable with the log's first append.
+pub(crate) async fn place_partition_metadata<D: Disk>(
     disk: &D,
     dir: &Path,
     topic_id: TopicId,
 ) -> io::Result<()> {
-    disk.create_dir_all(dir).await?;
-    let metadata = encode_partition_metadata(topic_id);
-    disk.write_file(&dir.join(PARTITION_METADATA), metadata.as_bytes())
-        .await
+    let text = encode_partition_metadata(topic_id);
+    place_file(disk, dir, PARTITION_METADATA, text.as_bytes()).await
 }
 
 /// Replaces `name` in `dir` whole: written beside it, flushed, renamed, and the folder flushed.

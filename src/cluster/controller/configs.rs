@@ -28,11 +28,6 @@ pub struct ConfigEdit(pub(super) Arc<EditOverrides>);
 type EditOverrides = dyn Fn(&Overrides) -> Result<Overrides, ControllerError> + Send + Sync;
 
 impl ConfigEdit {
-    /// AlterConfigs: the overrides are these, whatever they were.
-    pub fn replace(overrides: Overrides) -> Self {
-        Self::from_fn(move |_| Ok(overrides.clone()))
-    }
-
     /// IncrementalAlterConfigs: from the present overrides to the new ones. The function is called
     /// on the quorum thread, and must not block.
     pub fn from_fn(

@@ -62,7 +62,13 @@ mod tests {
     #[test]
     fn configs_beyond_the_limit_are_refused_until_others_are_deleted() {
         let half = Overrides::from([("key".to_owned(), " ".repeat(GROUP_CONFIGS_BYTES_MAX / 2))]);
-        let set = |group: &str, to: &Overrides| (group.to_owned(), ConfigEdit::replace(to.clone()));
+        let set = |group: &str, to: &Overrides| {
+            let to = to.clone();
+            (
+                group.to_owned(),
+                ConfigEdit::from_fn(move |_| Ok(to.clone())),
+            )
+        };
         let image = MetadataImage::empty("cluster");
         let (entries, refusals) = decide(&image, [set("a", &half), set("b", &half)].into());
         assert_eq!(entries.len(), 1);

@@ -57,8 +57,6 @@ fn topics_are_found_by_name_and_by_id_until_they_are_deleted() {
         .unwrap();
     let names: Vec<&str> = image.topics().map(|topic| &*topic.name).collect();
     assert_eq!(names, ["a", "b"]);
-    let names: Vec<&str> = image.topics_from("aa").map(|topic| &*topic.name).collect();
-    assert_eq!(names, ["b"]);
     assert_eq!(image.topic("b"), image.topic_by_id(id(1)));
     assert_eq!((image.topic_count(), image.partition_count()), (2, 4));
     let later = image

@@ -240,11 +240,7 @@ impl ConsumerGroup {
     }
 
     /// Puts members out of the group. The next heartbeat of another one shares out what they had.
-    pub fn remove_members(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics, ids: &[Text]) {
-        self.remove_for(turn, topics, ids, RebalanceReason::MemberLeft);
-    }
-
-    pub(super) fn remove_for(
+    pub(crate) fn remove_for(
         &mut self,
         turn: &mut Turn<'_>,
         topics: &dyn Topics,

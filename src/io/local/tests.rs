@@ -73,10 +73,8 @@ fn oneshot_gives_the_value_back_when_the_receiver_is_gone_and_keeps_no_waker() {
     let mut receiver = Box::pin(receiver);
     assert_eq!(sleeper.poll(receiver.as_mut()), Poll::Pending);
     assert_eq!(sleeper.wakers_held(), 1);
-    assert!(!sender.is_abandoned());
     drop(receiver);
     assert_eq!(sleeper.wakers_held(), 0);
-    assert!(sender.is_abandoned());
     assert_eq!(sender.send(1), Err(1));
 }
 
@@ -198,6 +196,7 @@ fn a_dropped_request_returns_its_grant_and_lets_the_next_one_through() {
 }
 
 #[test]
+#[allow(deprecated)]
 fn a_permit_shrinks_to_what_was_used() {
     let semaphore = Semaphore::new(10);
     let mut permit = semaphore.try_acquire(10).expect("10 are free");

@@ -265,7 +265,7 @@ mod tests {
         for (timestamps, expected) in rows {
             let mut states = ProducerStates::new();
             for (id, timestamp_ms) in (0..).zip(timestamps) {
-                states.replay(batch(id, *timestamp_ms, false), now);
+                states.apply(batch(id, *timestamp_ms, false), now);
                 states.bound_replay(ProducerId(id), &bound, now);
             }
             assert_eq!(ids(&states), expected, "{timestamps:?}");
@@ -276,7 +276,7 @@ mod tests {
     fn a_producer_that_was_seen_writing_is_not_judged_by_its_timestamps() {
         let (mut states, now) = (ProducerStates::new(), TimestampMs(10_000));
         for id in 0..2 {
-            states.replay(batch(id, 0, false), now);
+            states.apply(batch(id, 0, false), now);
             states.mark_recovered(ProducerId(id));
         }
         let again = AppendedBatch {

@@ -497,7 +497,7 @@ proptest! {
                     let at = snapshots.len().saturating_sub(1 + behind);
                     host.states.restore(&snapshots[at], NOW).expect("our own snapshot");
                     for batch in &host.log[at.saturating_sub(overlap)..] {
-                        host.states.replay(*batch, NOW);
+                        host.states.apply(*batch, NOW);
                     }
                     continue;
                 }

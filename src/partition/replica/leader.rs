@@ -18,23 +18,7 @@ use crate::protocol::records::{RecordsError, ValidBatch, ValidationRules};
 use crate::storage::{AppendBatch, AppendError};
 
 impl<D: Disk> Partition<D> {
-    /// Validates a batch and puts it at the end of the log, in memory. `frame_bytes` is the size of
-    /// the allocation that `records` is a part of. Nothing is durable yet: see
-    /// [`Partition::wait_committed`].
-    ///
-    /// # Errors
-    /// The records are refused, or the log takes nothing now; nothing changed.
-    pub fn produce(
-        &self,
-        records: BytesMut,
-        produce_version: i16,
-        now: TimestampMs,
-    ) -> Result<Produced, PartitionError> {
-        let ingested = self.ingest(produce_version, now).run(records)?;
-        self.append_ingested(ingested, now)
-    }
-
-    /// The first half of [`Partition::produce`], which any thread can run.
+    /// How to validate and convert a produced batch, which any thread can do.
     pub(crate) fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
         let config = self.config.borrow();
         let rules = ValidationRules {
@@ -55,7 +39,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// The second half of [`Partition::produce`].
+    /// Puts a validated batch at the end of the log, in memory. After an error nothing has changed.
     pub(crate) fn append_ingested(
         &self,
         ingested: Ingested,

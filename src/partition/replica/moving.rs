@@ -36,11 +36,6 @@ impl<D: Disk> Partition<D> {
         self.log.keep_segments().await
     }
 
-    /// Greater with each run of the process and each move of the partition.
-    pub fn ownership(&self) -> u64 {
-        self.log.identity().ownership
-    }
-
     /// Ends the partition here, with all records flushed in its segments. The caller [keeps the
     /// segments](Self::keep_segments), and lets nobody append.
     ///

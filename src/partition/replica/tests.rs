@@ -134,7 +134,10 @@ impl World {
                     .attributes(attributes);
                 let value = value_at(partition.log_end().0);
                 batch.push(NOW, Some(&key.to_be_bytes()), Some(&value), &[]);
-                partition.produce(batch.build(Compression::None).into(), 11, NOW)?;
+                let ingested = partition
+                    .ingest(11, NOW)
+                    .run(batch.build(Compression::None).into())?;
+                partition.append_ingested(ingested, NOW)?;
             }
         }
         self.log.borrow_mut().push(entry);
@@ -176,13 +179,13 @@ impl World {
             if random.percent(40) {
                 let end = partition.log_end();
                 partition
-                    .wait_flushed(end)
+                    .wait_for(partition.commit_wait(CommitTarget::SyncedRecords(end), None))
                     .await
-                    .map_err(|it| it.to_string())?;
+                    .map_err(|it| format!("{it:?}"))?;
                 self.committed.set(end);
             }
             if random.percent(8) {
-                let checkpoint = partition.checkpoint().await;
+                let checkpoint = partition.log().checkpoint().await;
                 *self.checkpoint.borrow_mut() = Some(checkpoint);
             }
             if random.percent(8) {

@@ -23,7 +23,7 @@ impl World {
         };
         let end = replica
             .high_watermark()
-            .min(replica.last_checkpoint().segment_base);
+            .min(replica.log().last_checkpoint().segment_base);
         if !self.plan.allows_unclean_election
             && let Some(segment) = replica
                 .log()

@@ -84,7 +84,7 @@ impl Broker {
                     .borrow_mut()
                     .insert(replica.key(), replica.high_watermark_to_save());
                 let (start, dropped_below) = (replica.log_start(), replica.dropped_below());
-                let expired = replica.expire_records(world.clock.timestamp()).await;
+                let expired = replica.apply_retention(world.clock.timestamp()).await;
                 if replica.is_leader() && replica.log_start() > start {
                     world.trace.count(self.node, "retention");
                     // A replica that is being closed is no longer observed.
@@ -115,7 +115,7 @@ impl Broker {
         let Some(core) = self.core_of(key) else {
             return;
         };
-        let has_flushed = replica.last_checkpoint().flushed_offset.0 > 0;
+        let has_flushed = replica.log().last_checkpoint().flushed_offset.0 > 0;
         core.logs.write_checkpoint().await.unwrap();
         self.world
             .machine(self.node)

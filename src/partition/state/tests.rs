@@ -198,6 +198,7 @@ fn an_older_assignment_is_ignored() {
 }
 
 #[test]
+#[allow(deprecated)]
 fn a_replica_that_does_not_catch_up_in_time_lags() {
     let log = LogRange {
         start: Offset(0),

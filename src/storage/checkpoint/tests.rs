@@ -1,7 +1,7 @@
 use super::*;
 use crate::io::sim_disk::SimDisk;
 use crate::io::sim_executor::SimExecutor;
-use crate::storage::partition_files::create_partition_dir;
+use crate::storage::partition_files::place_partition_metadata;
 
 const DATA_DIR: &str = "/data";
 
@@ -118,7 +118,8 @@ fn partitions_of_a_topic_named_core_are_no_cores() {
         let written = checkpoint(1, 1, &[entry(1, 10)]);
         write(disk, dir, ShardId(0), &written).await.unwrap();
         let partition = dir.join("core-100");
-        create_partition_dir(disk, &partition, topic(1))
+        disk.create_dir_all(&partition).await.unwrap();
+        place_partition_metadata(disk, &partition, topic(1))
             .await
             .unwrap();
         assert!(!core_dirs(disk, dir).await.unwrap().contains(&partition));

@@ -26,6 +26,9 @@ use crate::base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId};
 use crate::protocol::wire::{Reader, WireError};
 
+#[allow(deprecated)]
+pub use crate::storage::compat::INLINE_OVERHEAD_BYTES;
+
 #[cfg(test)]
 mod tests;
 
@@ -41,10 +44,7 @@ pub const GROUP_HEADER_BYTES: usize = 40;
 const GROUP_BODY_START: usize = 8;
 
 /// What every entry begins with, in bytes.
-const ENTRY_PREFIX_BYTES: usize = 1 + 16 + 4 + 8 + 4 + 8 + 4;
-/// What an inline entry takes beside its batches, in bytes.
-pub const INLINE_OVERHEAD_BYTES: usize = ENTRY_PREFIX_BYTES + 4;
-
+pub(crate) const ENTRY_PREFIX_BYTES: usize = 1 + 16 + 4 + 8 + 4 + 8 + 4;
 /// Whose file it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileHeader {

@@ -1,7 +1,7 @@
 //! A log's checkpoints, its deletion from the front, its end.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::segment::Segment;
@@ -36,7 +36,7 @@ const REMOVED_AT_A_TIME: usize = 32;
 const REMOVED_BYTES_AT_A_TIME: u64 = 256 << 20;
 
 /// How the names of folders that are being deleted end.
-const DOOMED_SUFFIX: &str = "-delete";
+pub(super) const DOOMED_SUFFIX: &str = "-delete";
 
 /// A segment as tests see it.
 #[cfg(test)]
@@ -400,18 +400,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
-    /// Stops the log and removes its folder: [`retire`](Self::retire), then the files.
-    ///
-    /// # Errors
-    /// The device failed.
-    pub async fn delete(&self) -> io::Result<()> {
-        let doomed = self.retire().await?;
-        self.inner.core.disk.remove_dir_all(&doomed).await
-    }
-
     /// Stops the log, has the commit log forget it, and renames its folder to `….<uuid>-delete`, as
     /// Kafka does. When it resolves, that is durable and the folder's name is free for another topic; the returned folder is to
-    /// be removed. [`remove_doomed_dirs`] removes what a crash leaves behind.
+    /// be removed. The next startup removes what a crash leaves behind.
     ///
     /// # Errors
     /// The device failed.
@@ -439,19 +430,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         inner.core.sync_folder_entry(&inner.dir).await?;
         Ok(doomed)
     }
-}
-
-/// Removes folders whose deletion was interrupted, for the start; returns their names.
-///
-/// # Errors
-/// The data directory cannot be read, or a folder not be removed.
-pub async fn remove_doomed_dirs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<String>> {
-    let mut doomed = disk.list_dir(data_dir).await?;
-    doomed.retain(|name| name.ends_with(DOOMED_SUFFIX));
-    for name in &doomed {
-        disk.remove_dir_all(&data_dir.join(name)).await?;
-    }
-    Ok(doomed)
 }
 
 impl<F: DiskFile> LogState<F> {

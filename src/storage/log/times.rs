@@ -29,22 +29,8 @@ pub type FindRecord<'a> = &'a dyn Fn(
 ) -> Result<Option<(TimestampMs, Offset)>, String>;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// The first record that is not older than `timestamp`, among those from the log start up to
-    /// `visible_end`.
-    ///
-    /// # Errors
-    /// A file is damaged or cannot be read.
-    pub async fn offset_for_time(
-        &self,
-        timestamp: TimestampMs,
-        visible_end: Offset,
-        find_record: FindRecord<'_>,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.search_time(timestamp, visible_end, Some(find_record))
-            .await
-    }
-
-    /// The same. Without `find_record` the log decodes the batches, large ones on a worker thread.
+    /// The first record that is not older than `timestamp`, among those from the log start up to `visible_end`.
+    /// Without `find_record` the log decodes the batches, large ones on a worker thread.
     pub(crate) async fn search_time(
         &self,
         timestamp: TimestampMs,
@@ -88,18 +74,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(None)
     }
 
-    /// The first record with the greatest timestamp (KIP-734), which may not be flushed yet.
-    ///
-    /// # Errors
-    /// As [`offset_for_time`](Self::offset_for_time).
-    pub async fn max_timestamp(
-        &self,
-        find_record: FindRecord<'_>,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.search_max_timestamp(Some(find_record)).await
-    }
-
-    /// The same; see [`search_time`](Self::search_time).
+    /// The first record with the greatest timestamp (KIP-734), which may not be flushed yet. See [`search_time`](Self::search_time).
     pub(crate) async fn search_max_timestamp(
         &self,
         find_record: Option<FindRecord<'_>>,

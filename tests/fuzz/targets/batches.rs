@@ -6,7 +6,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use ringmain::base::limits::BATCH_HEADER_BYTES;
-use ringmain::base::{Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
+use ringmain::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use ringmain::protocol::batch::{BatchHeader, Compression, LOG_OVERHEAD_BYTES};
 use ringmain::protocol::builder::BatchBuilder;
 use ringmain::protocol::compaction::{Markers, Remains, compact, compact_marker};
@@ -14,7 +14,7 @@ use ringmain::protocol::compression::{compress_at, decompressor};
 use ringmain::protocol::contents::{BatchContents, RecordContents};
 use ringmain::protocol::fuzzing::ingest;
 use ringmain::protocol::marker::{EndMarker, TransactionResult};
-use ringmain::protocol::records::{ValidationRules, first_not_older, for_each_record, validate};
+use ringmain::protocol::records::{ValidationRules, for_each_record, validate};
 use ringmain::storage::BatchView;
 use ringmain::storage::log::fuzzing::compact_by_key;
 use ringmain_fuzz::{RAW, put_crc, put_u32};
@@ -115,11 +115,6 @@ fn check(input: &[u8]) -> bool {
         );
         assert!(header.attributes.is_log_append_time() || view.timestamp == record.timestamp);
     }
-    let found = (records.iter()).find(|it| it.timestamp >= NOW && it.offset >= Offset::ZERO);
-    assert_eq!(
-        first_not_older(&batch, NOW, Offset::ZERO).unwrap(),
-        found.map(|it| (it.timestamp, it.offset))
-    );
 
     // A batch that the broker has stamped has the broker's time.
     if header.attributes.is_log_append_time() && header.max_timestamp < TimestampMs::NONE {

@@ -181,7 +181,10 @@ fn open(files: &MemoryFiles) -> Option<(LocalMetadataStore<MemoryFiles>, Metadat
     LocalMetadataStore::open_on(files.clone(), data_dir(), CLUSTER_ID, policy).ok()
 }
 
-#[allow(deprecated, reason = "only the retired writer makes directories of format 1")]
+#[allow(
+    deprecated,
+    reason = "only the retired writer makes directories of format 1"
+)]
 fn format_1_seed(in_snapshot: usize) -> Vec<u8> {
     use ringmain::cluster::store::MetadataStore;
 

@@ -1,5 +1,9 @@
 use super::*;
 
+fn replace(overrides: Overrides) -> ConfigEdit {
+    ConfigEdit::from_fn(move |_| Ok(overrides.clone()))
+}
+
 fn alter(
     resource: ConfigResource,
     edit: ConfigEdit,
@@ -58,7 +62,7 @@ fn broker_configs_are_kept_by_broker_and_for_all() {
         (ConfigResource::Broker(NodeId(1)), Some(NodeId(1))),
         (ConfigResource::BrokerDefault, None),
     ] {
-        let (records, result) = alter(resource, ConfigEdit::replace(one("k", "v")));
+        let (records, result) = alter(resource, replace(one("k", "v")));
         assert_eq!(result, Ok(()));
         let expected = MetadataRecord::BrokerConfigsReplaced {
             broker,
@@ -70,7 +74,7 @@ fn broker_configs_are_kept_by_broker_and_for_all() {
 
 #[test]
 fn a_change_of_nothing_records_nothing() {
-    let edit = ConfigEdit::replace(Overrides::new());
+    let edit = replace(Overrides::new());
     let (records, result) = alter(ConfigResource::Topic("plain".into()), edit);
     assert_eq!((records.len(), result), (0, Ok(())));
 }
@@ -81,19 +85,19 @@ fn config_changes_are_refused_as_kafka_refuses_them() {
     let table = [
         (
             ConfigResource::Topic("none".into()),
-            ConfigEdit::replace(one("k", "v")),
+            replace(one("k", "v")),
             Kind::UnknownTopicOrPartition,
             "The topic 'none' does not exist.",
         ),
         (
             ConfigResource::Broker(NodeId(9)),
-            ConfigEdit::replace(one("k", "v")),
+            replace(one("k", "v")),
             Kind::BrokerIdNotRegistered,
             "No broker with id 9 found.",
         ),
         (
             ConfigResource::Topic("plain".into()),
-            ConfigEdit::replace(one("retention.ms", "x")),
+            replace(one("retention.ms", "x")),
             Kind::InvalidConfig,
             "`x` is no number",
         ),

@@ -343,6 +343,7 @@ fn the_files_have_their_golden_bytes() {
         }
         assert!(
             partition
+                .log()
                 .last_checkpoint()
                 .snapshot
                 .unwrap()

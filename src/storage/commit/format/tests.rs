@@ -171,7 +171,7 @@ fn an_inline_entry_takes_what_it_is_said_to_take() {
         place: place(1),
         kind: EntryKind::Inline(Bytes::from_static(b"12345")),
     };
-    assert_eq!(entry.encoded_len(), INLINE_OVERHEAD_BYTES + 5);
+    assert_eq!(entry.encoded_len(), ENTRY_PREFIX_BYTES + 4 + 5);
 }
 
 #[test]

@@ -27,7 +27,8 @@ fn record_at(offset: Offset) -> (Vec<u8>, Option<Vec<u8>>) {
     (key, value)
 }
 
-fn keyed_batch(base: Offset) -> AppendBatch {
+/// Each record has its offset as its timestamp.
+pub(super) fn keyed_batch(base: Offset) -> AppendBatch {
     let records = 1 + SimRandom::new(base.0 as u64).below(4) as i64;
     let mut builder = BatchBuilder::new(TimestampMs(1_000));
     for offset in base.0..base.0 + records {

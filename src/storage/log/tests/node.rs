@@ -14,7 +14,7 @@ use crate::io::sim_disk::{SimDisk, SimRandom};
 use crate::storage::log_manager::{
     LogManager, ManagedLog, ManagerSetup, PartitionKey, Slot, StartupReader, moves_of,
 };
-use crate::storage::partition_files::create_partition_dir;
+use crate::storage::partition_files::place_partition_metadata;
 
 /// Four files of six blocks: groups of twelve kibibytes, batches of six.
 pub const COMMIT_LOG_BYTES: u64 = 96 << 10;
@@ -363,7 +363,9 @@ async fn open(
     checkpoint: Option<PartitionCheckpoint>,
     logged: Vec<Entry>,
 ) -> Result<Opened, String> {
-    create_partition_dir(&storage.disk, &dir(partition), topic_id(partition))
+    let made = storage.disk.create_dir_all(&dir(partition)).await;
+    made.map_err(|error| format!("no folder: {error}"))?;
+    place_partition_metadata(&storage.disk, &dir(partition), topic_id(partition))
         .await
         .map_err(|error| format!("no folder: {error}"))?;
     let trace = Rc::new(RefCell::new(Trace::default()));

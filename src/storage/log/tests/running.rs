@@ -361,8 +361,9 @@ fn a_deleted_log_leaves_nothing() {
         let opened = open(&life, small_segments()).await;
         opened.append_durably(20).await;
         opened.append().unwrap();
-        opened.log.delete().await.unwrap();
+        let retired = opened.log.retire().await.unwrap();
         let disk = &life.core.disk;
+        disk.remove_dir_all(&retired).await.unwrap();
         let names = disk.list_dir(Path::new(DATA_DIR)).await.unwrap();
         assert_eq!(names, ["core-000"]);
         assert!(opened.append().is_err());
@@ -477,7 +478,8 @@ fn a_deleted_log_writes_nothing_when_its_commit_file_is_to_be_free() {
             opened.append_durably(1).await;
             yield_now().await;
         }
-        log.delete().await.unwrap();
+        let retired = log.retire().await.unwrap();
+        log.inner.core.disk.remove_dir_all(&retired).await.unwrap();
         log.inner.clone().release(u64::MAX).await.unwrap();
         while log.inner.state.borrow().writer_runs {
             yield_now().await;
@@ -527,40 +529,27 @@ fn reads_keep_to_their_bounds() {
 fn offsets_are_found_by_time() {
     live(|life| async move {
         let opened = open(&life, small_segments()).await;
-        let end = opened.append_durably(60).await;
         let log = &opened.log;
-        // A record stands for its batch here: its first one.
-        let first_of_batch = |batch: &BatchView<'_>, timestamp: TimestampMs, from: Offset| {
-            let fits = batch.max_timestamp() >= timestamp && batch.last_offset() >= from;
-            Ok(fits.then(|| (batch.max_timestamp(), batch.base_offset().max(from))))
-        };
-        let mut base = Offset::ZERO;
-        while base < end {
-            let batch = expected_batch(base);
-            let found = log
-                .offset_for_time(batch.max_timestamp, end, &first_of_batch)
-                .await
-                .unwrap()
-                .unwrap();
-            assert_eq!(found.offset, base);
-            assert_eq!(found.timestamp, batch.max_timestamp);
-            assert_eq!(found.leader_epoch, LeaderEpoch(7));
-            let greatest = log.max_timestamp(&first_of_batch).await.unwrap().unwrap();
-            assert!(greatest.timestamp >= batch.max_timestamp);
-            base = batch.last_offset.next();
-            if base == end {
-                assert_eq!(greatest.offset, batch.base_offset);
-            }
+        for _ in 0..60 {
+            let batch = super::compaction::keyed_batch(log.log_end_offset());
+            log.append(batch, TimestampMs(1_000)).unwrap();
         }
-        let later = TimestampMs(i64::MAX);
-        let found = log.offset_for_time(later, end, &first_of_batch).await;
-        assert_eq!(found.unwrap(), None);
+        let end = log.log_end_offset();
+        log.wait_durable(end).await.unwrap();
+        let search = async |time| log.search_time(TimestampMs(time), end, None).await.unwrap();
+        let record = |offset| TimestampedOffset {
+            timestamp: TimestampMs(offset),
+            offset: Offset(offset),
+            leader_epoch: LeaderEpoch(7),
+        };
+        for offset in 0..end.0 {
+            assert_eq!(search(offset).await, Some(record(offset)));
+        }
+        let greatest = log.search_max_timestamp(None).await.unwrap();
+        assert_eq!(greatest, Some(record(end.0 - 1)));
+        assert_eq!(search(i64::MAX).await, None);
         log.advance_log_start(Offset(10));
-        let earliest = log
-            .offset_for_time(TimestampMs(0), end, &first_of_batch)
-            .await
-            .unwrap();
-        assert_eq!(earliest.map(|found| found.offset), Some(Offset(10)));
+        assert_eq!(search(0).await, Some(record(10)));
     });
 }
 

@@ -12,7 +12,7 @@ use crate::storage::commit::format::FileHeader;
 use crate::storage::commit::kept::{forget_carried, keep_carried};
 use crate::storage::commit::log::LocalResult;
 use crate::storage::commit::replay;
-use crate::storage::partition_files::create_partition_dir;
+use crate::storage::partition_files::place_partition_metadata;
 
 pub const DATA_DIR: &str = "/data";
 pub const TOPIC_ID: TopicId = TopicId(uuid::Uuid::from_u128(1));
@@ -257,7 +257,8 @@ impl Life {
         checkpoint: Option<PartitionCheckpoint>,
         logged: Vec<Entry>,
     ) -> Result<Opened, OpenError> {
-        create_partition_dir(&self.core.disk, &dir(), TOPIC_ID)
+        self.core.disk.create_dir_all(&dir()).await.unwrap();
+        place_partition_metadata(&self.core.disk, &dir(), TOPIC_ID)
             .await
             .unwrap();
         let trace = Rc::new(RefCell::new(Trace::default()));

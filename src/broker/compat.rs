@@ -1,0 +1,131 @@
+//! Released items that the broker no longer uses.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiKey,
+    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, ElectLeadersRequest, ElectLeadersResponse,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, MetadataRequest,
+    MetadataResponse,
+};
+
+use super::Broker;
+use super::context::RequestContext;
+use super::dispatch::{BrokerOutcome, BrokerStarted};
+use super::errors::ResponseError;
+use super::metadata::{handle_describe_topic_partitions, handle_metadata};
+use super::quotas::{check_filter, refuse_describe};
+use super::reassignments::{alter_response, wanted};
+use super::replicas::{election_response, wanted_elections};
+use super::security_changes::Refusal;
+use crate::cluster::ControllerErrorKind;
+use crate::cluster::controller::elect_leaders::{ElectionResult, decide};
+use crate::cluster::controller::reassign;
+use crate::net::{ConnectionContext, Frame};
+use crate::observability::request_trace::RequestTrace;
+use crate::protocol::fetch::FetchRequest;
+use crate::protocol::frame::RequestHeader;
+use crate::security::ANONYMOUS;
+
+/// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
+#[deprecated(note = "use `dispatch`, which passes the caller's principal")]
+pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> BrokerStarted {
+    let context = anonymous(broker, ApiKey::Produce);
+    super::produce::handle(broker, &context, header, frame, None).await
+}
+
+/// Answers with `bytes_max` bytes of records at most, a first batch apart.
+#[deprecated(note = "use `dispatch`, which passes the caller's principal")]
+pub async fn fetch(
+    broker: Rc<Broker>,
+    header: RequestHeader,
+    request: FetchRequest,
+    bytes_max: usize,
+) -> BrokerOutcome {
+    let caller = anonymous(&broker, ApiKey::Fetch);
+    let trace = RequestTrace::default();
+    super::fetch::handle(broker, &caller, header, request, bytes_max, &trace).await
+}
+
+#[deprecated(note = "use `dispatch`, which passes the caller's principal")]
+pub async fn metadata(broker: &Broker, version: i16, request: MetadataRequest) -> MetadataResponse {
+    let context = anonymous(broker, ApiKey::Metadata);
+    handle_metadata(broker, &context, version, request).await
+}
+
+/// Topics in order of name, cut after a number of partitions; the cursor says where to go on
+/// (KIP-966).
+#[deprecated(note = "use `dispatch`, which passes the caller's principal")]
+pub fn describe_topic_partitions(
+    broker: &Broker,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let context = anonymous(broker, ApiKey::DescribeTopicPartitions);
+    handle_describe_topic_partitions(broker, &context, request)
+}
+
+/// The response of a cluster without quotas.
+#[deprecated(note = "ignores quotas; use `dispatch`")]
+pub fn describe_client_quotas(
+    request: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    match check_filter(&request.components) {
+        Ok(()) => DescribeClientQuotasResponse::default().with_entries(Some(Vec::new())),
+        Err((code, message)) => refuse_describe(Refusal::new(code, &message)),
+    }
+}
+
+/// Answers from the image alone, which is enough on a single node. If replicas would have to change, the answer is
+/// NOT_CONTROLLER.
+#[deprecated(note = "answers as a single node would; use `dispatch`")]
+pub fn alter_partition_reassignments(
+    broker: &Broker,
+    request: AlterPartitionReassignmentsRequest,
+) -> AlterPartitionReassignmentsResponse {
+    let image = broker.image();
+    let (drafts, errors) = reassign::decide(&image, &wanted(&image, &request));
+    let result = match drafts.entries().is_empty() {
+        true => Ok(errors),
+        false => {
+            Err(ControllerErrorKind::NotController.with("The reassignment needs the controller."))
+        }
+    };
+    alter_response(&image, request, result)
+}
+
+/// The answer of a single node, which has nowhere to move a replica.
+#[deprecated(note = "answers as a single node would; use `dispatch`")]
+pub fn list_partition_reassignments(
+    _: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    ListPartitionReassignmentsResponse::default().with_error_message(None)
+}
+
+/// Answers from the image alone, which is enough on a single node. If a leader would have to change, the answer is
+/// NOT_CONTROLLER.
+#[deprecated(note = "answers as a single node would; use `dispatch`")]
+pub fn elect_leaders(broker: &Broker, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    let image = broker.image();
+    let results = wanted_elections(&image, &request).and_then(|(kind, partitions)| {
+        let (_, results) = decide(&image, kind, partitions.as_ref(), &BTreeSet::new());
+        if results.values().any(|it| *it == ElectionResult::Elected) {
+            return Err((
+                ResponseError::NotController,
+                "The election needs the controller.".to_owned(),
+            ));
+        }
+        Ok(results)
+    });
+    election_response(&image, request, &results)
+}
+
+fn anonymous(broker: &Broker, api: ApiKey) -> RequestContext {
+    let connection = ConnectionContext {
+        peer: (Ipv4Addr::UNSPECIFIED, 0).into(),
+        principal: ANONYMOUS.into(),
+    };
+    RequestContext::new(broker, &connection, api)
+}

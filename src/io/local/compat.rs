@@ -1,0 +1,31 @@
+//! Released items that the broker no longer uses.
+
+use super::{OneshotReceiver, OneshotSender, Permit};
+
+impl<T> OneshotSender<T> {
+    /// Nobody waits any more: the work for the answer can be skipped.
+    #[deprecated(note = "use the result of `send`")]
+    pub fn is_abandoned(&self) -> bool {
+        !self.0.borrow().receiver_alive
+    }
+}
+
+impl<T> OneshotReceiver<T> {
+    /// The value, if it is there already.
+    #[deprecated(note = "use `futures_lite::future::poll_once`")]
+    pub fn try_take(&mut self) -> Option<T> {
+        self.0.borrow_mut().value.take()
+    }
+}
+
+impl Permit {
+    /// Gives back all but `count` permits; keeps what it has when that is less.
+    #[deprecated(note = "drop the permit, and acquire a smaller one")]
+    pub fn shrink_to(&mut self, count: usize) {
+        let surplus = self.count.saturating_sub(count);
+        if surplus > 0 {
+            self.count -= surplus;
+            self.stock.give_back(surplus);
+        }
+    }
+}

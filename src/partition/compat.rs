@@ -1,0 +1,13 @@
+//! Released items that the broker no longer uses.
+
+use super::{AppendedBatch, ProducerStates};
+use crate::base::TimestampMs;
+
+impl ProducerStates {
+    /// Records a batch found in the log after the snapshot, without judging it. Batches that the
+    /// state covers already, and batches without a producer id, change nothing.
+    #[deprecated(note = "use `Replayed`, which replays whole batches")]
+    pub fn replay(&mut self, batch: AppendedBatch, now: TimestampMs) {
+        self.apply(batch, now);
+    }
+}

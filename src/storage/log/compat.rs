@@ -1,0 +1,65 @@
+//! Released items that the broker no longer uses.
+
+use std::io;
+use std::path::Path;
+
+use super::lifecycle::DOOMED_SUFFIX;
+use super::times::FindRecord;
+use super::{Log, TimestampedOffset};
+use crate::base::{Offset, TimestampMs};
+use crate::io::disk::Disk;
+use crate::storage::{DerivedState, ReadError};
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// Stops the log and removes its folder: [`retire`](Self::retire), then the files.
+    ///
+    /// # Errors
+    /// The device failed.
+    #[deprecated(note = "use `retire`, then remove the folder that it returns")]
+    pub async fn delete(&self) -> io::Result<()> {
+        let doomed = self.retire().await?;
+        self.inner.core.disk.remove_dir_all(&doomed).await
+    }
+
+    /// The first record that is not older than `timestamp`, among those from the log start up to
+    /// `visible_end`.
+    ///
+    /// # Errors
+    /// A file is damaged or cannot be read.
+    #[deprecated(note = "use `Partition::list_offset`")]
+    pub async fn offset_for_time(
+        &self,
+        timestamp: TimestampMs,
+        visible_end: Offset,
+        find_record: FindRecord<'_>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.search_time(timestamp, visible_end, Some(find_record))
+            .await
+    }
+
+    /// The first record with the greatest timestamp (KIP-734), which may not be flushed yet.
+    ///
+    /// # Errors
+    /// As [`offset_for_time`](Self::offset_for_time).
+    #[deprecated(note = "use `Partition::list_offset`")]
+    pub async fn max_timestamp(
+        &self,
+        find_record: FindRecord<'_>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.search_max_timestamp(Some(find_record)).await
+    }
+}
+
+/// Removes folders whose deletion was interrupted, for the start; returns their names.
+///
+/// # Errors
+/// The data directory cannot be read, or a folder not be removed.
+#[deprecated(note = "a broker removes them at startup")]
+pub async fn remove_doomed_dirs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<String>> {
+    let mut doomed = disk.list_dir(data_dir).await?;
+    doomed.retain(|name| name.ends_with(DOOMED_SUFFIX));
+    for name in &doomed {
+        disk.remove_dir_all(&data_dir.join(name)).await?;
+    }
+    Ok(doomed)
+}
