@@ -183,6 +183,19 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
+    let make = Box::new(move || -> LocalFuture<T> { Box::pin(named(make())) });
+    spawn_boxed(settings, is_pinned, preempt_period, with_heartbeat, make)
+}
+
+type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+
+fn spawn_boxed<T: Send + 'static>(
+    settings: ExecutorSettings,
+    is_pinned: bool,
+    preempt_period: Duration,
+    with_heartbeat: bool,
+    make: Box<dyn FnOnce() -> LocalFuture<T> + Send>,
+) -> Result<ExecutorHandle<T>, ExecutorError> {
     let ExecutorSettings {
         name,
         core,
@@ -232,7 +245,7 @@ where
                     super::real_disk::check_direct_io(&path)
                         .map_err(|source| ExecutorError::FirstFile { path, source })?;
                 }
-                let output = named(make()).await;
+                let output = make().await;
                 super::ring::end().await;
                 on_heartbeat.take();
                 Ok(output)
@@ -377,7 +390,9 @@ impl<T> Future for Task<T> {
 /// Starts a task on this executor, [named](TaskName) after its function. Call it only inside one. The task may
 /// run before this returns: hold no borrow that it takes, too.
 pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
-    Task(glommio::spawn_local(named(future)))
+    // Boxed, so that the runtime's code for a task is compiled once for each output type.
+    let future: LocalFuture<T> = Box::pin(named(future));
+    Task(glommio::spawn_local(future))
 }
 
 /// Runs blocking work on the executor's helper thread; for rare calls that the ring lacks.

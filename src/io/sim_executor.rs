@@ -6,7 +6,7 @@ use std::future::Future;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Wake, Waker};
 
 use super::disk::{LocalTask, Spawn};
 use super::sim_disk::SimRandom;
@@ -55,14 +55,19 @@ impl SimExecutor {
     /// Runs until `future` is done; nothing where no task can go on before, as after a crash of
     /// the disk. The spawned tasks stay for the next call.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> Option<T> {
-        let mut main = pin!(future);
+        let mut output = None;
+        self.run_until_done(pin!(async { output = Some(future.await) }));
+        output
+    }
+
+    fn run_until_done(&self, mut main: Pin<&mut dyn Future<Output = ()>>) {
         self.waker(MAIN).wake();
         loop {
             self.adopt_new_tasks();
             let task = {
                 let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
                 if ready.is_empty() {
-                    return None;
+                    return;
                 }
                 let chosen = self.random.borrow_mut().below(ready.len() as u64) as usize;
                 ready.swap_remove(chosen)
@@ -70,8 +75,8 @@ impl SimExecutor {
             let waker = self.waker(task);
             let mut context = Context::from_waker(&waker);
             if task == MAIN {
-                if let Poll::Ready(output) = main.as_mut().poll(&mut context) {
-                    return Some(output);
+                if main.as_mut().poll(&mut context).is_ready() {
+                    return;
                 }
                 continue;
             }

@@ -3,6 +3,7 @@
 //! Each executor starts its own on demand. They inherit its CPU affinity, so the broker stays within `--cores`,
 //! and run at a lower priority, so the kernel preempts them for the executor. They end with the executor.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -67,6 +68,13 @@ pub(crate) async fn run<T: Send + 'static>(
     lane: Lane,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
+    let output = run_boxed(lane, Box::new(move || Box::new(work()))).await;
+    *output.downcast().expect("the output of this job")
+}
+
+type Output = Box<dyn Any + Send>;
+
+async fn run_boxed(lane: Lane, work: Box<dyn FnOnce() -> Output + Send>) -> Output {
     let permit = LANES
         .with(|lanes| lanes[lane as usize].permits.acquire(1))
         .await;

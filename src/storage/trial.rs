@@ -15,6 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::commit::CommitLog;
 use super::commit::format::FileHeader;
+use super::derived::DerivedState;
 use super::{AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup};
 use crate::base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
 use crate::io::disk::{Disk, Spawn};
@@ -62,6 +63,15 @@ pub struct TrialFigures {
 /// # Errors
 /// The device failed or is full.
 pub async fn run<D: Disk>(disk: D, trial: &Trial) -> io::Result<TrialFigures> {
+    run_with_state(disk, trial, || ()).await
+}
+
+/// Each log has a `derived` state. With the broker's own type, the logs' code is not compiled a second time.
+pub(crate) async fn run_with_state<D: Disk, S: DerivedState>(
+    disk: D,
+    trial: &Trial,
+    derived: fn() -> S,
+) -> io::Result<TrialFigures> {
     let spawn: Spawn = Rc::new(|task| spawn_local(task).detach());
     let core = CoreStorage::new(
         disk.clone(),
@@ -79,7 +89,7 @@ pub async fn run<D: Disk>(disk: D, trial: &Trial) -> io::Result<TrialFigures> {
     }
     let mut logs = Vec::new();
     for partition in 0..trial.partitions {
-        logs.push(open(&core, trial, partition).await?);
+        logs.push(open(&core, trial, partition, derived()).await?);
     }
     let load = Rc::new(Load {
         logs,
@@ -119,11 +129,12 @@ pub async fn run<D: Disk>(disk: D, trial: &Trial) -> io::Result<TrialFigures> {
     Ok(figures)
 }
 
-async fn open<D: Disk>(
+async fn open<D: Disk, S: DerivedState>(
     core: &Rc<CoreStorage<D>>,
     trial: &Trial,
     partition: usize,
-) -> io::Result<Log<D, ()>> {
+    derived: S,
+) -> io::Result<Log<D, S>> {
     let dir = trial.dir.join(format!("trial-{partition}"));
     fs::create_dir(&dir)?;
     let setup = LogSetup {
@@ -136,15 +147,15 @@ async fn open<D: Disk>(
         dir,
         config: trial.config.clone(),
         checkpoint: None,
-        derived: Rc::default(),
+        derived: Rc::new(RefCell::new(derived)),
         events: LogEvents::default(),
     };
     let opened = Log::open(Rc::clone(core), setup, NOW).await;
     opened.map_err(io::Error::other)
 }
 
-struct Load<D: Disk> {
-    logs: Vec<Log<D, ()>>,
+struct Load<D: Disk, S: DerivedState> {
+    logs: Vec<Log<D, S>>,
     record: Bytes,
     appends: Cell<u64>,
     latency: RefCell<Histogram<u64>>,
@@ -152,7 +163,10 @@ struct Load<D: Disk> {
 }
 
 /// Appends to one partition after the other, in an order that looks random.
-async fn append_until_end<D: Disk>(load: Rc<Load<D>>, number: u64) -> io::Result<()> {
+async fn append_until_end<D: Disk, S: DerivedState>(
+    load: Rc<Load<D, S>>,
+    number: u64,
+) -> io::Result<()> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(number);
     while !load.ends.get() {
         let log = &load.logs[random.random_range(0..load.logs.len())];

@@ -5,9 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::choice::{Comparison, Run};
+use crate::base::TimestampMs;
 use crate::config::BrokerConfig;
 use crate::io::executor::{ExecutorSettings, spawn_pinned};
 use crate::io::real_disk::RealDisk;
+use crate::partition::LeaderEpochs;
+use crate::partition::replayed::Replayed;
 use crate::storage::LogConfig;
 use crate::storage::trial::{self, Trial};
 
@@ -131,7 +134,8 @@ fn run(place: &Place<'_>, tried: &TriedSetting, value: u64) -> Result<Run, Strin
         config: storage.log,
     };
     let executor = spawn_pinned(settings, move || async move {
-        trial::run(RealDisk::probed_elsewhere(), &trial).await
+        let derived = || Replayed::new(LeaderEpochs::default(), TimestampMs(0));
+        trial::run_with_state(RealDisk::probed_elsewhere(), &trial, derived).await
     });
     let figures = executor
         .and_then(|executor| executor.join())
