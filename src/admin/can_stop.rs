@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::cluster::QuorumSummary;
 use super::state::AdminState;
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::MetadataImage;
 use crate::config::Endpoint;
 use crate::net::dialing::first_success;
@@ -88,7 +89,12 @@ async fn responsive_brokers(
             probes.spawn(async move { matches!(probe.await, Ok(true)).then_some(node) });
         }
     }
-    probes.join_all().await.into_iter().flatten().collect()
+    probes
+        .join_all()
+        .await
+        .into_iter()
+        .flatten()
+        .collect_compact()
 }
 
 /// Whether a broker responds at any address of the name.

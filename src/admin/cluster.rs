@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::state::AdminState;
 use crate::base::NodeId;
+use crate::base::compact::SortCompact;
 use crate::cluster::MetadataImage;
 use crate::cluster::image::NO_LEADER;
 use crate::config::Endpoint;
@@ -162,7 +163,7 @@ impl ClusterStatus {
         }
         status
             .replica_lag
-            .sort_by_key(|lag| std::cmp::Reverse(lag.records));
+            .sort_compact_by_key(|lag| std::cmp::Reverse(lag.records));
         status
     }
 

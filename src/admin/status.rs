@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::state::{AdminState, MovedPartition};
+use crate::base::compact::SortCompact;
 use crate::cluster::MetadataImage;
 use crate::observability::ShardActivity;
 use crate::shard::messages::PartitionKey;
@@ -74,7 +75,7 @@ impl Status {
             // One of a topic that was deleted since is no longer anybody's concern.
             .filter(|offline| exists(&image, &offline.partition))
             .collect();
-        offline_partitions.sort_by(|a, b| a.partition.cmp(&b.partition));
+        offline_partitions.sort_compact_by(|a, b| a.partition.cmp(&b.partition));
         let not_ready = state.health().reasons();
         Self {
             node_id: state.node_id().0,

@@ -1,5 +1,6 @@
 //! Vocabulary that every layer shares: identifiers, offsets, time and limits. No I/O.
 
+pub(crate) mod compact;
 pub mod ids;
 pub mod limits;
 pub(crate) mod text;

@@ -16,6 +16,7 @@ use super::errors::{ResponseError, group_code, text};
 use super::groups::GROUP_OPERATIONS;
 use super::members::{client_host, nullable, owned};
 use crate::base::TopicId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::MetadataImage;
 use crate::coordinator::consumer::Partitions;
 use crate::coordinator::messages::{
@@ -154,7 +155,7 @@ fn heartbeat_request(
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Box<ConsumerHeartbeat> {
     let topics = request.subscribed_topic_names.as_ref().map(|topics| {
-        let topics: BTreeSet<Text> = topics.iter().map(|topic| owned(topic)).collect();
+        let topics: BTreeSet<Text> = topics.iter().map(|topic| owned(topic)).collect_compact();
         topics.into_iter().collect()
     });
     let partitions = request.topic_partitions.as_ref().map(|topics| {

@@ -7,6 +7,7 @@ use tracing::debug;
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
+use crate::base::compact::CollectCompact;
 use crate::cluster::{FeatureChange, FeatureUpdate};
 use crate::protocol::api_versions::{self, ClientSoftware, Features};
 use crate::protocol::frame::RequestHeader;
@@ -63,7 +64,7 @@ pub async fn update_features(
     });
     let outcome = broker
         .control
-        .update_features(updates.collect(), request.validate_only)
+        .update_features(updates.collect_compact(), request.validate_only)
         .await;
     if let Err(error) = outcome {
         return UpdateFeaturesResponse::default()

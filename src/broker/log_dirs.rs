@@ -18,6 +18,7 @@ use tracing::warn;
 use super::Broker;
 use super::errors::{ResponseError, text};
 use crate::base::PartitionIndex;
+use crate::base::compact::CollectCompact;
 use crate::partition::Partition;
 use crate::shard::messages::PartitionKey;
 use crate::shard::offsets::Inspect;
@@ -64,7 +65,8 @@ async fn partition_sizes(
         Some(topics) => {
             for topic in topics {
                 // Each is told of once, however often it is named.
-                let partitions: BTreeSet<PartitionIndex> = topic.partitions.into_iter().collect();
+                let partitions: BTreeSet<PartitionIndex> =
+                    topic.partitions.into_iter().collect_compact();
                 for partition in partitions {
                     let key = broker.key_by_name(&topic.topic, partition);
                     wanted.extend(key.map(|key| (topic.topic.clone(), key)));

@@ -21,6 +21,7 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::view::ClusterView;
+use crate::base::compact::SortCompact;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::controller::validate_topic_name;
 use crate::cluster::image::NO_LEADER;
@@ -310,7 +311,7 @@ pub(super) fn handle_describe_topic_partitions(
             .map(|topic| TopicName(text(&topic.name)))
             .collect();
     }
-    names.sort();
+    names.sort_compact();
     names.dedup();
     let mut skip_partitions = 0;
     if let Some(cursor) = &request.cursor {

@@ -50,6 +50,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::base::compact::CollectCompact;
 use crate::base::{NodeId, PartitionIndex};
 use crate::cluster::{ControlHandle, MetadataImage, TopicImage};
 use crate::config::BrokerConfig;
@@ -164,7 +165,9 @@ impl Broker {
 /// What a request names more than once.
 fn repeated<T: Ord + Clone>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    named.filter(|one| !seen.insert(one.clone())).collect()
+    named
+        .filter(|one| !seen.insert(one.clone()))
+        .collect_compact()
 }
 
 /// The partition, if the topic has one of this number.

@@ -21,6 +21,7 @@ use super::errors::{ResponseError, text};
 use super::throttling::Meter;
 use super::{Broker, reassignments, topics};
 use crate::base::TopicId;
+use crate::base::compact::CollectCompact;
 
 const EXCEEDED: ResponseError = ResponseError::ThrottlingQuotaExceeded;
 
@@ -74,7 +75,7 @@ pub(super) async fn create_partitions(
     let dry_run = request.clone().with_validate_only(true);
     let mut response = topics::create_partitions(broker, dry_run).await;
     let counts = request.topics.iter().map(|it| (it.name.clone(), it.count));
-    let counts: BTreeMap<TopicName, i32> = counts.collect();
+    let counts: BTreeMap<TopicName, i32> = counts.collect_compact();
     let mut admitted = BTreeSet::new();
     for topic in response.results.iter_mut().filter(|it| it.error_code == 0) {
         let count = counts.get(&topic.name).map_or(0, |it| i64::from(*it));
@@ -173,7 +174,10 @@ fn partition_count(broker: &Broker, topic: &str) -> i64 {
 
 /// Puts the `actual` results in the place of those of the dry run.
 fn replace<T>(results: &mut [T], actual: Vec<T>, name_of: impl Fn(&T) -> TopicName) {
-    let mut actual: BTreeMap<_, _> = actual.into_iter().map(|it| (name_of(&it), it)).collect();
+    let mut actual: BTreeMap<_, _> = actual
+        .into_iter()
+        .map(|it| (name_of(&it), it))
+        .collect_compact();
     for result in results {
         if let Some(actual) = actual.remove(&name_of(result)) {
             *result = actual;

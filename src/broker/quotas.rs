@@ -14,6 +14,7 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
+use crate::base::compact::CollectCompact;
 use crate::io::executor::yield_if_needed;
 use crate::security::acl::Operation;
 use crate::security::image::SecurityChange;
@@ -137,7 +138,7 @@ pub(crate) async fn handle_alter(
             .entity
             .iter()
             .map(|it| (it.entity_type.as_str(), it.entity_name.as_deref()));
-        let components: Components<'_> = components.collect();
+        let components: Components<'_> = components.collect_compact();
         let change = authorized.clone().and_then(|()| {
             if changes.contains_key(&components) {
                 return Err(Refusal::invalid(

@@ -19,6 +19,7 @@ use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
 use super::replicas::{Refusal, find};
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::controller::reassign::{ReassignError, ReassignErrors, Reassignments};
 use crate::cluster::{ControllerError, MetadataImage};
 
@@ -58,7 +59,7 @@ pub(super) fn wanted(
         })
     });
     Reassignments {
-        targets: targets.collect(),
+        targets: targets.collect_compact(),
         keeps_replication_factor: !request.allow_replication_factor_change,
     }
 }
@@ -127,7 +128,7 @@ pub(super) async fn list(
                 .iter()
                 .filter_map(|index| broker.key_by_name(&topic.name, *index))
         });
-        keys.collect()
+        keys.collect_compact()
     });
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
     for (key, reassignment) in image.reassignments() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Broker;
 use super::errors::ResponseError;
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::partition::replica::ReadInfo;
 use crate::protocol::fetch::FetchRequest;
 use crate::shard::follower_reads::SelectReplica;
@@ -60,5 +61,5 @@ pub(super) async fn select(
         .into_iter()
         .zip(selected)
         .filter_map(|(position, it)| Some((position, it?)))
-        .collect()
+        .collect_compact()
 }

@@ -8,6 +8,7 @@ use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicN
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
 use crate::base::PartitionIndex;
+use crate::base::compact::CollectCompact;
 
 use crate::cluster::controller::elect_leaders::{ElectionResult, ElectionResults, ElectionType};
 use crate::cluster::{MetadataImage, PartitionImage};
@@ -82,7 +83,7 @@ pub(super) fn wanted_elections(
                     .iter()
                     .filter_map(|it| Some(find(image, &topic.topic, *it).ok()?.0))
             })
-            .collect()
+            .collect_compact()
     });
     Ok((kind, partitions))
 }

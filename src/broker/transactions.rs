@@ -20,6 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
 use super::producer_ids::next_id;
+use crate::base::compact::CollectCompact;
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use crate::coordinator::Text;
 use crate::coordinator::transaction::messages::{
@@ -182,7 +183,10 @@ pub(super) fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartiti
             partition: *partition,
         })
     });
-    partitions.collect::<BTreeSet<_>>().into_iter().collect()
+    partitions
+        .collect_compact::<BTreeSet<_>>()
+        .into_iter()
+        .collect()
 }
 
 /// All partitions are taken, or none.

@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, confirm, counted, print_json, print_lines};
+use crate::base::compact::SortCompact;
 use crate::client::responses::Status;
 use crate::client::{Client, ClientError, Cluster};
 use crate::security::acl::Acl;
@@ -157,7 +158,7 @@ fn find(cluster: &mut Cluster, args: &FilterArgs, is_broad: bool) -> Result<Vec<
             .selection
             .matches(acl, &args.principal, is_broad)
     });
-    acls.sort_unstable();
+    acls.sort_compact();
     Ok(acls)
 }
 
@@ -185,7 +186,7 @@ fn change(
             outcome
         })
     });
-    changed.sort_unstable();
+    changed.sort_compact();
     (changed, outcome)
 }
 
@@ -195,7 +196,7 @@ fn await_acls(cluster: &Cluster, acls: &[Acl], should_exist: bool) {
     }
     cluster.await_brokers(|client| {
         let mut shown = client.acls()?;
-        shown.sort_unstable();
+        shown.sort_compact();
         Ok(acls
             .iter()
             .all(|it| shown.binary_search(it).is_ok() == should_exist))

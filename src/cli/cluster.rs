@@ -11,6 +11,7 @@ use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_lines, printable};
 use super::reassign::report::running_text;
 use crate::admin::cluster::why_leaderless;
+use crate::base::compact::CollectCompact;
 use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
 use crate::client::{ClusterInfo, TopicInfo};
@@ -242,7 +243,7 @@ fn report(
                 why_leaderless(&partition.replicas, &partition.in_sync, &partition.offline),
             )
         })
-        .collect();
+        .collect_compact();
     offline.extend(told.into_iter().map(|it| (it.partition, it.reason)));
     let under_replicated: Vec<Trouble> = partitions()
         .filter(|(_, partition)| partition.leader.is_some())

@@ -12,6 +12,7 @@ use super::Failure;
 use super::options::{ConnectArgs, distinct, parse_pair};
 use super::output::{print_json, print_line, tell};
 use super::topic::joined;
+use crate::base::compact::CollectCompact;
 use crate::client::broker_configs::Scope;
 use crate::client::configs::{ConfigChange, ConfigSource};
 use crate::client::{BrokerInfo, Cluster};
@@ -149,7 +150,7 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
         warn_of_overrides(&mut cluster, &brokers, &names);
     }
     if args.json {
-        let set: BTreeMap<_, _> = set.iter().cloned().collect();
+        let set: BTreeMap<_, _> = set.iter().cloned().collect_compact();
         return print_json(&json!({ "broker": args.broker, "set": set, "unset": removed }));
     }
     print_line(&match (names.is_empty(), removed.is_empty()) {

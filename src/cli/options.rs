@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 
 use super::Failure;
 use super::command_config::CommandConfigArgs;
+use crate::base::compact::SortCompact;
 use crate::client::connection::host_of;
 use crate::client::connector::Connector;
 use crate::client::{Cluster, ConnectOptions, TopicInfo};
@@ -134,7 +135,7 @@ pub fn parse_partitions(text: &str) -> Result<PartitionList, String> {
         }
         partitions.extend(first..=last);
     }
-    partitions.sort_unstable();
+    partitions.sort_compact();
     partitions.dedup();
     Ok(PartitionList(partitions))
 }

@@ -10,6 +10,7 @@ use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, confirm, counted, print_json, print_lines};
 use super::units::{parse_bytes, show_bytes};
+use crate::base::compact::CollectCompact;
 use crate::client::Cluster;
 use crate::client::quotas::{Entity, Limits};
 use crate::security::quota::{QuotaEntity, QuotaKey};
@@ -134,7 +135,7 @@ impl CommonArgs {
         .into_iter()
         .filter(|(_, name, is_default)| name.is_some() || *is_default)
         .map(|(kind, name, _)| (kind.to_owned(), name))
-        .collect()
+        .collect_compact()
     }
 
     fn required_entity(&self) -> Result<Entity, Failure> {
@@ -192,7 +193,7 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
     let quotas: Limits = given
         .into_iter()
         .filter_map(|(key, limit)| Some((key.name().to_owned(), limit?)))
-        .collect();
+        .collect_compact();
     if quotas.is_empty() {
         return Err(Failure::usage(
             "give a quota, such as --producer-byte-rate 10MiB",

@@ -12,6 +12,7 @@ use clap::Args;
 
 use super::Failure;
 use super::output::{counted, tell};
+use crate::base::compact::CollectCompact;
 use crate::client::Cluster;
 use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition};
 use planner::{Partition, Plan};
@@ -50,7 +51,7 @@ pub(super) fn execute(
     let mut awaited: Reassignments = scope
         .iter()
         .filter_map(|it| Some((it.name.clone(), snapshot.running.get(&it.name)?.clone())))
-        .collect();
+        .collect_compact();
     for partition in scope.iter().filter(|it| it.is_moving) {
         partition.check_leader().map_err(Failure::run)?;
     }

@@ -15,6 +15,7 @@ use super::reassign::MoveArgs;
 use super::units::show_bytes;
 use super::when::ranges;
 use crate::base::TopicId;
+use crate::base::compact::CollectCompact;
 use crate::client::configs::{ConfigChange, ConfigEntry};
 use crate::client::topic_description::{self, DescribedPartition, describe_partitions};
 use crate::client::topics::all_of;
@@ -436,7 +437,7 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
         return print_json(&json!({
             "name": name,
             "partition_count": args.partitions.map_or(topic.partitions.len(), |it| it as usize),
-            "set": args.config.iter().cloned().collect::<BTreeMap<_, _>>(),
+            "set": args.config.iter().cloned().collect_compact::<BTreeMap<_, _>>(),
             "unset": args.unset,
         }));
     }

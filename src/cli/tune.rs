@@ -29,6 +29,7 @@ use super::Failure;
 use super::output::{counted, print_json, print_line, print_lines, printable};
 use super::serve::one_line;
 use super::sizing::Host;
+use crate::base::compact::SortCompact;
 use crate::cluster::quorum::is_single_node;
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::probe;
@@ -197,7 +198,7 @@ impl Report {
     /// What matters most stands last, where a terminal shows it.
     fn text(&self) -> String {
         let mut points: Vec<&Finding> = self.points.iter().collect();
-        points.sort_by_key(|point| point.level);
+        points.sort_compact_by_key(|point| point.level);
         let mut text = String::new();
         for point in points {
             text.push_str(&point.text());

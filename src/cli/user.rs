@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, confirm, print_json, print_line, print_lines, tell};
+use crate::base::compact::CollectCompact;
 use crate::client::Cluster;
 use crate::client::users::Credentials;
 use crate::security::sasl::credential::{ITERATIONS, ScramMechanism};
@@ -177,7 +178,7 @@ fn create(args: &SetArgs) -> Result<(), Failure> {
         .into_iter()
         .filter(|it| args.mechanism.is_none_or(|only| only == *it))
         .map(|it| (it, args.iterations.unwrap_or(*ITERATIONS.start())))
-        .collect();
+        .collect_compact();
     set_password(&mut cluster, args, &wanted)?;
     report(&args.common, "created", name, &wanted)
 }

@@ -12,6 +12,7 @@ use super::error::ClientError;
 use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::retry::Retry;
 use super::topics::{PartitionSizes, PerPartition};
+use crate::base::compact::{CollectCompact, SortCompact};
 use crate::config::client::ClientProperties;
 
 #[allow(deprecated)]
@@ -206,7 +207,7 @@ impl Cluster {
         connector: &Connector,
     ) -> Result<Self, ClientError> {
         let mut addresses: Vec<&str> = bootstrap.split(',').collect();
-        addresses.sort_by_key(|address| *address == suspect);
+        addresses.sort_compact_by_key(|address| *address == suspect);
         addresses.dedup();
         Self::connect_with(&addresses.join(","), connector)
     }
@@ -485,7 +486,7 @@ pub(super) fn is_leader_change(code: i16) -> bool {
 /// The partitions of each leader that there is.
 pub fn by_leader(topic: &TopicInfo, partitions: &[i32]) -> BTreeMap<String, Vec<i32>> {
     let mut leaders: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    let partitions: BTreeSet<&i32> = partitions.iter().collect();
+    let partitions: BTreeSet<&i32> = partitions.iter().collect_compact();
     for partition in &topic.partitions {
         if let Some(leader) = &partition.leader
             && partitions.contains(&partition.index)

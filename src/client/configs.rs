@@ -11,6 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::connection::Client;
 use super::error::ClientError;
+use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 /// What has settings.
@@ -256,7 +257,7 @@ fn read_configs(
         }
         reader.skip_tagged_fields(flexible)?;
     }
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries.sort_compact_by(|a, b| a.name.cmp(&b.name));
     Ok(Ok(entries))
 }
 

@@ -17,6 +17,7 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::TopicInfo;
 use super::topics::{PerPartition, topic_name};
+use crate::base::compact::CollectCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 impl Cluster {
@@ -131,7 +132,7 @@ impl Client {
         Ok(rows
             .into_iter()
             .map(|(partition, code)| (partition, check(code)))
-            .collect())
+            .collect_compact())
     }
 }
 

@@ -16,6 +16,7 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::address;
 use super::topics::topic_name;
+use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 pub(crate) mod description;
@@ -68,7 +69,7 @@ impl Cluster {
             for broker in cluster.metadata(Some(&[]))?.brokers {
                 groups.extend(cluster.broker(&broker.address)?.list_groups()?);
             }
-            groups.sort_by(|a, b| a.name.cmp(&b.name));
+            groups.sort_compact_by(|a, b| a.name.cmp(&b.name));
             // During a failover, two brokers may list a group.
             groups.dedup_by(|a, b| a.name == b.name);
             Ok(groups)

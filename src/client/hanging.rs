@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::transactions::OpenWriter;
 use super::{ClientError, Cluster, TopicInfo};
 use crate::base::TimestampMs;
+use crate::base::compact::CollectCompact;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct HangingTransaction {
@@ -69,7 +70,7 @@ fn still_open(
             .open_writers(&topic, &partitions)?
             .iter()
             .map(identity)
-            .collect();
+            .collect_compact();
         remaining.extend(
             of_topic
                 .iter()
@@ -124,7 +125,7 @@ fn known_places(
         return Ok(places);
     }
     let states = ["Ongoing", "PrepareCommit", "PrepareAbort"].map(str::to_owned);
-    let producers: BTreeSet<i64> = open.iter().map(|(_, it)| it.producer_id).collect();
+    let producers: BTreeSet<i64> = open.iter().map(|(_, it)| it.producer_id).collect_compact();
     for transaction in cluster.transactions(&states, -1)? {
         if producers.contains(&transaction.producer_id)
             && let Some(info) = cluster.transaction(&transaction.id)?

@@ -7,6 +7,7 @@ use super::groups::{GroupOffsets, MemberInfo};
 use super::positions::ranges;
 use super::survey::Survey;
 use super::{ClientError, Cluster, TopicInfo};
+use crate::base::compact::CollectCompact;
 
 /// A group's position in one partition.
 #[derive(Debug)]
@@ -47,7 +48,7 @@ struct TopicRanges {
 
 impl FromIterator<(i32, Option<(i64, i64)>)> for TopicRanges {
     fn from_iter<I: IntoIterator<Item = (i32, Option<(i64, i64)>)>>(ranges: I) -> Self {
-        let partitions: BTreeMap<_, _> = ranges.into_iter().collect();
+        let partitions: BTreeMap<_, _> = ranges.into_iter().collect_compact();
         let unread = partitions
             .values()
             .flatten()
@@ -77,7 +78,7 @@ impl LagReader {
                 (name, ranges.collect())
             });
         Self {
-            topics: topics.collect(),
+            topics: topics.collect_compact(),
         }
     }
 
@@ -149,7 +150,7 @@ pub(crate) fn topics_of<'a>(
 ) -> BTreeSet<&'a str> {
     used_partitions(members, offsets)
         .map(|(topic, _)| topic.as_str())
-        .collect()
+        .collect_compact()
 }
 
 fn used_partitions<'a>(

@@ -24,6 +24,7 @@ use super::connector::Connector;
 use super::error::ClientError;
 use super::groups::{GroupOffsets, read_assignment};
 use super::retry::Retry;
+use crate::base::compact::{CollectCompact, SortCompact};
 use crate::protocol::wire::{Reader, WireError, Writer};
 
 const SESSION_TIMEOUT_MS: i32 = 45_000;
@@ -314,14 +315,14 @@ fn assign(
         .iter()
         .flat_map(|(_, topics)| topics.iter().map(String::as_str))
         .collect();
-    names.sort_unstable();
+    names.sort_compact();
     names.dedup();
     let info = cluster.patiently(|cluster| cluster.home().metadata(Some(&names)))?;
     let counts: BTreeMap<String, usize> = info
         .topics
         .into_iter()
         .map(|topic| (topic.name, topic.partitions.len()))
-        .collect();
+        .collect_compact();
     let dealt = deal(members, &counts);
     Ok(dealt
         .into_iter()
@@ -342,14 +343,14 @@ fn deal(members: &[(String, Vec<String>)], counts: &BTreeMap<String, usize>) -> 
     let mut dealt: Dealt = members
         .iter()
         .map(|(member, _)| (member.clone(), BTreeMap::new()))
-        .collect();
+        .collect_compact();
     for (topic, count) in counts {
         let mut subscribers: Vec<&String> = members
             .iter()
             .filter(|(_, topics)| topics.contains(topic))
             .map(|(member, _)| member)
             .collect();
-        subscribers.sort_unstable();
+        subscribers.sort_compact();
         let mut next = 0;
         for (place, member) in subscribers.iter().enumerate() {
             let more = usize::from(place < count % subscribers.len());

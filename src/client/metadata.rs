@@ -9,6 +9,7 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::topics::topic_name;
 use crate::base::TopicId;
+use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -122,7 +123,7 @@ fn read_metadata(body: &[u8], version: i16) -> Result<ClusterInfo, WireError> {
             reader.read_i32()?; // authorized operations
         }
         reader.skip_tagged_fields(flexible)?;
-        partitions.sort_by_key(|partition| partition.index);
+        partitions.sort_compact_by_key(|partition| partition.index);
         info.topics.push(TopicInfo {
             name: name.to_owned(),
             id,
@@ -131,8 +132,8 @@ fn read_metadata(body: &[u8], version: i16) -> Result<ClusterInfo, WireError> {
             partitions,
         });
     }
-    info.brokers.sort_by_key(|broker| broker.id);
-    info.topics.sort_by(|a, b| a.name.cmp(&b.name));
+    info.brokers.sort_compact_by_key(|broker| broker.id);
+    info.topics.sort_compact_by(|a, b| a.name.cmp(&b.name));
     Ok(info)
 }
 

@@ -8,6 +8,7 @@ use super::groups::GroupOffsets;
 use super::positions::{PlaceError, When, offsets_at, ranges};
 use super::topics::all_of;
 use super::{ClientError, Cluster, TopicInfo};
+use crate::base::compact::CollectCompact;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Reset {
@@ -90,7 +91,7 @@ pub(crate) fn apply(
     let new: GroupOffsets = resets
         .iter()
         .map(|reset| ((reset.topic.clone(), reset.partition), reset.new_offset))
-        .collect();
+        .collect_compact();
     cluster.ask_coordinator(group, |coordinator| {
         coordinator.commit_offsets(group, ("", -1), &new)
     })?;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::topics::{EARLIEST, LATEST, PerPartition, all_of};
 use super::{ClientError, Cluster, TopicInfo};
 use crate::base::TimestampMs;
+use crate::base::compact::CollectCompact;
 
 /// A place in each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub(crate) fn ranges(
         let range = first.and_then(|first| end.map(|end| (first, end)));
         Some((partition, range))
     });
-    Ok(both.collect())
+    Ok(both.collect_compact())
 }
 
 /// The offset of a place in each of the partitions that `ranges` has.

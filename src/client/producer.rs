@@ -18,6 +18,7 @@ use super::error::ClientError;
 use super::metadata::TopicInfo;
 use super::partitioner::partition_of_key;
 use super::produced::read_producer_id;
+use crate::base::compact::SortCompact;
 use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::base::{ProducerEpoch, ProducerId, TimestampMs};
 use crate::protocol::batch::Compression;
@@ -310,7 +311,7 @@ impl Producer {
             let unsent = queue.full.drain(..).chain(queue.open.take());
             unacknowledged.extend(unsent.flat_map(|batch| batch.places));
         }
-        unacknowledged.sort_unstable();
+        unacknowledged.sort_compact();
         Report {
             acknowledged: state.acknowledged(),
             partitions: state

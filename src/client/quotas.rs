@@ -8,6 +8,7 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, ApiKey, DescribeClientQ
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
+use crate::base::compact::CollectCompact;
 
 /// Names by entity type, such as `user`; `None` is the default of the type.
 pub(crate) type Entity = BTreeMap<String, Option<String>>;
@@ -35,7 +36,7 @@ impl Client {
                 Ok((status, entries))
             })?;
         status.check("cannot list quotas", &[])?;
-        Ok(entries.into_iter().collect())
+        Ok(entries.into_iter().collect_compact())
     }
 
     /// Applies all changes or none. `None` removes a quota.

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::reassignments::{Reassignment, Reassignments, TopicPartition};
 use super::topics::PartitionSizes;
 use super::{BrokerInfo, Cluster};
+use crate::base::compact::CollectCompact;
 
 /// Sizes only show progress, so a broker that is slow to tell them is skipped.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +50,7 @@ pub(crate) fn progress(
     let involved: BTreeSet<&i32> = moves
         .values()
         .flat_map(|it| it.original.iter().chain(&it.target))
-        .collect();
+        .collect_compact();
     let connector = cluster.connector().with_timeout(SIZES_TIMEOUT);
     let sizes: BTreeMap<i32, PartitionSizes> = brokers
         .iter()
@@ -60,7 +61,7 @@ pub(crate) fn progress(
                 connector.connect(&it.address).ok()?.log_dirs().ok()??.sizes,
             ))
         })
-        .collect();
+        .collect_compact();
     compare(moves, &sizes)
 }
 

@@ -14,6 +14,7 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Encodable;
 
 use super::{ClientError, Cluster};
+use crate::base::compact::CollectCompact;
 use crate::protocol::wire::WireError;
 
 pub(crate) use groups::SurveyedGroup;
@@ -64,7 +65,7 @@ impl<'a> Survey<'a> {
         let brokers = cluster.live_brokers()?.into_iter();
         Ok(Self {
             cluster,
-            addresses: brokers.map(|it| (it.id, it.address)).collect(),
+            addresses: brokers.map(|it| (it.id, it.address)).collect_compact(),
             is_throttled: false,
         })
     }

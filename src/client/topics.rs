@@ -14,6 +14,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::connection::Client;
 use super::error::ClientError;
+use crate::base::compact::CollectCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 /// The offset at which a partition begins, as a time of ListOffsets.
@@ -170,7 +171,7 @@ impl Client {
                 (index, Err(ClientError::refused(what, code, None)))
             }
         });
-        Ok(found.collect())
+        Ok(found.collect_compact())
     }
 
     /// Where the broker has its partitions, and how large they are; none where it does not tell.

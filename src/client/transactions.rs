@@ -16,6 +16,7 @@ use super::error::ClientError;
 use super::groups::KeyType;
 use super::metadata::TopicInfo;
 use super::topics::topic_name;
+use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
@@ -91,7 +92,7 @@ impl Cluster {
             }
             transactions.extend(listed);
         }
-        transactions.sort_by(|a, b| a.id.cmp(&b.id));
+        transactions.sort_compact_by(|a, b| a.id.cmp(&b.id));
         // During a failover, two brokers may list an id.
         transactions.dedup_by(|a, b| a.id == b.id);
         Ok(transactions)
@@ -173,7 +174,7 @@ impl Cluster {
             }
             writers.extend(found.into_iter().flat_map(|it| it.writers));
         }
-        writers.sort_by_key(|writer| (writer.partition, writer.first_offset));
+        writers.sort_compact_by_key(|writer| (writer.partition, writer.first_offset));
         Ok(writers)
     }
 

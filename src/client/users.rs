@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
+use crate::base::compact::CollectCompact;
 use crate::security::sasl::credential::ScramMechanism;
 
 const SALT_BYTES: usize = 32;
@@ -49,7 +50,7 @@ impl Client {
         for (name, status, credentials) in results {
             status.check(WHAT, &[ResponseError::ResourceNotFound])?;
             if !status.is_error() {
-                users.insert(name, credentials.into_iter().flatten().collect());
+                users.insert(name, credentials.into_iter().flatten().collect_compact());
             }
         }
         Ok(users)

@@ -15,6 +15,7 @@ use super::controller::draft::{Drafts, PartitionOutcome};
 use super::entries::MetadataEntry;
 use super::image::{MetadataImage, Overrides};
 use super::records::MetadataRecord;
+use crate::base::compact::CollectCompact;
 use crate::base::text::shortened;
 use crate::base::{NodeId, TopicId};
 use crate::config::secrets::logged_value;
@@ -157,7 +158,7 @@ impl Events {
         before: &Overrides,
         after: &Overrides,
     ) {
-        let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+        let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect_compact();
         for key in keys {
             let (before, after) = (before.get(key), after.get(key));
             if before != after {

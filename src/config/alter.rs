@@ -15,6 +15,7 @@ use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{InvalidValue, Kind, Value};
 use super::{providers, security_rules};
+use crate::base::compact::CollectCompact;
 
 #[cfg(test)]
 mod tests;
@@ -288,7 +289,7 @@ pub(super) fn present(given: &[(String, Option<String>)]) -> Entries {
     given
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
-        .collect()
+        .collect_compact()
 }
 
 fn list_setting(setting: Option<&'static Setting>) -> Option<&'static Setting> {

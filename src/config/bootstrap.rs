@@ -13,6 +13,7 @@ use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
 use super::listeners::{client_listeners, controller_addresses, controller_listener};
+use crate::base::compact::SortCompact;
 
 pub(super) const SERVERS: &str = "controller.quorum.bootstrap.servers";
 
@@ -38,7 +39,7 @@ pub(super) fn servers(settings: &BrokerSettings) -> Result<Vec<Endpoint>, Proble
         );
         return Err(Problem::unusable(SERVERS, sentence));
     }
-    servers.sort();
+    servers.sort_compact();
     servers.dedup();
     Ok(servers)
 }

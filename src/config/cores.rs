@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::compact::CollectCompact;
+
 /// The largest core number taken: more than any machine has, and small enough that a range
 /// cannot fill the memory.
 const CORE_MAX: usize = 4095;
@@ -61,7 +63,7 @@ impl CoreSelection {
 
     /// The cores to run on, given those that the process may run on (its affinity mask).
     pub fn resolve(&self, available: &[usize]) -> Result<Vec<usize>, InvalidCores> {
-        let available: BTreeSet<usize> = available.iter().copied().collect();
+        let available: BTreeSet<usize> = available.iter().copied().collect_compact();
         if available.is_empty() {
             return Err(InvalidCores::None);
         }

@@ -9,6 +9,7 @@ use super::listener_keys::ListenerKey;
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{Kind, Value};
+use crate::base::compact::CollectCompact;
 
 #[cfg(test)]
 mod tests;
@@ -115,7 +116,10 @@ pub(crate) fn describe_listeners(
         |source| scope == BrokerScope::ThisBroker || source == Source::DynamicDefaultBroker;
     let mut layers = broker.layers().to_vec();
     layers.retain(|(source, _)| is_shown(*source));
-    let keys: BTreeSet<&String> = layers.iter().flat_map(|(_, it)| it.keys()).collect();
+    let keys: BTreeSet<&String> = layers
+        .iter()
+        .flat_map(|(_, it)| it.keys())
+        .collect_compact();
     let describe = |key: &String| {
         let setting = ListenerKey::parse(key)?.setting;
         let texts = layers

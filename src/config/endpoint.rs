@@ -8,6 +8,8 @@ use std::str::FromStr;
 use rustix::net::sockopt::ipv6_v6only;
 use serde::{Deserialize, Serialize};
 
+use crate::base::compact::SortCompact;
+
 /// A host name or address and a TCP port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
@@ -59,7 +61,7 @@ fn every_interface() -> IpAddr {
 /// Where a name has both kinds, Java's clients try only IPv4.
 fn ipv4_first(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
     let mut addresses: Vec<_> = addresses.collect();
-    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses.sort_compact_by_key(SocketAddr::is_ipv6);
     addresses
 }
 

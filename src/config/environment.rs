@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use super::endpoint::parse_listeners;
 use super::listener_keys::ListenerKey;
+use crate::base::compact::SortCompact;
 
 const PREFIX: &str = "KAFKA_";
 
@@ -48,7 +49,7 @@ pub(super) fn variables(environment: &[(OsString, OsString)]) -> Vec<Variable> {
         })
     };
     let mut variables: Vec<Variable> = environment.iter().filter_map(variable).collect();
-    variables.sort_by(|a, b| a.name.cmp(&b.name));
+    variables.sort_compact_by(|a, b| a.name.cmp(&b.name));
     variables
 }
 

@@ -7,6 +7,7 @@ use toml::de::{DeTable, DeValue};
 use super::error::Problem;
 use super::table::Setting;
 use super::value::{Kind, Value};
+use crate::base::compact::SortCompact;
 
 /// One setting as the file gives it.
 #[derive(Debug)]
@@ -27,7 +28,7 @@ pub fn parse(text: &str) -> Result<Vec<FileEntry<'_>>, (Option<usize>, Problem)>
     })?;
     let mut entries = Vec::new();
     flatten(text, "", table.into_inner(), &mut entries);
-    entries.sort_by_key(|entry| entry.line);
+    entries.sort_compact_by_key(|entry| entry.line);
     Ok(entries)
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::layers::{BrokerSettings, Entries};
 use super::table;
+use crate::base::compact::CollectCompact;
 
 pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
 
@@ -74,7 +75,9 @@ impl SecuritySettings {
     pub fn of_listener(settings: &BrokerSettings, listener: &str) -> Self {
         let layers = settings.layers().into_iter().rev();
         Self {
-            entries: layers.flat_map(|(_, entries)| entries.clone()).collect(),
+            entries: layers
+                .flat_map(|(_, entries)| entries.clone())
+                .collect_compact(),
             prefixes: vec![
                 format!("{LISTENER_PREFIX}{}.", listener.to_ascii_lowercase()),
                 String::new(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::layers::{BrokerSettings, Entries, Reader};
 use super::table;
 use super::value::Value;
+use crate::base::compact::CollectCompact;
 
 /// The value of each topic setting where the topic has none of its own.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,7 +25,7 @@ impl TopicDefaults {
             };
             Some((setting.name, value))
         });
-        Self(defaults.collect())
+        Self(defaults.collect_compact())
     }
 
     /// The value in force of a topic setting, given the topic's own entries. An own value that

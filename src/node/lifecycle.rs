@@ -19,6 +19,7 @@ use super::{NodeError, clean_stop, security};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
 use crate::base::TopicId;
+use crate::base::compact::CollectCompact;
 use crate::broker::Broker;
 use crate::broker::dispatch::BrokerService;
 use crate::cluster::MetadataImage;
@@ -230,7 +231,7 @@ impl Lifecycle {
                 .iter()
                 .cloned()
                 .zip(advertised.iter().cloned())
-                .collect(),
+                .collect_compact(),
             inter_broker: advertised[self.cluster.inter_broker_listener].clone(),
         }
     }

@@ -13,6 +13,7 @@ use tokio::time::MissedTickBehavior;
 use super::transport::{self, Outbound, PeerEvent};
 use crate::admin::AdminState;
 use crate::admin::cluster::QuorumSummary;
+use crate::base::compact::CollectCompact;
 use crate::base::time::monotonic_now;
 use crate::cluster::control::{ControlReceiver, Request};
 use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL};
@@ -204,7 +205,10 @@ impl QuorumThread {
     /// The shards have ended. A snapshot may keep the next startup from seeing the deletions that they missed.
     fn mark_late_deletions(&self) {
         let (published, newest) = (self.state.image(), self.plane.image());
-        let deleted: BTreeSet<_> = published.topics_gone_in(newest).map(|it| it.id).collect();
+        let deleted: BTreeSet<_> = published
+            .topics_gone_in(newest)
+            .map(|it| it.id)
+            .collect_compact();
         if !deleted.is_empty()
             && let Err(error) =
                 mark_dropped(&self.config.data_dir, newest, &deleted, self.config.node_id)

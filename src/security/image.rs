@@ -9,6 +9,7 @@ use super::acl::{Acl, AclSet};
 use super::quota::{QuotaEdits, QuotaEntity, QuotaSet};
 use super::sasl::credential::{ScramCredential, ScramMechanism};
 use super::shared_map::SharedMap;
+use crate::base::compact::CollectCompact;
 use crate::base::text::printable;
 
 /// Cheap to clone.
@@ -150,7 +151,10 @@ impl SecurityImage {
             .iter()
             .map(|(entity, values)| SecurityChange::QuotasEdited {
                 entity: entity.clone(),
-                edits: values.iter().map(|(key, it)| (*key, Some(*it))).collect(),
+                edits: values
+                    .iter()
+                    .map(|(key, it)| (*key, Some(*it)))
+                    .collect_compact(),
             });
         acls.chain(credentials).chain(initial_users).chain(quotas)
     }

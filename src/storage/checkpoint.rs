@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use super::core_folders::{self, Contents};
 use super::partition_files::replace_file;
+use crate::base::compact::SortCompact;
 use crate::base::{FilePosition, Offset, PartitionIndex, ShardId, TopicId};
 use crate::io::disk::Disk;
 
@@ -236,7 +237,7 @@ pub async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> 
 pub async fn core_dirs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut names = disk.list_dir(data_dir).await?;
     names.retain(|name| core_folders::shard_of(Path::new(name)).is_some());
-    names.sort();
+    names.sort_compact();
     let mut dirs = Vec::new();
     for name in names {
         let dir = data_dir.join(name);

@@ -10,6 +10,7 @@ use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
 use crate::admin::{AdminState, Status};
 use crate::base::TimestampMs;
+use crate::base::compact::SortCompact;
 use crate::net::console_link::User;
 use crate::observability::histogram::{BOUNDS_NS, BUCKETS};
 use crate::observability::process::resident_bytes;
@@ -124,7 +125,7 @@ fn symptoms(
     let mut growing: Vec<_> = groups
         .filter_map(|it| samples.lag.growth(&it.group, filter))
         .collect();
-    growing.sort_by_key(|it| Reverse(it.to));
+    growing.sort_compact_by_key(|it| Reverse(it.to));
     growing.truncate(GROWING_LISTED_MAX);
     let cores = || status.shards.iter().enumerate();
     let offline = status.offline_partitions.iter().take(OFFLINE_LISTED_MAX);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::query::{HotPartition, HotTopic};
+use crate::base::compact::SortCompact;
 use crate::base::{PartitionIndex, TopicId};
 use crate::observability::snapshot::ShardSnapshot;
 
@@ -103,6 +104,6 @@ fn top<T>(mut items: Vec<(T, [f64; 2])>, count: usize) -> impl Iterator<Item = (
         items.select_nth_unstable_by(count, order);
         items.truncate(count);
     }
-    items.sort_by(order);
+    items.sort_compact_by(order);
     items.into_iter()
 }

@@ -6,6 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use super::query::{GrowingLag, LagPoint};
+use crate::base::compact::{CollectCompact, SortCompact};
 
 pub(crate) const LAG_STEP_MS: i64 = 10_000;
 pub(crate) const LAG_POINTS: usize = 360;
@@ -101,12 +102,12 @@ impl<K: Ord + Clone> Rings<K> {
         if self.0.len() + current.len() <= GROUPS_MAX {
             return;
         }
-        let current: BTreeSet<&K> = current.iter().map(|(key, _)| key).collect();
+        let current: BTreeSet<&K> = current.iter().map(|(key, _)| key).collect_compact();
         let absent = self.0.iter().filter(|(key, _)| !current.contains(key));
         let mut absent: Vec<_> = absent
             .map(|(key, ring)| (ring.last_step, key.clone()))
             .collect();
-        absent.sort_unstable();
+        absent.sort_compact();
         let excess = (absent.len() + current.len()).saturating_sub(GROUPS_MAX);
         for (_, key) in absent.iter().take(excess) {
             self.0.remove(key);

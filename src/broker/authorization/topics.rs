@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::{Call, Rule, TOPIC_DENIED, distinct, message};
 use crate::base::TopicId;
+use crate::base::compact::CollectCompact;
 use crate::broker::context::RequestContext;
 use crate::broker::errors::{ResponseError, text};
 use crate::broker::{mutation_quota, reassignments};
@@ -86,7 +87,7 @@ impl Rule for CreatePartitionsRequest {
         let (context, validate_only) = (call.context, self.validate_only);
         let denied = context.take_denied(Alter, Topic, &mut self.topics, |it| &it.name);
         let counts = self.topics.iter().map(|it| (it.name.clone(), it.count));
-        let counts: BTreeMap<TopicName, i32> = counts.collect();
+        let counts: BTreeMap<TopicName, i32> = counts.collect_compact();
         let mut response = match self.topics.is_empty() && !denied.is_empty() {
             true => Self::Response::default(),
             false => mutation_quota::create_partitions(call.broker, context, self).await,

@@ -10,6 +10,7 @@ use tracing::level_filters::LevelFilter;
 
 use super::{Refusal, invalid_request};
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::base::text::shortened;
 use crate::broker::errors::{ResponseError, alter_code, text};
 use crate::config::alter::{Change, Operation, checked_operations};
@@ -64,7 +65,7 @@ fn configs(
         .as_ref()
         .filter(|it| !it.is_empty())
     {
-        let keys: BTreeSet<&str> = keys.iter().map(|key| key.as_str()).collect();
+        let keys: BTreeSet<&str> = keys.iter().map(|key| key.as_str()).collect_compact();
         levels.retain(|logger, _| keys.contains(logger.as_str()));
     }
     let configs = levels.iter().map(|(logger, level)| {

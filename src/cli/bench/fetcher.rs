@@ -12,6 +12,7 @@ use rustix::event::PollFlags;
 
 use super::fetching::{Cursor, Fetched, put_fetch_request, read_fetch_response};
 use super::router::{Connection, RESPONSE_WAIT_MAX};
+use crate::base::compact::CollectCompact;
 use crate::client::{Client, ClientError};
 use crate::protocol::frame::patch_length;
 
@@ -184,7 +185,9 @@ impl Fetcher {
         let fetch = self.in_flight.pop_front().ok_or_else(unexpected)?;
         let mut lane = fetch.lane;
         let cursors = lane.cursors.iter_mut();
-        let mut by_index = cursors.map(|cursor| (cursor.partition, cursor)).collect();
+        let mut by_index = cursors
+            .map(|cursor| (cursor.partition, cursor))
+            .collect_compact();
         let on_batch = |partition, offset| on_batch(partition, offset, now);
         let fetched = read_fetch_response(&frame[..len], self.version, &mut by_index, on_batch)
             .map_err(|source| ClientError::Unreadable {

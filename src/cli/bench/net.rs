@@ -20,6 +20,7 @@ use super::produce::seconds;
 use super::report::Report;
 use super::{OutputArgs, save};
 use crate::admin::stats::limits::Resource;
+use crate::base::compact::SortCompact;
 use crate::cli::Failure;
 use crate::cli::options::parse_address;
 use crate::cli::output::tell;
@@ -79,7 +80,7 @@ pub(super) fn own_cores() -> Vec<usize> {
         .iter()
         .map(|core| core.id)
         .collect();
-    cores.sort_unstable();
+    cores.sort_compact();
     if cores.is_empty() {
         cores.push(0);
     }

@@ -19,6 +19,7 @@ use super::sender::{Pace, Sender, Timing};
 use super::skew::Turns;
 use super::target::Target;
 use crate::base::TimestampMs;
+use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::cli::options::{CompressionArg, parse_acks};
 use crate::cli::units::{parse_bytes, show_bytes};
@@ -372,7 +373,9 @@ fn ensure_topic(
 
 /// The partitions of up to `consumers` consumers, each partition exactly once.
 pub(super) fn share_disjointly(topic: &TopicInfo, consumers: usize) -> BTreeSet<Vec<i32>> {
-    share_partitions(topic, consumers).into_iter().collect()
+    share_partitions(topic, consumers)
+        .into_iter()
+        .collect_compact()
 }
 
 /// Each worker's partitions, of a topic that has all its leaders: disjoint while they last, and of

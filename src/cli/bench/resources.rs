@@ -9,6 +9,7 @@ use procfs_core::{DiskStats, FromRead};
 use serde::Serialize;
 
 use super::meter::TICKS_PER_SECOND;
+use crate::base::compact::CollectCompact;
 
 /// From here on a resource counts as full: the kernel's clock ticks are coarse, and a thread that is
 /// never idle still waits for a lock or an interrupt now and then.
@@ -95,7 +96,7 @@ impl Counters {
             }
         });
         Resources {
-            core_busy_shares: now.cores.iter().filter_map(core_share).collect(),
+            core_busy_shares: now.cores.iter().filter_map(core_share).collect_compact(),
             busiest_broker_thread: threads.max_by(|a, b| a.busy_share.total_cmp(&b.busy_share)),
             client_thread_busy_share: 0.0,
             busiest_disk: disks.max_by(|a, b| a.busy_share.total_cmp(&b.busy_share)),
@@ -116,7 +117,7 @@ fn parse_cores(text: &str) -> BTreeMap<usize, (f64, f64)> {
         Some((core, (seconds(all - idle - steal), seconds(all))))
     };
     // The first line is the sum of all cores, and has no number.
-    text.lines().skip(1).map_while(core).collect()
+    text.lines().skip(1).map_while(core).collect_compact()
 }
 
 fn read_threads(pid: u32) -> BTreeMap<i32, Thread> {
@@ -132,7 +133,7 @@ fn read_threads(pid: u32) -> BTreeMap<i32, Thread> {
         };
         Some((stat.pid, thread))
     };
-    tasks.flatten().filter_map(thread).collect()
+    tasks.flatten().filter_map(thread).collect_compact()
 }
 
 fn read_disks() -> Option<BTreeMap<String, f64>> {
@@ -140,7 +141,7 @@ fn read_disks() -> Option<BTreeMap<String, f64>> {
     let busy = disks
         .into_iter()
         .map(|disk| (disk.name, disk.time_in_progress as f64 / 1e3));
-    Some(busy.collect())
+    Some(busy.collect_compact())
 }
 
 /// What held a run back.

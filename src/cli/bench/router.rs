@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::target::Target;
+use crate::base::compact::CollectCompact;
 use crate::client::connector::Connector;
 use crate::client::retry::BACKOFF;
 use crate::client::{Client, ClientError, TopicInfo};
@@ -97,7 +98,7 @@ impl<C: Connection> Router<C> {
     ) -> Result<Self, String> {
         let mut router = Self {
             target: target.clone(),
-            partitions: partitions.iter().copied().collect(),
+            partitions: partitions.iter().copied().collect_compact(),
             routes: vec![None; topic.partitions.len()],
             brokers: Vec::new(),
             refresh: None,

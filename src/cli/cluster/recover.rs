@@ -9,6 +9,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::cli::output::{Column, Listing, confirm, counted, print_json, print_lines, tell};
 use crate::cluster::controller::recovery::{self, RecoveryPlan, Risk};
@@ -201,7 +202,7 @@ impl Report {
             voters: survivor.voters(),
             other_nodes: brokers
                 .filter(|it| *it != identity.node_id && !lost_nodes.contains(it))
-                .collect(),
+                .collect_compact(),
             lost_nodes,
             topic_count: image.topic_count(),
             partition_count: image.partition_count(),

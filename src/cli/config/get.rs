@@ -6,6 +6,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::select_brokers;
+use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
 use crate::cli::output::{Column, Listing, print_json, print_line, print_lines};
@@ -114,7 +115,10 @@ fn describe(args: &GetArgs) -> Result<Settings, Failure> {
     let mut cluster = args.connect.connect()?;
     if args.cluster_default {
         let configs = cluster.broker_configs(Scope::ClusterDefault)?;
-        return Ok(configs.into_iter().map(|it| (it, Vec::new())).collect());
+        return Ok(configs
+            .into_iter()
+            .map(|it| (it, Vec::new()))
+            .collect_compact());
     }
     let mut settings = Settings::new();
     for broker in select_brokers(&mut cluster, args.broker)? {

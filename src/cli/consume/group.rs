@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::printing::Printing;
 use super::{ConsumeArgs, led_topics, stretches_of};
+use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::client::consumer::{Consumer, Stretch};
 use crate::client::groups::GroupOffsets;
@@ -120,6 +121,6 @@ fn commit(
     let offsets: GroupOffsets = positions
         .into_iter()
         .map(|((index, partition), next)| ((topics[index].name.clone(), partition), next))
-        .collect();
+        .collect_compact();
     Ok(membership.commit(cluster, &offsets)?)
 }

@@ -20,6 +20,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::holder::holder;
 use super::segment::Finding;
+use crate::base::compact::SortCompact;
 use crate::base::{PartitionIndex, ShardId, TopicId};
 use crate::cli::Failure;
 use crate::cli::output::is_watched;
@@ -356,7 +357,7 @@ fn partition_folders(dir: &Path) -> io::Result<Vec<(PathBuf, String, PartitionIn
             folders.push((path.clone(), topic.to_owned(), index));
         }
     }
-    folders.sort();
+    folders.sort_compact();
     Ok(folders)
 }
 

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::planner::Plan;
 use super::snapshot::Snapshot;
+use crate::base::compact::SortCompact;
 use crate::cli::Failure;
 use crate::cli::output::{Column, Listing, counted, print_json, print_lines};
 use crate::cli::topic::joined;
@@ -102,7 +103,7 @@ impl Report {
             );
             moves.extend(change.map(|it| Move::new(&partition.name, it, size)));
         }
-        moves.sort_by_key(|it| std::cmp::Reverse(it.copy_bytes));
+        moves.sort_compact_by_key(|it| std::cmp::Reverse(it.copy_bytes));
         let nodes = layout.nodes.iter().map(|(id, node)| NodeChange {
             id: *id,
             rack: node.rack.clone(),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use crate::base::compact::CollectCompact;
 use crate::cli::output::{counted, is_watched, tell};
 use crate::cli::{Failure, interrupt};
 use crate::client::reassignment_progress::progress;
@@ -45,7 +46,7 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
             bar.finish_and_clear();
             return Ok(());
         }
-        let live: BTreeSet<i32> = brokers.iter().map(|it| it.id).collect();
+        let live: BTreeSet<i32> = brokers.iter().map(|it| it.id).collect_compact();
         for node in running
             .values()
             .flat_map(|it| it.original.iter().chain(&it.target))

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Serialize;
 
+use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::cli::options::{ConnectArgs, PartitionList, parse_partitions, select_partitions};
 use crate::cli::output::{Column, Listing, confirm, counted, print_json, print_lines};
@@ -70,7 +71,7 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
         .iter()
         .filter(|it| it.count() > 0)
         .filter_map(|it| Some((it.partition, it.new_start_offset?)))
-        .collect();
+        .collect_compact();
     let (mut result, mut starts) = (Ok(()), BTreeMap::new());
     if !args.dry_run && !before.is_empty() {
         let question = || format!("Delete {} of topic `{}`?", record_count(&rows), topic.name);

@@ -8,6 +8,7 @@ use super::finding::{Finding, Setting, Unseen, Verdict};
 use super::machine::{DataDir, Machine};
 use super::network::{self, Interface};
 use super::{process, system};
+use crate::base::compact::SortCompact;
 use crate::cli::sizing::Host;
 use crate::config::{BrokerConfig, memory};
 use crate::io::probe::ProbeError;
@@ -317,7 +318,7 @@ impl Seen<'_> {
                 links.push(self.machine.link(&format!("/sys/class/block/{part}"))?);
             }
         }
-        disks.sort_by(|one, other| one.name.cmp(&other.name));
+        disks.sort_compact_by(|one, other| one.name.cmp(&other.name));
         Ok(disks)
     }
 

@@ -9,6 +9,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use super::finding::Unseen;
+use crate::base::compact::SortCompact;
 use crate::io::mounts;
 
 /// The files of a machine, below a root: tests lay out their own.
@@ -46,7 +47,7 @@ impl Machine {
             .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok())
             .collect();
-        names.sort();
+        names.sort_compact();
         Ok(names)
     }
 

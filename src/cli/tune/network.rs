@@ -1,6 +1,7 @@
 //! Sockets, ports, pipes, and which cores serve the network interfaces.
 
 use super::finding::{Level, Setting, Verdict};
+use crate::base::compact::SortCompact;
 use crate::base::limits::{DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_PROCESS_MAX};
 use crate::cli::output::counted;
 use crate::io::socket::LISTEN_BACKLOG;
@@ -111,7 +112,7 @@ pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
 pub fn interrupts(interfaces: &[Interface], cores: &[usize]) -> Verdict {
     let takers = |interface: &Interface| {
         let mut takers: Vec<String> = interface.interrupts.iter().map(|it| it.1.clone()).collect();
-        takers.sort();
+        takers.sort_compact();
         takers.dedup();
         takers
     };

@@ -1,6 +1,7 @@
 //! How the kernel treats memory, and what processors do while they have no work.
 
 use super::finding::{Level, Setting, Verdict};
+use crate::base::compact::SortCompact;
 use crate::cli::units::show_bytes;
 use crate::io::probe::parse_release;
 
@@ -63,7 +64,7 @@ pub fn memory_nodes(nodes: &str, balancing: Option<&str>) -> Verdict {
 /// `governors` are those of the broker's cores, with their files.
 pub fn governor(governors: &[Setting]) -> Verdict {
     let mut names: Vec<&str> = governors.iter().map(|it| it.value.as_str()).collect();
-    names.sort_unstable();
+    names.sort_compact();
     names.dedup();
     let others = governors.iter().filter(|it| it.value != "performance");
     let settings = others.map(|it| Setting {

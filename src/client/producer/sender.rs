@@ -17,6 +17,7 @@ use kafka_protocol::messages::{ApiKey, ProduceRequest};
 use super::{
     Failure, Filled, GATHER_TIME, GATHERED_BYTES_ENOUGH, ProducerOptions, Queue, Shared, State,
 };
+use crate::base::compact::CollectCompact;
 use crate::base::limits::PRODUCER_BATCHES_REMEMBERED;
 use crate::client::cluster::Cluster;
 use crate::client::connection::{Asked, Client};
@@ -453,5 +454,5 @@ fn leaders(topic: &TopicInfo) -> BTreeMap<i32, String> {
         .partitions
         .iter()
         .filter_map(|partition| Some((partition.index, partition.leader.clone()?)))
-        .collect()
+        .collect_compact()
 }

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable;
 
 use super::{Gap, Survey};
+use crate::base::compact::{CollectCompact, SortCompact};
 use crate::client::groups::description::{read_classic_groups, read_consumer_groups};
 use crate::client::groups::{GroupListing, GroupOffsets, MemberInfo, read_groups};
 use crate::client::responses::{read_structs, text};
@@ -37,7 +38,7 @@ impl Survey<'_> {
         let nodes = self.addresses.keys();
         let requests: BTreeMap<_, _> = nodes
             .map(|it| (*it, ListGroupsRequest::default()))
-            .collect();
+            .collect_compact();
         let responses =
             self.ask_nodes(ApiKey::ListGroups, 5, requests, |body| read_groups(body, 5));
         let (mut groups, mut gaps) = (Vec::new(), BTreeMap::new());
@@ -57,7 +58,7 @@ impl Survey<'_> {
                 }
             }
         }
-        groups.sort_by(|a, b| a.listing.name.cmp(&b.listing.name));
+        groups.sort_compact_by(|a, b| a.listing.name.cmp(&b.listing.name));
         // During a failover, two brokers may list a group.
         groups.dedup_by(|a, b| a.listing.name == b.listing.name);
         self.add_members(&mut groups);
@@ -132,7 +133,7 @@ impl Survey<'_> {
                 let rest = ids.len().saturating_sub(GROUPS_PER_REQUEST_MAX);
                 (*node, request(ids.split_off(rest)))
             });
-            let requests: BTreeMap<_, _> = requests.collect();
+            let requests: BTreeMap<_, _> = requests.collect_compact();
             let responses = self.ask_nodes(api, version, requests, &read);
             results.extend(responses.into_values().flatten().flatten());
             pending.retain(|_, ids| !ids.is_empty());

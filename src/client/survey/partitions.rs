@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable;
 
 use super::{Found, Gap, Survey};
+use crate::base::compact::CollectCompact;
 use crate::client::TopicInfo;
 use crate::client::fetched::read_fetch_answer;
 use crate::client::responses::read_structs;
@@ -129,7 +130,7 @@ impl Survey<'_> {
             .addresses
             .keys()
             .map(|it| (*it, request.clone()))
-            .collect();
+            .collect_compact();
         let responses = self.ask_nodes(
             ApiKey::DescribeLogDirs,
             LOG_DIRS_VERSION,
@@ -139,7 +140,7 @@ impl Survey<'_> {
         responses
             .into_iter()
             .filter_map(|(node, sizes)| Some((node, sizes.ok()?)))
-            .collect()
+            .collect_compact()
     }
 
     pub fn open_writers(&mut self, topics: &[TopicInfo]) -> PerTopic<Vec<OpenWriter>> {
@@ -184,7 +185,7 @@ impl Survey<'_> {
                 .with_topics(vec![topic]);
             (node, request)
         });
-        let requests: BTreeMap<_, _> = requests.collect();
+        let requests: BTreeMap<_, _> = requests.collect_compact();
         let mut responses = self.ask_nodes(ApiKey::Fetch, FETCH_VERSION, requests, read_fetched);
         let results = positions
             .iter()
@@ -222,7 +223,7 @@ impl Survey<'_> {
         let requests: BTreeMap<_, _> = led
             .into_iter()
             .map(|(node, led)| (node, request(led)))
-            .collect();
+            .collect_compact();
         let responses = self.ask_nodes(api, version, requests, read);
         let mut all = PerTopic::new();
         for topic in topics {
@@ -234,7 +235,7 @@ impl Survey<'_> {
                 };
                 (it.index, Err(gap))
             });
-            all.insert(topic.name.clone(), gaps.collect());
+            all.insert(topic.name.clone(), gaps.collect_compact());
         }
         for (topic, results) in responses.into_values().flatten().flatten() {
             for (index, result) in results {
@@ -274,7 +275,7 @@ fn read_fetched(body: &Bytes) -> Result<BTreeMap<i32, Found<Fetched>>, WireError
         };
         (it.partition, Gap::check(it.error_code, fetched))
     });
-    Ok(results.collect())
+    Ok(results.collect_compact())
 }
 
 #[cfg(test)]

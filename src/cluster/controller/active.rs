@@ -15,6 +15,7 @@ use super::registration::{RegistrationReply, RegistrationRequest, Restart};
 use super::sessions::{Heartbeat, Session, Sessions};
 use super::{features, internal_topics, isr};
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{BrokerImage, MetadataImage, Overrides, Registration};
 use crate::cluster::records::MetadataRecord;
@@ -319,7 +320,7 @@ impl Controller {
             .sessions
             .iter()
             .flat_map(|(node, it)| it.damaged.iter().map(|key| (*node, *key)))
-            .collect();
+            .collect_compact();
         let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None, &damaged);
         let partitions = partitions.truncated();
         let entries = partitions.entries();
@@ -352,7 +353,7 @@ impl Controller {
             .iter()
             .filter(|it| self.may_register(image, &it.request))
             .map(|it| (it.request.node, &it.request))
-            .collect();
+            .collect_compact();
         let mut restarts = BTreeMap::new();
         // After all nodes have crashed, those that leave an ISR one by one would make a node that may never return its
         // last member. So a new controller first learns who is there, and all become eligible together.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 
 use super::super::image::{MetadataImage, PartitionImage};
 use super::error::{ControllerError, ControllerErrorKind};
@@ -196,12 +197,16 @@ impl Placer {
 }
 
 fn number_racks(image: &MetadataImage) -> BTreeMap<NodeId, usize> {
-    let numbers: BTreeMap<_, _> = image.brokers().map(|it| &it.rack).zip(0..).collect();
+    let numbers: BTreeMap<_, _> = image
+        .brokers()
+        .map(|it| &it.rack)
+        .zip(0..)
+        .collect_compact();
     image
         .brokers()
         .filter(|_| numbers.len() > 1)
         .map(|it| (it.id, numbers[&it.rack]))
-        .collect()
+        .collect_compact()
 }
 
 /// Whether these brokers may be the replicas of a partition.

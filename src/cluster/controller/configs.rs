@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 
 use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;
@@ -66,7 +67,7 @@ pub(super) fn alter_configs(
         duplicates(changes.iter().map(|change| &change.resource))
             .into_iter()
             .cloned()
-            .collect();
+            .collect_compact();
     let mut answered = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::compact::CollectCompact;
 use crate::base::{LeaderEpoch, NodeId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage, ReplicaStates, TopicImage};
@@ -148,7 +149,7 @@ impl Drafts {
             self.0
                 .into_iter()
                 .take(PARTITIONS_PER_DECISION_MAX)
-                .collect(),
+                .collect_compact(),
         )
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::draft::{Drafts, PartitionDraft, partitions_of};
 use super::registration::Restart;
 use super::sessions::{Session, Sessions};
+use crate::base::compact::SortCompact;
 use crate::base::{LeaderEpoch, NodeId};
 use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use crate::storage::log_manager::PartitionKey;
@@ -302,7 +303,7 @@ impl Failover<'_> {
         }
         let answer = |node| Some((node, self.sessions.get(&node)?.log_end(key, epoch)?));
         let mut answers: Vec<_> = nodes.into_iter().filter_map(answer).collect();
-        answers.sort_by_key(|(_, end)| Reverse(*end));
+        answers.sort_compact_by_key(|(_, end)| Reverse(*end));
         let Some(&(_, longest)) = answers.first() else {
             self.deadlines.remove(&(key, epoch));
             return Vec::new();

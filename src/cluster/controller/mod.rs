@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::compact::CollectCompact;
 use crate::base::{ProducerId, TopicId};
 use crate::protocol::versions::FeatureRange;
 
@@ -232,7 +233,7 @@ fn allocate_producer_ids(image: &MetadataImage) -> Result<Decision, ControllerEr
 /// The keys that come more than once.
 fn duplicates<K: Ord + Copy>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
-    keys.filter(|key| !seen.insert(*key)).collect()
+    keys.filter(|key| !seen.insert(*key)).collect_compact()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 
 use super::super::image::{MetadataImage, PartitionImage};
 use super::super::records::MetadataRecord;
@@ -40,7 +41,7 @@ pub(super) fn create_partitions(
     let repeated: BTreeSet<String> = duplicates(topics.iter().map(|topic| topic.name.as_str()))
         .into_iter()
         .map(str::to_owned)
-        .collect();
+        .collect_compact();
     let mut budget = Budget {
         request: PARTITIONS_PER_REQUEST_MAX,
         cluster: defaults

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::base::versions::VersionRange;
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{BrokerImage, MetadataImage, Registration};
@@ -83,8 +84,8 @@ impl RegistrationRequest {
         let restart = Restart {
             has_new_directory: !is_single_node && self.has_new_directory(image),
             has_crashed: identity.previous_epoch != self.replaces,
-            offline: self.report.offline.iter().copied().collect(),
-            lost: self.report.lost.iter().copied().collect(),
+            offline: self.report.offline.iter().copied().collect_compact(),
+            lost: self.report.lost.iter().copied().collect_compact(),
         };
         let broker = BrokerImage {
             id: self.node,

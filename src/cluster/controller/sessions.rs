@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::compact::CollectCompact;
 use crate::base::{LeaderEpoch, NodeId};
 use crate::cluster::reports::{BrokerEpoch, LogEnd, ReplicaReport};
 use crate::storage::log_manager::PartitionKey;
@@ -64,14 +65,14 @@ impl Session {
         if heartbeat.epoch != self.epoch || Some(heartbeat.sequence) <= self.sequence {
             return false;
         }
-        let offline = heartbeat.report.offline.into_iter().collect();
-        let damaged = heartbeat.report.damaged.into_iter().collect();
+        let offline = heartbeat.report.offline.into_iter().collect_compact();
+        let damaged = heartbeat.report.damaged.into_iter().collect_compact();
         let log_ends = heartbeat
             .report
             .log_ends
             .into_iter()
             .map(|(key, epoch, end)| (key, (epoch, end)))
-            .collect();
+            .collect_compact();
         let is_news = !self.is_heard()
             || self.offline != offline
             || self.damaged != damaged

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use crate::base::compact::CollectCompact;
 use crate::base::limits::TOPIC_NAME_CHARS_MAX;
 use crate::base::{NodeId, TopicId};
 use crate::protocol::METADATA_TOPIC;
@@ -109,7 +110,7 @@ pub(super) fn create_topics(
     let repeated: BTreeSet<String> = duplicates(topics.iter().map(|topic| topic.name.as_str()))
         .into_iter()
         .map(str::to_owned)
-        .collect();
+        .collect_compact();
     let too_many = partitions_asked(&topics, context.defaults) > PARTITIONS_PER_REQUEST_MAX;
     let collisions = CollisionIndex::of(image, &topics);
     let mut partition_count = image.partition_count();
@@ -219,7 +220,7 @@ fn overrides_of(
         .configs
         .iter()
         .map(|(key, value)| (key, value))
-        .collect();
+        .collect_compact();
     let without_value: Vec<&str> = values
         .iter()
         .filter(|(_, value)| value.is_none())
@@ -234,7 +235,7 @@ fn overrides_of(
     let overrides: Overrides = values
         .into_iter()
         .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
-        .collect();
+        .collect_compact();
     (context.validate_topic_configs)(&overrides)
         .map_err(|message| ControllerErrorKind::InvalidConfig.with(message))?;
     Ok(overrides)
@@ -362,12 +363,12 @@ pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> 
             .filter(|id| *id != TopicId::ZERO)
     };
     let repeated_ids = duplicates(ids());
-    let given_ids: BTreeSet<TopicId> = ids().collect();
+    let given_ids: BTreeSet<TopicId> = ids().collect_compact();
     let named_ids: BTreeSet<TopicId> = topics
         .iter()
         .filter(|topic| topic.id == TopicId::ZERO)
         .filter_map(|topic| Some(image.topic(topic.name.as_deref()?)?.id))
-        .collect();
+        .collect_compact();
     let mut answered = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();

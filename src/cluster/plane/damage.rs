@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::message::BrokerMessage;
 use super::{Action, ControlPlane, Message};
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::addressing::Destination;
 use crate::cluster::controller::sessions::Heartbeat;
 use crate::cluster::reports::DamagedReplicas;
@@ -25,7 +26,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             .iter()
             .filter(|(_, (_, at))| self.now <= *at + timeout)
             .flat_map(|(node, (keys, _))| keys.iter().map(|key| (*node, *key)))
-            .collect()
+            .collect_compact()
     }
 
     pub(super) fn record_damage(&mut self, heartbeat: &Heartbeat) {

@@ -6,6 +6,7 @@ use tracing::warn;
 
 use super::{Action, ControlPlane};
 use crate::base::NodeId;
+use crate::base::compact::SortCompact;
 use crate::cluster::image::ELECTION_SETTINGS;
 use crate::cluster::store::MetadataFiles;
 use crate::config::cluster::format_voters;
@@ -131,7 +132,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             .iter()
             .map(|(node, _)| *node)
             .collect();
-        listed.sort();
+        listed.sort_compact();
         // A list of one would make this node run alone.
         let is_outdated = !listed.is_empty() && voters != listed && voters.len() > 1;
         if is_outdated && voters != self.readiness.compared_voters {

@@ -9,6 +9,7 @@ use raft::{GetEntriesContext, Storage};
 use super::Quorum;
 use super::state::Proposal;
 use crate::base::TopicId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::entries::{MetadataEntry, decode_entries};
 use crate::cluster::records::MetadataRecord;
 use crate::cluster::store::MetadataFiles;
@@ -32,6 +33,6 @@ impl<F: MetadataFiles> Quorum<F> {
             })
             // A proposal for another version of the image did nothing.
             .filter(|id| self.image().topic_by_id(*id).is_none())
-            .collect()
+            .collect_compact()
     }
 }

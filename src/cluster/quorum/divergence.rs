@@ -15,6 +15,7 @@ use super::messages::{Body, Message, Refusal, Sender};
 use super::state::{RaftId, proposal_id};
 use super::{MEMBERS_MAX, Quorum, QuorumError};
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::addressing::Destination;
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::MetadataFiles;
@@ -146,7 +147,9 @@ impl<F: MetadataFiles> Quorum<F> {
     /// For a node without a leader.
     pub(super) fn divergence_problem(&self) -> Option<String> {
         let diverged = self.recent_reports().filter(|it| it.has_diverged);
-        let nodes: BTreeSet<String> = diverged.map(|it| format!("node {}", it.node)).collect();
+        let nodes: BTreeSet<String> = diverged
+            .map(|it| format!("node {}", it.node))
+            .collect_compact();
         (!nodes.is_empty()).then(|| {
             format!(
                 "waiting for a quorum: this node's metadata history differs from that of {}, as after restoring copies of \
@@ -186,7 +189,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter(|it| it.has_diverged && it.has_quorum)
             .map(|it| it.node)
             .filter(|node| membership.voter_of(*node).is_some())
-            .collect();
+            .collect_compact();
         !self.has_quorum() && 2 * opponents.len() > membership.voters.len()
     }
 

@@ -18,6 +18,7 @@ use super::messages::{Body, Refusal, Sender};
 use super::peers::Moves;
 use super::state::{RaftId, State};
 use super::{Quorum, QuorumError, raw_node};
+use crate::base::compact::{CollectCompact, SortCompact};
 use crate::base::versions::VersionRange;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::addressing::Destination;
@@ -239,7 +240,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .chain(registered)
             .chain(self.joining.leader.clone())
             .filter(|(node, _)| *node != self.settings.node)
-            .collect();
+            .collect_compact();
         // A member with this node's id is asked too, so that it refuses the duplicate.
         let twin = self
             .discovered_members()
@@ -257,7 +258,7 @@ impl<F: MetadataFiles> Quorum<F> {
 
     fn sorted_voters(&self) -> Vec<(NodeId, Endpoint)> {
         let mut voters = self.listed_voters().to_vec();
-        voters.sort();
+        voters.sort_compact();
         voters
     }
 

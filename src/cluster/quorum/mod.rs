@@ -47,6 +47,7 @@ use super::identity::{DataDirectoryError, Identity};
 use super::image::MetadataImage;
 use super::store::{MetadataFiles, SnapshotPolicy, StoreError};
 use crate::base::NodeId;
+use crate::base::compact::SortCompact;
 use crate::config::Endpoint;
 use crate::config::cluster::ClusterConfig;
 use directory::Stored;
@@ -415,8 +416,8 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter_map(|id| self.node_of(*id))
             .collect();
         let mut learners: Vec<NodeId> = membership.learners().map(|(_, node)| node).collect();
-        voters.sort();
-        learners.sort();
+        voters.sort_compact();
+        learners.sort_compact();
         QuorumStatus {
             term: self.raft.raft.term,
             leader: self.leader_node(),

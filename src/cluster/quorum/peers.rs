@@ -11,6 +11,7 @@ use super::messages::{Body, Message, Refusal, Sender};
 use super::state::RaftId;
 use super::{MEMBERS_MAX, Quorum};
 use crate::base::NodeId;
+use crate::base::compact::SortCompact;
 use crate::cluster::addressing::{Destination, Greeting};
 use crate::cluster::store::MetadataFiles;
 use crate::config::Endpoint;
@@ -50,7 +51,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .iter()
             .filter_map(voter)
             .collect();
-        voters.sort();
+        voters.sort_compact();
         voters
     }
 

@@ -14,6 +14,7 @@ use super::ready::apply_entry;
 use super::state::{Membership, RaftId, State};
 use super::{QuorumError, directory, raw_node};
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::cluster::controller::recovery::{EPOCH_GAP, RecoveryPlan};
 use crate::cluster::identity::Identity;
 use crate::cluster::image::MetadataImage;
@@ -71,7 +72,7 @@ impl Survivor {
         let voters = membership.voters.union(&membership.outgoing);
         voters
             .filter_map(|id| membership.nodes.get(id).copied())
-            .collect()
+            .collect_compact()
     }
 
     /// Where [`Survivor::recover`] keeps the former file.

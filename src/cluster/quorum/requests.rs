@@ -9,6 +9,7 @@ use super::Quorum;
 use super::messages::Body;
 use super::state::RaftId;
 use crate::base::NodeId;
+use crate::base::compact::SortCompact;
 use crate::cluster::store::MetadataFiles;
 use crate::config::Endpoint;
 
@@ -142,7 +143,7 @@ impl<F: MetadataFiles> Quorum<F> {
             }
         };
         let mut members: Vec<_> = membership.nodes.iter().map(describe).collect();
-        members.sort_by_key(|it| (it.node, !it.is_voter));
+        members.sort_compact_by_key(|it| (it.node, !it.is_voter));
         QuorumDescription {
             leader: self.settings.node,
             term: self.raft.raft.term,

@@ -10,6 +10,7 @@ use raft::prelude::{
 use serde::{Deserialize, Serialize};
 
 use super::history::History;
+use crate::base::compact::CollectCompact;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::entries::{MetadataEntry, decode_entries, encode_entries};
 use crate::cluster::image::MetadataImage;
@@ -274,8 +275,8 @@ impl Membership {
         if let MembershipChange::AddLearner(id, node) = change {
             self.nodes.insert(*id, *node);
         }
-        self.voters = conf.voters.into_iter().collect();
-        self.outgoing = conf.voters_outgoing.into_iter().collect();
+        self.voters = conf.voters.into_iter().collect_compact();
+        self.outgoing = conf.voters_outgoing.into_iter().collect_compact();
         self.nodes.retain(|id, _| {
             self.voters.contains(id) || self.outgoing.contains(id) || conf.learners.contains(id)
         });

@@ -11,6 +11,7 @@ use super::Quorum;
 use super::requests::Call;
 use super::state::{MembershipChange, RaftId};
 use crate::base::NodeId;
+use crate::base::compact::SortCompact;
 use crate::cluster::store::MetadataFiles;
 
 /// The voters have so many election timeouts to respond.
@@ -123,7 +124,7 @@ impl<F: MetadataFiles> Quorum<F> {
         if 2 * problems.len() < voters.len() {
             return Ok(member);
         }
-        problems.sort();
+        problems.sort_compact();
         Err(format!(
             "the quorum would be lost, with only {} of {} voters available ({}); first start or remove the unavailable voters",
             voters.len() - problems.len(),

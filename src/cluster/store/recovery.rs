@@ -6,6 +6,7 @@ use super::super::image::MetadataImage;
 use super::files::{MetadataFile, MetadataFiles};
 use super::frame::{Damage, FILE_HEADER_BYTES, FileHeader, FileKind, contains_frame, decode_frame};
 use super::{ActiveLog, StoreError, create_log, file_name, io_error};
+use crate::base::compact::SortCompact;
 
 /// Counting on from here can neither overflow nor pass the versions that the quorum's file takes.
 const BASE_OFFSET_MAX: i64 = 1 << 60;
@@ -142,8 +143,8 @@ impl Listing {
                 tracing::warn!(name, "ignoring a file that is not the metadata store's");
             }
         }
-        listing.logs.sort_unstable();
-        listing.snapshots.sort_unstable();
+        listing.logs.sort_compact();
+        listing.snapshots.sort_compact();
         Ok(listing)
     }
 

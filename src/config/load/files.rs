@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::{CLIENT_KEYS, Loading, Place, swallowed_line};
+use crate::base::compact::CollectCompact;
 use crate::config::error::Problem;
 use crate::config::listener_keys::{canonical, setting_of};
 use crate::config::properties::{self, Property};
@@ -81,8 +82,10 @@ impl Loading {
                 return self.problem(Some(Place::line(path, line)), problem);
             }
         };
-        let last_lines: BTreeMap<&str, usize> =
-            properties.iter().map(|it| (&*it.key, it.line)).collect();
+        let last_lines: BTreeMap<&str, usize> = properties
+            .iter()
+            .map(|it| (&*it.key, it.line))
+            .collect_compact();
         let mut follows_secret = false;
         for property in &properties {
             let Property {

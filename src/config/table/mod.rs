@@ -28,6 +28,7 @@ use std::sync::LazyLock;
 
 use super::validator::Validator;
 use super::value::{InvalidValue, Kind, Value};
+use crate::base::compact::CollectCompact;
 
 pub use removed::removed;
 
@@ -322,5 +323,5 @@ fn index(tables: &[&'static [Setting]]) -> Index {
         .iter()
         .flat_map(|rows| rows.iter())
         .map(|setting| (setting.name, setting))
-        .collect()
+        .collect_compact()
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::internal_topics;
 use super::paging::{LIMIT_DEFAULT, Page, Window, matcher};
+use crate::base::compact::SortCompact;
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::client::groups::description::DescribedGroup;
 use crate::client::groups::{GroupOffsets, MemberInfo};
@@ -98,7 +99,7 @@ pub(super) async fn list(
             .into_iter()
             .map(|it| GroupSummary::new(it, &reader))
             .collect();
-        summaries.sort_by_key(|it| Reverse(it.lag));
+        summaries.sort_compact_by_key(|it| Reverse(it.lag));
         Ok(Json(Groups {
             page: window.cut(summaries),
             errors,

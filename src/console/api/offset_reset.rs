@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::groups::GroupQuery;
 use super::{check_partition, check_topic_name, find_topic, internal_topics};
 use crate::base::TimestampMs;
+use crate::base::compact::CollectCompact;
 use crate::client::groups::GroupOffsets;
 use crate::client::offset_reset::{self, PlanError, Reset, Target};
 use crate::client::positions::{PlaceError, When};
@@ -57,8 +58,10 @@ impl ResetRequest {
             (To::Time, Some(time @ 0..), None) => Ok(Target::Place(When::Time(TimestampMs(time)))),
             (To::Shift, Some(by), None) => Ok(Target::Shift(by)),
             (To::Offsets, None, Some(list)) => {
-                let offsets: BTreeMap<i32, i64> =
-                    list.iter().map(|it| (it.partition, it.offset)).collect();
+                let offsets: BTreeMap<i32, i64> = list
+                    .iter()
+                    .map(|it| (it.partition, it.offset))
+                    .collect_compact();
                 if offsets.len() < list.len() {
                     return refuse("name each partition once in `offsets`");
                 }

@@ -12,6 +12,7 @@ use super::{Nodes, handshake};
 use crate::admin::AdminState;
 use crate::admin::stats::{self, Answer, Query};
 use crate::base::NodeId;
+use crate::base::compact::CollectCompact;
 use crate::net::console_link::{Purpose, REQUEST_BYTES_MAX};
 use crate::shard::connections::StatsQuery;
 
@@ -24,7 +25,12 @@ static ROUNDS: Semaphore = Semaphore::const_new(8);
 
 impl Nodes {
     pub async fn ask_all(self: &Arc<Self>, query: Query) -> Vec<(NodeId, Result<Answer, String>)> {
-        let mut nodes: BTreeSet<NodeId> = self.state.image().brokers().map(|it| it.id).collect();
+        let mut nodes: BTreeSet<NodeId> = self
+            .state
+            .image()
+            .brokers()
+            .map(|it| it.id)
+            .collect_compact();
         nodes.insert(self.own_id);
         let Ok(Ok(permit)) = timeout(QUEUE_TIME_MAX, ROUNDS.acquire()).await else {
             let busy = |node| (node, Err("the console is busy; try again".to_owned()));

@@ -10,6 +10,7 @@ use super::{require_cluster, wrong_answer};
 use crate::admin::cluster::{BrokerState, ClusterStatus};
 use crate::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
 use crate::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
+use crate::base::compact::{CollectCompact, SortCompact};
 use crate::base::{NodeId, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::console::{ApiError, Json, Query, Session};
@@ -81,7 +82,7 @@ pub(super) async fn get(
             }
             other => (id.0, Err(other.err().unwrap_or_else(wrong_answer))),
         })
-        .collect();
+        .collect_compact();
     let image = session.state().image();
     let cluster = ClusterStatus::of(session.state(), &image);
     for broker in &cluster.brokers {
@@ -149,7 +150,7 @@ fn hot_topics<'a>(
         }
     }
     let mut sums: Vec<_> = sums.into_iter().collect();
-    sums.sort_by(|(a_name, a), (b_name, b)| {
+    sums.sort_compact_by(|(a_name, a), (b_name, b)| {
         (b.0 + b.1).total_cmp(&(a.0 + a.1)).then(a_name.cmp(b_name))
     });
     let hottest = sums.into_iter().take(HOT_TOPICS);

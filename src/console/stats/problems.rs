@@ -6,6 +6,7 @@ use super::overview::Reports;
 use crate::admin::cluster::{BrokerState, BrokerStatus, ClusterStatus, why_leaderless};
 use crate::admin::stats::query::{GrowingLag, NodeOverview};
 use crate::admin::stats::shell_word;
+use crate::base::compact::SortCompact;
 use crate::base::text::{needs_escape, shortened_to};
 use crate::cluster::MetadataImage;
 use crate::security::acl::ResourceType;
@@ -82,7 +83,7 @@ pub(super) fn find(
     }
     finder.node_id = None;
     finder.check_groups(growing);
-    finder.found.sort_by_key(|it| it.severity);
+    finder.found.sort_compact_by_key(|it| it.severity);
     finder.found
 }
 
@@ -315,7 +316,7 @@ impl Finder<'_> {
 
     fn check_groups(&mut self, mut growing: Vec<&GrowingLag>) {
         growing.retain(|it| (self.may_see)(ResourceType::Group, &it.group));
-        growing.sort_by_key(|it| std::cmp::Reverse(it.to));
+        growing.sort_compact_by_key(|it| std::cmp::Reverse(it.to));
         for lag in growing.into_iter().take(GROUPS_MAX) {
             let name = short(&lag.group);
             let summary = format!(

@@ -9,6 +9,7 @@ use std::time::Instant;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{gauge, gauges};
+use crate::base::compact::SortCompact;
 use crate::base::text::{needs_escape, printable};
 use crate::observability::shard_metrics::ShardMetrics;
 use crate::observability::snapshot::{GroupLag, TopicLag};
@@ -35,7 +36,7 @@ pub(super) fn encode(
         .flat_map(|it| it.snapshots().lag(now))
         .collect();
     let mut groups: Vec<&GroupLag> = lags.iter().flat_map(|groups| groups.iter()).collect();
-    groups.sort_unstable_by(|left, right| left.group.cmp(&right.group));
+    groups.sort_compact_by(|left, right| left.group.cmp(&right.group));
 
     let (mut exported, mut labels) = (Vec::new(), HashSet::new());
     let (mut room, mut omitted, mut omitted_lag) = (limit, 0, 0_u64);

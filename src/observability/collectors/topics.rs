@@ -6,6 +6,7 @@ use std::sync::Arc;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{counters, gauges};
+use crate::base::compact::SortCompact;
 use crate::observability::shard_metrics::ShardMetrics;
 use crate::observability::snapshot::PartitionSnapshot;
 use crate::observability::traffic::{TopicTraffic, Traffic};
@@ -87,7 +88,7 @@ pub(super) fn encode_traffic(
     traffic: TopicTraffic,
 ) -> Result<usize, fmt::Error> {
     let mut topics = traffic.exported;
-    topics.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+    topics.sort_compact_by(|(left, _), (right, _)| left.cmp(right));
     if traffic.omitted_traffic != Traffic::default() {
         topics.push((OTHER_TOPICS.into(), traffic.omitted_traffic));
     }
@@ -110,9 +111,9 @@ pub(super) fn encode_partitions(
     }
     let mut snapshots: Vec<_> = shards.iter().map(|it| it.snapshots().latest()).collect();
     // A partition that has just migrated is in two snapshots, and the newer one counts.
-    snapshots.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.taken_at));
+    snapshots.sort_compact_by_key(|snapshot| std::cmp::Reverse(snapshot.taken_at));
     let mut partitions: Vec<_> = snapshots.iter().flat_map(|it| &it.partitions).collect();
-    partitions.sort_by(|left, right| order(left).cmp(&order(right)));
+    partitions.sort_compact_by(|left, right| order(left).cmp(&order(right)));
     partitions.dedup_by(|left, right| order(left) == order(right));
     let omitted = partitions.len().saturating_sub(limit);
     partitions.truncate(limit);

@@ -9,6 +9,8 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Level, enabled, warn};
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
+use crate::base::compact::CollectCompact;
+
 pub(crate) const ROOT: &str = "root";
 
 /// Kafka's names. Only the line with which the process ends is fatal, and that is always written.
@@ -155,7 +157,7 @@ impl Levels {
             (logger_name(target), level_name(level))
         });
         let root = (ROOT.to_owned(), level_name(self.root));
-        loggers.chain([root]).collect()
+        loggers.chain([root]).collect_compact()
     }
 
     fn set(&mut self, logger: &str, level: Option<LevelFilter>) {

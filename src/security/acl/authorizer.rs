@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::set::PatternAcls;
 use super::{Acl, AclSet, Caller, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use crate::base::compact::CollectCompact;
 use crate::base::text::printable;
 use crate::config::BrokerSettings;
 use crate::config::value::Value;
@@ -43,7 +44,7 @@ impl Authorizer {
             .split(';')
             .map(str::trim)
             .filter(|it| !it.is_empty());
-        let super_users: BTreeSet<String> = principals.map(str::to_owned).collect();
+        let super_users: BTreeSet<String> = principals.map(str::to_owned).collect_compact();
         if let Some(name) = super_users.iter().find(|it| !it.contains(':')) {
             let name = printable(name);
             return Err(SecurityError(format!(

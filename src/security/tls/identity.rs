@@ -13,6 +13,7 @@ use super::certificate::parse;
 use super::signatures::PrivateKey;
 use super::store::{self, Content, Origin};
 use super::{der, pem, pkcs12, usage};
+use crate::base::compact::SortCompact;
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
 
@@ -93,7 +94,9 @@ fn read(
                 origin.warn("has several private keys; only the first is used");
             }
             // The certificates of key entries go before others for the same key.
-            archive.certs.sort_by_key(|it| it.local_key_id.is_none());
+            archive
+                .certs
+                .sort_compact_by_key(|it| it.local_key_id.is_none());
             let key = archive.keys.first().map(|it| it.key.as_der().to_vec());
             (
                 key.map(|it| PrivateKeyDer::Pkcs8(it.into())),

@@ -7,6 +7,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{SignatureAlgorithm, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::store::Origin;
+use crate::base::compact::SortCompact;
 use crate::config::secrets::assigns_secret;
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
@@ -93,7 +94,7 @@ fn suites(
     let (origin, names) = (Origin::of_setting(settings, SUITES), settings.list(SUITES));
     if names.is_empty() {
         // It has the fewest rounds per byte.
-        usable.sort_by_key(|it| !java_name(it).contains("AES_128"));
+        usable.sort_compact_by_key(|it| !java_name(it).contains("AES_128"));
         return Ok(usable);
     }
     let find = |all: &[SupportedCipherSuite], name: &str| {

@@ -21,6 +21,7 @@ use super::certificate::{
 use super::identity::Role;
 use super::store::{self, Content, Origin};
 use super::{pem, pkcs12, subject, usage};
+use crate::base::compact::SortCompact;
 use crate::base::text::{printable, shortened};
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
@@ -160,7 +161,7 @@ impl Trust {
             if !is_issued(&&leaf) && !intermediates.iter().any(is_issued) {
                 continue;
             }
-            intermediates.sort_by_key(|it| !is_issued(it));
+            intermediates.sort_compact_by_key(|it| !is_issued(it));
             let flags = X509VerifyFlags::empty();
             let outcome = match self.validate(&leaf, &intermediates, authority, flags, peer) {
                 Err(Error::InvalidCertificate(CertificateError::UnknownIssuer))

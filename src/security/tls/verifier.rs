@@ -12,6 +12,7 @@ use super::certificate::{host_names, parse};
 use super::identity::Role;
 use super::signatures;
 use super::trust::{Peer, Trust};
+use crate::base::compact::SortCompact;
 
 /// The names of a large trust store would not fit a handshake message. Without any, a client sends what it has.
 const HINT_BYTES_MAX: usize = 16 << 10;
@@ -88,7 +89,7 @@ impl ClientVerifier {
                 issuer.into_iter().chain([it.subject().as_raw().to_vec()])
             })
             .collect();
-        names.sort();
+        names.sort_compact();
         names.dedup();
         if names.iter().map(Vec::len).sum::<usize>() > HINT_BYTES_MAX {
             names.clear();

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
+use crate::base::compact::SortCompact;
 use crate::base::{FilePosition, Offset};
 use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
 use crate::storage::aborted::encode_aborted;
@@ -513,7 +514,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             let mut state = self.state.borrow_mut();
             if !state.snapshots.contains(&offset) {
                 state.snapshots.push(offset);
-                state.snapshots.sort();
+                state.snapshots.sort_compact();
             }
             let kept_from = state.snapshots.len().saturating_sub(SNAPSHOTS_KEPT);
             // A truncation replays from the newest one at or below its cut.

@@ -4,6 +4,7 @@
 //! loads, so the sweeps end.
 
 use super::placement::{Measure, Placement, Role};
+use crate::base::compact::SortCompact;
 
 /// By how much of the mean load a destination must stay below that: for some move, or bytes are not balanced at all,
 /// and for each. The difference keeps partitions that grow a little from starting another rebalance.
@@ -27,7 +28,7 @@ impl Placement<'_> {
         let mut order: Vec<usize> = (0..self.nodes.len())
             .filter(|it| self.nodes[*it].takes_replicas)
             .collect();
-        order.sort_by_key(load);
+        order.sort_compact_by_key(load);
         let (total, count) = (
             order.iter().map(load).sum::<i128>(),
             order.len().max(1) as i128,
@@ -69,11 +70,11 @@ impl Placement<'_> {
             };
             self.edit(index, |replicas| match sweep.role {
                 Role::Replica => replicas[position] = to,
-                Role::Leader => replicas.sort_by_key(|it| *it != to),
+                Role::Leader => replicas.sort_compact_by_key(|it| *it != to),
             });
             sweep
                 .order
-                .sort_by_key(|it| self.nodes[*it].load(sweep.role, sweep.measure));
+                .sort_compact_by_key(|it| self.nodes[*it].load(sweep.role, sweep.measure));
             has_moved = true;
         }
         has_moved

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Layout, Partition, Plan};
+use crate::base::compact::{CollectCompact, SortCompact};
 use crate::client::reassignments::Reassignment;
 
 /// A partition is small below this size, or below the mean size divided by [`SMALL_DIVISOR`].
@@ -60,11 +61,11 @@ impl Entry<'_> {
 
 impl<'a> Placement<'a> {
     pub fn new(layout: &'a Layout) -> Self {
-        let mut ids: BTreeSet<i32> = layout.nodes.keys().copied().collect();
+        let mut ids: BTreeSet<i32> = layout.nodes.keys().copied().collect_compact();
         ids.extend(layout.partitions.iter().flat_map(|it| &it.replicas));
         let rack_of = |id| layout.nodes.get(id).and_then(|it| it.rack.as_deref());
-        let racks: BTreeMap<_, usize> = ids.iter().map(rack_of).zip(0..).collect();
-        let indexes: BTreeMap<&i32, usize> = ids.iter().zip(0..).collect();
+        let racks: BTreeMap<_, usize> = ids.iter().map(rack_of).zip(0..).collect_compact();
+        let indexes: BTreeMap<&i32, usize> = ids.iter().zip(0..).collect_compact();
         let nodes = ids.iter().map(|id| NodeLoad {
             id: *id,
             rack: racks[&rack_of(id)],
@@ -164,7 +165,7 @@ impl<'a> Placement<'a> {
     pub fn choose_leader(&mut self, index: usize) {
         self.count(index, -1);
         let entry = &mut self.entries[index];
-        entry.replicas.sort_by_key(|it| {
+        entry.replicas.sort_compact_by_key(|it| {
             (
                 !self.nodes[*it].takes_replicas,
                 self.nodes[*it].load(Role::Leader, entry.measure),
@@ -235,6 +236,6 @@ impl<'a> Placement<'a> {
                 )
             })
         });
-        changes.collect()
+        changes.collect_compact()
     }
 }

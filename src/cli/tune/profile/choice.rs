@@ -1,5 +1,7 @@
 //! Whether a value that was tried is better than the default.
 
+use crate::base::compact::SortCompact;
+
 /// A value has to be better by a tenth in each round...
 const GAIN_MIN: f64 = 0.10;
 /// ...and may cost so much of the other figure.
@@ -63,7 +65,7 @@ pub fn best(compared: &[Comparison]) -> Option<&Comparison> {
 }
 
 fn median(mut numbers: Vec<f64>) -> f64 {
-    numbers.sort_by(f64::total_cmp);
+    numbers.sort_compact_by(f64::total_cmp);
     numbers.get(numbers.len() / 2).copied().unwrap_or(1.0)
 }
 

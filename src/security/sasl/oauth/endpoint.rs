@@ -14,6 +14,7 @@ use ureq::http::{Response, Uri};
 use ureq::{Agent, Body};
 
 use super::millis;
+use crate::base::compact::CollectCompact;
 use crate::base::text::printable;
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
@@ -198,7 +199,7 @@ fn on_same_server(from: &Uri, location: &str) -> Option<Uri> {
 fn load_https(settings: &SecuritySettings, entry: &jaas::Entry) -> Result<Https, SecurityError> {
     let options = entry.options_under("ssl.");
     let options = options.map(|(name, value)| (format!("ssl.{name}"), value.to_owned()));
-    Https::load(&SecuritySettings::of_client(options.collect()))
+    Https::load(&SecuritySettings::of_client(options.collect_compact()))
         .map_err(|error| SecurityError(format!("{}: {error}", settings.name_of(jaas::KEY))))
 }
 
