@@ -8,7 +8,6 @@ mod engine;
 
 use std::collections::VecDeque;
 use std::hint::black_box;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -16,10 +15,10 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 use kafka_protocol::messages::{self, TopicName};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use ringmain::base::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, ShardId, TimestampMs,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs,
 };
 use ringmain::io::blocks::BlockPool;
-use ringmain::io::executor::{ExecutorHandle, ExecutorSettings, spawn_local, spawn_pinned};
+use ringmain::io::executor::{ExecutorSettings, spawn_pinned};
 use ringmain::partition::producers::{AppendedBatch, ProducerStates};
 use ringmain::protocol::batch::{BatchHeader, Compression, assign};
 use ringmain::protocol::builder::BatchBuilder;
@@ -30,9 +29,6 @@ use ringmain::protocol::fetch::{
 use ringmain::protocol::frame::RequestHeader;
 use ringmain::protocol::produce::ProduceRequest;
 use ringmain::protocol::records::{ValidationRules, validate};
-use ringmain::shard::mailbox::{self, Router};
-#[allow(deprecated)]
-use ringmain::shard::messages::{Answer, Call, CallReply, Request};
 use ringmain::storage::index::{IndexedBatch, SegmentIndex};
 
 use engine::{Engine, Failure, NOW, placed};
@@ -41,7 +37,7 @@ const RECORD_BYTES: usize = 1024;
 const PARTITIONS: i32 = 8;
 
 criterion_group!(
-    hot_paths, checksums, batches, copies, appends, requests, producers, indexes, mailboxes
+    hot_paths, checksums, batches, copies, appends, requests, producers, indexes
 );
 criterion_main!(hot_paths);
 
@@ -390,64 +386,4 @@ fn indexes(criterion: &mut Criterion) {
         });
     });
     group.finish();
-}
-
-/// A call from one core to another and its answer, one at a time.
-fn mailboxes(criterion: &mut Criterion) {
-    let cores = core_affinity::get_core_ids().unwrap_or_default();
-    let [caller_core, callee_core, ..] = cores[..] else {
-        println!("mailbox: needs two cores");
-        return;
-    };
-    criterion.bench_function("mailbox/round_trip", |bencher| {
-        bencher.iter_custom(|count| call_and_answer(caller_core.id, callee_core.id, count));
-    });
-}
-
-/// How long `count` calls took, one after the other. The typed calls are not public; these share their permits.
-#[allow(deprecated)]
-fn call_and_answer(caller_core: usize, callee_core: usize, count: u64) -> Duration {
-    const CALLEE: ShardId = ShardId(1);
-    let on = |name: &str, core| ExecutorSettings {
-        name: name.to_owned(),
-        core,
-        ..ExecutorSettings::default()
-    };
-    let (addresses, mut inboxes) = mailbox::mailboxes(2);
-    let callee_inbox = inboxes.pop().expect("two inboxes");
-    let caller_inbox = inboxes.pop().expect("two inboxes");
-    let callers = addresses.clone();
-    let callee = spawn_pinned(on("callee", callee_core), move || async move {
-        while let Ok(Request::Call { from, call_id, .. }) = callee_inbox.requests.recv_async().await
-        {
-            let reply = CallReply::ListGroups(Ok(Vec::new()));
-            callers[usize::from(from.0)].answer(Answer::Reply { call_id, reply });
-        }
-    });
-    let caller = spawn_pinned(on("caller", caller_core), move || async move {
-        let router = Rc::new(Router::new(ShardId(0), addresses));
-        let accepting = Rc::clone(&router);
-        spawn_local(async move {
-            while let Ok(answer) = caller_inbox.answers.recv_async().await {
-                accepting.accept(answer);
-            }
-        })
-        .detach();
-        let started = Instant::now();
-        for _ in 0..count {
-            let reply = router.call(CALLEE, Call::ListGroups).await;
-            reply.expect("the callee lives").await.expect("an answer");
-        }
-        let took = started.elapsed();
-        let stop = router.address(CALLEE).send_control(Request::Stop).await;
-        stop.expect("the callee lives");
-        took
-    });
-    let took = caller
-        .and_then(ExecutorHandle::join)
-        .expect("the caller ends");
-    callee
-        .and_then(ExecutorHandle::join)
-        .expect("the callee ends");
-    took
 }
