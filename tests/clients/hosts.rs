@@ -91,6 +91,11 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
     if lacks_own_process(&current_test()) {
         return;
     }
+    let hard_limit = rustix::process::getrlimit(rustix::process::Resource::Memlock).maximum;
+    if !rustix::process::geteuid().is_root() && hard_limit.is_some_and(|bytes| bytes < 8 * MIB) {
+        let reason = "it needs a hard limit of 8 MiB of locked memory (ulimit -Hl)";
+        return skip::unsupported(&current_test(), reason);
+    }
     let broker = with_memlock(with_shards(64), 8 * MIB).start();
     assert_eq!(broker.ready().cores, "0-63");
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();

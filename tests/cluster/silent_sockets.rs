@@ -14,6 +14,7 @@ use crate::harness::security::Peers;
 use crate::harness::{Cluster, wait_until};
 use crate::support::calls::text;
 use crate::support::certificates::Authority;
+use crate::support::skip::lacks_open_files;
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings};
 
@@ -83,6 +84,9 @@ fn log_in(wire: &mut Wire) {
 
 #[test]
 fn a_probe_is_answered_from_the_address_of_more_silent_sockets_than_fit() {
+    if lacks_open_files(8192) {
+        return;
+    }
     let authority = Authority::create();
     for (protocol, bytes) in [("SASL_PLAINTEXT", &b"GET /he"[..]), ("SASL_SSL", TLS_START)] {
         // Room for 512.
@@ -102,6 +106,9 @@ fn a_probe_is_answered_from_the_address_of_more_silent_sockets_than_fit() {
 
 #[test]
 fn clients_log_in_beside_more_silent_sockets_than_fit() {
+    if lacks_open_files(4096) {
+        return;
+    }
     let authority = Authority::create();
     for (protocol, bytes) in [("SASL_PLAINTEXT", FRAME_START), ("SASL_SSL", TLS_START)] {
         // Room for about 1,200.
@@ -115,7 +122,9 @@ fn clients_log_in_beside_more_silent_sockets_than_fit() {
 
 #[test]
 fn a_thousand_clients_of_one_address_connect_before_any_logs_in() {
-    ringmain::io::probe::raise_open_files_limit();
+    if lacks_open_files(8192) {
+        return;
+    }
     let (authority, protocol) = (Authority::create(), "SASL_PLAINTEXT");
     let broker = start(&authority, protocol, 8192);
     let mut clients: Vec<_> = (0..1000).map(|_| broker.wire()).collect();

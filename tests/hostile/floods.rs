@@ -17,6 +17,7 @@ use super::support::floods::{
     ask, ask_for_member_ids, come_and_go_with_topics, commit_for_many_groups, join_again_and_again,
 };
 use super::support::groups::{commit, find_coordinator, group_id, join, join_request, sync};
+use super::support::skip::lacks_open_files;
 use super::support::wire::{Outcome, Wire};
 use super::support::{Broker, Settings, eventually, lacks_own_process, unique_topic, wait_until};
 use super::{beside_a_good_client, beside_a_good_client_of};
@@ -77,6 +78,9 @@ fn open_files(broker: &Broker) -> usize {
 
 #[test]
 fn five_thousand_idle_connections_are_served_when_they_ask() {
+    if lacks_open_files(4096) {
+        return;
+    }
     let limit = ringmain::io::probe::raise_open_files_limit();
     let room = limit.map_or(usize::MAX, |limit| limit as usize / 2);
     beside_a_good_client(|broker| {
@@ -92,6 +96,9 @@ fn five_thousand_idle_connections_are_served_when_they_ask() {
 #[test]
 fn more_connections_than_files_cost_the_silent_ones_their_place() {
     if lacks_own_process("more_connections_than_files_cost_the_silent_ones_their_place") {
+        return;
+    }
+    if lacks_open_files(4096) {
         return;
     }
     const FILES: usize = 700;

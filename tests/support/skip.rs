@@ -15,6 +15,17 @@ pub fn unsupported(test: &str, reason: &str) {
     report(test, reason);
 }
 
+/// Raises this process's limit of open files. True, with a report, if it stays below `count`.
+pub fn lacks_open_files(count: u64) -> bool {
+    let limit = ringmain::io::probe::raise_open_files_limit();
+    let is_too_low = limit.is_some_and(|limit| limit < count);
+    if is_too_low {
+        let reason = format!("it needs a hard limit of {count} open files (ulimit -Hn)");
+        unsupported(&current_test(), &reason);
+    }
+    is_too_low
+}
+
 /// Reports a skip that is never a failure.
 pub fn report(test: &str, reason: &str) {
     // libtest captures `eprintln!`, but not writes to the handle.
