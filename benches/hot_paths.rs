@@ -19,6 +19,7 @@ use ringmain::base::{
 };
 use ringmain::io::blocks::BlockPool;
 use ringmain::io::executor::{ExecutorSettings, spawn_pinned};
+use ringmain::io::sim_disk::SimRandom;
 use ringmain::partition::producers::{AppendedBatch, ProducerStates};
 use ringmain::protocol::batch::{BatchHeader, Compression, assign};
 use ringmain::protocol::builder::BatchBuilder;
@@ -48,14 +49,12 @@ fn batch(records: usize, compression: Compression) -> Bytes {
 
 fn sized_batch(records: usize, record_bytes: usize, compression: Compression) -> Bytes {
     let mut builder = BatchBuilder::new(NOW);
-    let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
+    let mut random = SimRandom::new(0);
     for _ in 0..records {
         let mut value = Vec::with_capacity(record_bytes + 32);
         while value.len() < record_bytes {
-            seed ^= seed << 13;
-            seed ^= seed >> 7;
-            seed ^= seed << 17;
-            value.extend_from_slice(format!("{{\"reading\":\"{seed:016x}\"}}").as_bytes());
+            let reading = random.next_u64();
+            value.extend_from_slice(format!("{{\"reading\":\"{reading:016x}\"}}").as_bytes());
         }
         value.truncate(record_bytes);
         builder.push(NOW, None, Some(&value), &[]);

@@ -21,6 +21,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Encodable;
 use rdkafka::producer::{BaseRecord, Producer};
+use ringmain::io::sim_disk::SimRandom;
 
 use clients::{Deliveries, consume, consumer, producer, send};
 use support::batch::{self, Batch};
@@ -327,13 +328,8 @@ fn lengths_that_are_never_filled_cost_no_memory() {
 #[test]
 fn garbage_disturbs_nobody() {
     beside_a_good_client(|broker| {
-        let mut state = 0x2545_f491_4f6c_dd1d_u64;
-        let mut random = move || {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            state
-        };
+        let mut generator = SimRandom::new(1);
+        let mut random = move || generator.next_u64();
         let keys: Vec<i16> = advertised(&mut broker.wire()).into_keys().collect();
         for round in 0..600 {
             let length = random() as usize % 300;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use ringmain::io::sim_disk::SimRandom;
 use serde_json::{Value, json};
 
 use crate::runner::{PATIENCE, command, read_to_end, run, wait};
@@ -497,13 +498,8 @@ fn what_cannot_be_compressed_arrives_all_the_same() {
     let at = broker.bootstrap();
     let topic = unique_topic("noise");
     run(&at, &["topic", "create", &topic], b"").ok();
-    let mut state = 1_u64;
-    let mut digit = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        DIGITS[(state >> 58) as usize]
-    };
+    let mut random = SimRandom::new(1);
+    let mut digit = || DIGITS[random.below(64) as usize];
     let mut input: Vec<u8> = (0..16 << 20).map(|_| digit()).collect();
     input
         .iter_mut()

@@ -16,6 +16,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::{Header, Headers, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{Message, Offset, Timestamp, TopicPartitionList};
+use ringmain::io::sim_disk::SimRandom;
 use sha2::{Digest, Sha256};
 
 use crate::clients;
@@ -41,12 +42,9 @@ impl Parts {
         // Half text that compresses, half bytes that do not.
         let mut value =
             format!("record {number:09} of a million, over twelve partitions;").into_bytes();
-        let mut state = number as u64 ^ 0x9e37_79b9_7f4a_7c15;
+        let mut random = SimRandom::new(number as u64);
         for _ in 0..5 {
-            state = state
-                .wrapping_mul(0x5851_f42d_4c95_7f2d)
-                .wrapping_add(0x1405_7b7e_f767_814f);
-            value.extend_from_slice(&(state ^ state >> 29).to_be_bytes());
+            value.extend_from_slice(&random.next_u64().to_be_bytes());
         }
         Self {
             partition: number as i32 % PARTITIONS,

@@ -24,6 +24,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::protocol::Request;
+use ringmain::io::sim_disk::SimRandom;
 
 use crate::support;
 use crate::support::batch::Batch;
@@ -35,18 +36,6 @@ use crate::support::{Settings, lacks_own_process, unique_topic, wait_for, wait_u
 const PARTITIONS: i32 = 8;
 const MEMBERS: u64 = 6;
 const SESSION: Duration = Duration::from_millis(1500);
-
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self, below: u64) -> u64 {
-        self.0 = self
-            .0
-            .wrapping_mul(0x5851_f42d_4c95_7f2d)
-            .wrapping_add(0x1405_7b7e_f767_814f);
-        (self.0 >> 33) % below
-    }
-}
 
 /// What all threads know together.
 struct Shared {
@@ -167,16 +156,16 @@ impl Shared {
     }
 
     /// Each sort comes once in so many calls.
-    fn mischief(&self, random: &mut Random, one_in: u64) -> Option<Mischief> {
+    fn mischief(&self, random: &mut SimRandom, one_in: u64) -> Option<Mischief> {
         if self.is_calm.load(Ordering::Relaxed) {
             return None;
         }
-        match random.next(one_in) {
+        match random.below(one_in) {
             0 => Some(Mischief::Leave),
             1 => Some(Mischief::Die),
             2 => Some(Mischief::Disconnect),
             3 => Some(Mischief::Stall(
-                SESSION + Duration::from_millis(random.next(500)),
+                SESSION + Duration::from_millis(random.below(500)),
             )),
             _ => None,
         }
@@ -269,7 +258,7 @@ fn no_rebalance_of_a_consumer_group_breaks_a_promise() {
     run(|shared, random| consumer::Member::new(shared, random).run());
 }
 
-fn run(live: fn(&Shared, Random)) {
+fn run(live: fn(&Shared, SimRandom)) {
     if lacks_own_process("rebalances while the broker is killed") {
         return;
     }
@@ -302,7 +291,7 @@ fn run(live: fn(&Shared, Random)) {
     let mut threads = Vec::new();
     for number in 0..MEMBERS {
         let shared = Arc::clone(&shared);
-        let random = Random(seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let random = SimRandom::new(seed ^ ((number + 1) << 32));
         threads.push(thread::spawn(move || live(&shared, random)));
     }
     for work in [produce_all as fn(&Shared), watch] {
@@ -315,10 +304,10 @@ fn run(live: fn(&Shared, Random)) {
         assert!(!has_failed, "a promise is broken");
     };
     let started = Instant::now();
-    let mut random = Random(seed);
+    let mut random = SimRandom::new(seed);
     let mut kills = 0;
     while started.elapsed() < length {
-        thread::sleep(Duration::from_millis(2000 + random.next(4000)));
+        thread::sleep(Duration::from_millis(2000 + random.below(4000)));
         if started.elapsed() < length {
             broker.kill_and_restart();
             kills += 1;

@@ -18,6 +18,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Request;
 use rdkafka::Message;
 use rdkafka::producer::{BaseRecord, Producer};
+use ringmain::io::sim_disk::SimRandom;
 use uuid::Uuid;
 
 use crate::clients;
@@ -33,26 +34,14 @@ use crate::support::{Broker, Settings, lacks_own_process, two_cores, unique_topi
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A small generator, so that a failure can be repeated from the seed that it printed.
-struct Random(u64);
-
-impl Random {
-    /// `RINGMAIN_TEST_SEED` if set, else from the clock.
-    fn announced(test: &str) -> Self {
-        let seed = match std::env::var("RINGMAIN_TEST_SEED") {
-            Ok(seed) => seed.parse().expect("RINGMAIN_TEST_SEED is a number"),
-            Err(_) => std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64,
-        };
-        println!("{test}: RINGMAIN_TEST_SEED={seed}");
-        Self(seed | 1)
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % bound
-    }
+/// Seeded from `RINGMAIN_TEST_SEED` if set, else from the clock. Prints the seed, so that a failure can be repeated.
+fn announced_random(test: &str) -> SimRandom {
+    let seed = match std::env::var("RINGMAIN_TEST_SEED") {
+        Ok(seed) => seed.parse().expect("RINGMAIN_TEST_SEED is a number"),
+        Err(_) => std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64,
+    };
+    println!("{test}: RINGMAIN_TEST_SEED={seed}");
+    SimRandom::new(seed)
 }
 
 #[test]
@@ -61,7 +50,7 @@ fn no_acknowledged_record_is_lost_or_doubled_by_ten_kills() {
         return;
     }
     const PARTITIONS: i32 = 6;
-    let mut random = Random::announced("ten kills");
+    let mut random = announced_random("ten kills");
     let mut broker = Broker::start();
     let bootstrap = broker.bootstrap();
     let topic = unique_topic("kills");
@@ -195,7 +184,7 @@ fn topics_and_their_configs_survive_kills_at_any_moment() {
     if lacks_own_process("topics_and_their_configs_survive_kills_at_any_moment") {
         return;
     }
-    let mut random = Random::announced("metadata kills");
+    let mut random = announced_random("metadata kills");
     let mut broker = Broker::start();
     let mut model = Model::new();
     for round in 0..12 {
@@ -205,7 +194,7 @@ fn topics_and_their_configs_survive_kills_at_any_moment() {
         let seed = random.below(u64::MAX);
         let sent_bytes = broker.metric("sent_bytes_total");
         let worker = thread::spawn(move || {
-            let mut random = Random(seed | 1);
+            let mut random = SimRandom::new(seed);
             let pending = change_until_broken(&mut wire, &mut model, &mut random, round);
             (model, pending)
         });
@@ -234,14 +223,14 @@ fn topics_and_their_configs_survive_kills_at_any_moment() {
 fn change_until_broken(
     wire: &mut Wire,
     model: &mut Model,
-    random: &mut Random,
+    random: &mut SimRandom,
     round: i32,
 ) -> Pending {
     let end = Instant::now() + PATIENCE;
     for number in 0.. {
         assert!(Instant::now() < end, "the broker was not killed");
         let known: Vec<String> = model.keys().cloned().collect();
-        let any = |random: &mut Random| known[random.below(known.len() as u64) as usize].clone();
+        let any = |random: &mut SimRandom| known[random.below(known.len() as u64) as usize].clone();
         match random.below(4) {
             0 if known.len() > 3 => {
                 let topic = any(random);
@@ -411,7 +400,7 @@ fn kills_and_other_core_counts_lose_nothing_of_small_batches_on_many_partitions(
     }
     const PARTITIONS: i32 = 48;
     const CLIENTS: i32 = 6;
-    let mut random = Random::announced("core counts");
+    let mut random = announced_random("core counts");
     let two = two_cores();
     let one = two.split(',').next().expect("a core").to_owned();
     let settings = Settings::default().config("ringmain.commit.log.bytes = 4194304\n");
@@ -427,7 +416,7 @@ fn kills_and_other_core_counts_lose_nothing_of_small_batches_on_many_partitions(
                     .zip(ends.iter().copied())
                     .filter(|(partition, _)| partition % CLIENTS == client)
                     .collect();
-                let (topic, random) = (topic.clone(), Random(random.below(u64::MAX) | 1));
+                let (topic, random) = (topic.clone(), SimRandom::new(random.next_u64()));
                 thread::spawn(move || produce_until_broken(address, &topic, own, random))
             })
             .collect();
@@ -470,7 +459,7 @@ fn produce_until_broken(
     address: SocketAddr,
     topic: &str,
     mut partitions: Vec<(i32, i64)>,
-    mut random: Random,
+    mut random: SimRandom,
 ) -> Vec<(i32, i64)> {
     let mut wire = Wire::connect(address);
     loop {

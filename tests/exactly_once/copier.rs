@@ -16,11 +16,12 @@ use rdkafka::consumer::{
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
+use ringmain::io::sim_disk::SimRandom;
 
+use super::PARTITIONS;
 use super::child::{Role, leaving};
 use super::clients::{self, Deliveries};
 use super::writer::{Transactional, begin, insist};
-use super::{PARTITIONS, Random};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -69,14 +70,14 @@ pub fn begin_group(bootstrap: &str, group: &str, source: &str) {
 
 pub fn run(role: &Role) {
     let is_over = leaving();
-    let mut random = Random(role.seed);
+    let mut random = SimRandom::new(role.seed);
     while !is_over.load(Ordering::Relaxed) {
         // Whatever goes wrong beyond a transaction, a new client begins where the group is.
         let _ = live(role, &is_over, &mut random);
     }
 }
 
-fn live(role: &Role, is_over: &AtomicBool, random: &mut Random) -> Result<(), KafkaError> {
+fn live(role: &Role, is_over: &AtomicBool, random: &mut SimRandom) -> Result<(), KafkaError> {
     let producer = begin(role, &Deliveries::default())?;
     let consumer: BaseConsumer<Membership> = clients::config(&role.bootstrap)
         .set("group.id", &role.copy)
@@ -120,7 +121,7 @@ fn copy(
     producer: &Transactional,
     membership: &ConsumerGroupMetadata,
     records: &[(i32, i64, String)],
-    random: &mut Random,
+    random: &mut SimRandom,
 ) -> Result<bool, KafkaError> {
     producer.begin_transaction()?;
     let mut offsets = TopicPartitionList::new();
@@ -139,7 +140,7 @@ fn copy(
         insist(|| producer.send_offsets_to_transaction(&offsets, membership, PATIENCE))
     };
     let ended = match send() {
-        Ok(()) if random.next(10) > 0 => insist(|| producer.commit_transaction(PATIENCE)),
+        Ok(()) if random.below(10) > 0 => insist(|| producer.commit_transaction(PATIENCE)),
         Ok(()) => return insist(|| producer.abort_transaction(PATIENCE)).map(|()| false),
         Err(error) => Err(error),
     };

@@ -27,24 +27,13 @@ use std::thread;
 use std::time::Duration;
 
 use child::{Child, Role};
+use ringmain::io::sim_disk::SimRandom;
 use support::calls::{LATEST, create_topic, list_offsets_request};
 use support::{Broker, Settings, eventually, foreign_bootstrap, unique_topic};
 
 pub const PARTITIONS: i32 = 4;
 const KILLS_PER_ROUND: usize = 9;
 const PATIENCE: Duration = Duration::from_secs(120);
-
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self, below: u64) -> u64 {
-        self.0 = self
-            .0
-            .wrapping_mul(0x5851_f42d_4c95_7f2d)
-            .wrapping_add(0x1405_7b7e_f767_814f);
-        (self.0 >> 33) % below
-    }
-}
 
 fn from_environment(name: &str, otherwise: u64) -> u64 {
     let value = std::env::var(name).ok();
@@ -74,14 +63,14 @@ fn every_record_is_copied_exactly_once() {
             .config(include_str!("config.toml"))
             .start(),
     };
-    let mut random = Random(seed);
+    let mut random = SimRandom::new(seed);
     for number in 1..=rounds {
         let summary = round(&mut broker, &mut random);
         println!("round {number}: {summary}");
     }
 }
 
-fn round(broker: &mut Broker, random: &mut Random) -> String {
+fn round(broker: &mut Broker, random: &mut SimRandom) -> String {
     let name = unique_topic("exactly-once");
     let (source, copy) = (format!("{name}-source"), format!("{name}-copy"));
     for topic in [&source, &copy] {
@@ -99,7 +88,7 @@ fn round(broker: &mut Broker, random: &mut Random) -> String {
     };
     let roles = (0..3).flat_map(|number| [role("writer", number), role("copier", number)]);
     let mut children: Vec<Child> = roles
-        .map(|role| Child::start(role, random.next(1 << 32)))
+        .map(|role| Child::start(role, random.below(1 << 32)))
         .collect();
 
     let mut wire = broker.wire();
@@ -109,11 +98,11 @@ fn round(broker: &mut Broker, random: &mut Random) -> String {
     });
     let (mut kills, mut crashes) = (0, 0);
     while kills + crashes < KILLS_PER_ROUND {
-        thread::sleep(Duration::from_millis(random.next(800)));
-        let victim = random.next(children.len() as u64 + 2) as usize;
+        thread::sleep(Duration::from_millis(random.below(800)));
+        let victim = random.below(children.len() as u64 + 2) as usize;
         match children.get_mut(victim) {
             Some(child) => {
-                child.kill_and_restart(random.next(1 << 32));
+                child.kill_and_restart(random.below(1 << 32));
                 kills += 1;
             }
             None if !broker.is_foreign() => {

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
+use ringmain::io::sim_disk::SimRandom;
 
+use super::PARTITIONS;
 use super::child::{Role, leaving, say};
 use super::clients::{self, Deliveries};
 use super::support::calls::{LATEST, list_offsets_request};
 use super::support::wire::{Wire, decode_response, encode_request};
-use super::{PARTITIONS, Random};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -20,7 +21,7 @@ pub type Transactional = ThreadedProducer<Deliveries>;
 
 pub fn run(role: &Role) {
     let is_over = leaving();
-    let mut random = Random(role.seed);
+    let mut random = SimRandom::new(role.seed);
     let mut number = 0;
     loop {
         let deliveries = Deliveries::default();
@@ -66,13 +67,13 @@ fn write(
     role: &Role,
     producer: &Transactional,
     deliveries: &Deliveries,
-    random: &mut Random,
+    random: &mut SimRandom,
     number: usize,
 ) -> Result<(), KafkaError> {
-    let count = 1 + random.next(20) as usize;
+    let count = 1 + random.below(20) as usize;
     let name = format!("{}.{}.{number}={count}", role.id, role.seed);
-    let partitions = 1 + random.next(PARTITIONS as u64) as i32;
-    let is_commit = random.next(5) > 0;
+    let partitions = 1 + random.below(PARTITIONS as u64) as i32;
+    let is_commit = random.below(5) > 0;
     say(&format!("open {name}"));
     deliveries.with(|it| *it = clients::Delivered::default());
     producer.begin_transaction()?;
@@ -85,7 +86,7 @@ fn write(
         producer.send(record).map_err(|(error, _)| error)
     });
     let mut ended = sent;
-    if ended.is_ok() && random.next(4) == 0 {
+    if ended.is_ok() && random.below(4) == 0 {
         ended = producer.flush(PATIENCE);
         // A broker that is gone at the moment is asked another time.
         let _ = check_stable_offsets(role, deliveries);

@@ -1,6 +1,7 @@
 //! Records that memory holds no longer come from the segment files, spliced or copied.
 
 use kafka_protocol::messages::FetchRequest;
+use ringmain::io::sim_disk::SimRandom;
 use sha2::{Digest, Sha256};
 
 use crate::support::Settings;
@@ -14,13 +15,10 @@ const TAIL_CACHE: &str = "ringmain.tail.cache.bytes = 1048576\n";
 
 /// A value that no other record has, of `len` bytes.
 fn value(seed: u64, len: usize) -> String {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    let mut random = SimRandom::new(seed);
     let mut text = String::with_capacity(len + 16);
     while text.len() < len {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        text.push_str(&format!("{state:016x}"));
+        text.push_str(&format!("{:016x}", random.next_u64()));
     }
     text.truncate(len);
     text

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringmain::io::sim_disk::SimRandom;
 
 use crate::support::batch::{Batch, GZIP, LZ4, NONE, Record, SNAPPY, ZSTD};
 use crate::support::calls::{
@@ -34,14 +35,8 @@ struct Row {
 
 /// What does not become smaller by compression.
 fn noise(seed: usize, len: usize) -> Bytes {
-    let mut state = seed as u64 * 2 + 1;
-    let bytes = std::iter::repeat_with(|| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 32) as u8
-    });
-    bytes.take(len).collect()
+    let mut random = SimRandom::new(seed as u64);
+    (0..len).map(|_| random.next_u64() as u8).collect()
 }
 
 fn batch(nth: usize) -> Batch {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest};
+use ringmain::io::sim_disk::SimRandom;
 use uuid::Uuid;
 
 use crate::support;
@@ -549,11 +550,8 @@ fn a_topic_may_have_its_batches_in_a_compression_of_its_own() {
 fn a_higher_level_of_compression_makes_smaller_batches() {
     let broker = Broker::start();
     let mut wire = broker.wire();
-    let mut state = 1_u64;
-    let words = std::iter::repeat_with(|| {
-        state = state.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
-        format!("{} ", ((state >> 33) % 300).pow(3))
-    });
+    let mut random = SimRandom::new(1);
+    let words = std::iter::repeat_with(|| format!("{} ", random.below(300).pow(3)));
     let value: String = words.take(20_000).collect();
     for (name, low, high) in [("gzip", "1", "9"), ("zstd", "1", "19")] {
         let sizes = [low, high].map(|level| {

@@ -4,19 +4,20 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupResponse, LeaveGroupRequest};
+use ringmain::io::sim_disk::SimRandom;
 
-use super::{Link, Mischief, PARTITIONS, Random, SESSION, Shared, Trouble, pause};
+use super::{Link, Mischief, PARTITIONS, SESSION, Shared, Trouble, pause};
 use crate::support::calls::text;
 use crate::support::groups::{self, code, group_id, heartbeat_request, join_request};
 
 pub struct Member<'a> {
     shared: &'a Shared,
-    random: Random,
+    random: SimRandom,
     id: String,
 }
 
 impl<'a> Member<'a> {
-    pub fn new(shared: &'a Shared, random: Random) -> Self {
+    pub fn new(shared: &'a Shared, random: SimRandom) -> Self {
         Self {
             shared,
             random,
@@ -122,7 +123,7 @@ impl<'a> Member<'a> {
                         .with_members(vec![member]);
                     link.call(5, &request)?;
                     self.id.clear();
-                    pause(self.random.next(500));
+                    pause(self.random.below(500));
                     return Ok(());
                 }
                 Some(Mischief::Die) => {

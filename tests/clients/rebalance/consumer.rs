@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Link, Mischief, Random, Shared, Trouble, pause};
+use ringmain::io::sim_disk::SimRandom;
+
+use super::{Link, Mischief, Shared, Trouble, pause};
 use crate::support::groups::{Consumer, code};
 
 /// What a member says that leaves for good.
@@ -10,14 +12,14 @@ const LEAVES: i32 = -1;
 
 pub struct Member<'a> {
     shared: &'a Shared,
-    random: Random,
+    random: SimRandom,
     consumer: Consumer,
     /// Where it reads on, in each partition that it has.
     positions: BTreeMap<i32, i64>,
 }
 
 impl<'a> Member<'a> {
-    pub fn new(shared: &'a Shared, random: Random) -> Self {
+    pub fn new(shared: &'a Shared, random: SimRandom) -> Self {
         let mut member = Self {
             shared,
             random,
@@ -42,7 +44,7 @@ impl<'a> Member<'a> {
 
     /// Members choose their ids.
     fn be_somebody_else(&mut self) {
-        self.consumer.id = format!("member-{}", self.random.next(u64::MAX));
+        self.consumer.id = format!("member-{}", self.random.below(u64::MAX));
         self.have_nothing();
     }
 
@@ -71,7 +73,7 @@ impl<'a> Member<'a> {
                     self.consumer.epoch = LEAVES;
                     link.call(1, &self.consumer.heartbeat())?;
                     self.be_somebody_else();
-                    pause(self.random.next(500));
+                    pause(self.random.below(500));
                 }
                 Some(Mischief::Die) => {
                     self.be_somebody_else();

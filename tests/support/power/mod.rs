@@ -12,33 +12,28 @@ pub mod device;
 pub mod filesystem;
 pub mod workload;
 
-/// A small generator, so that a failure can be repeated from its seed.
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, RngExt, SeedableRng};
+
+/// Seeded, so that a failure can be repeated.
 #[derive(Debug, Clone)]
-pub struct Random(u64);
+pub struct Random(Xoshiro256PlusPlus);
 
 impl Random {
     pub fn new(seed: u64) -> Self {
-        // Near seeds, and 0, give unlike sequences.
-        Self((seed ^ 0x9e37_79b9_7f4a_7c15).wrapping_mul(0xbf58_476d_1ce4_e5b9) | 1)
+        Self(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 
     /// A generator of its own for something that runs beside this one.
     pub fn fork(&mut self) -> Self {
-        Self::new(self.next())
-    }
-
-    pub fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
+        Self::new(self.0.next_u64())
     }
 
     pub fn below(&mut self, bound: u64) -> u64 {
-        (self.next() >> 16) % bound
+        self.between(0, bound)
     }
 
     pub fn between(&mut self, from: u64, to: u64) -> u64 {
-        from + self.below(to - from)
+        self.0.random_range(from..to)
     }
 }
