@@ -75,6 +75,11 @@ impl<T> OneshotSender<T> {
         slot.value = Some(value);
         Ok(()) // Drop wakes
     }
+
+    /// Nobody waits any more: the work for the answer can be skipped.
+    pub fn is_abandoned(&self) -> bool {
+        !self.0.borrow().receiver_alive
+    }
 }
 
 impl<T> Drop for OneshotSender<T> {

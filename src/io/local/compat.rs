@@ -1,14 +1,6 @@
 //! Released items that the broker no longer uses.
 
-use super::{OneshotReceiver, OneshotSender, Permit};
-
-impl<T> OneshotSender<T> {
-    /// Nobody waits any more: the work for the answer can be skipped.
-    #[deprecated(note = "use the result of `send`")]
-    pub fn is_abandoned(&self) -> bool {
-        !self.0.borrow().receiver_alive
-    }
-}
+use super::{OneshotReceiver, Permit};
 
 impl<T> OneshotReceiver<T> {
     /// The value, if it is there already.
