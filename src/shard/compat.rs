@@ -7,10 +7,12 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Pending, merge, retry_after_moves};
 use super::commits::{Produce, deadline_after};
 use super::connections::{Acceptor, Connections, Places};
+use super::coordinators::{Coordinators, Kind, OnShard};
 use super::core::Shard;
 use super::mailbox::{Router, Stopping};
 use super::markers::EndTransactions;
@@ -66,6 +68,15 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
         None,
     );
     acceptor.run(listener, false).await;
+}
+
+impl<K: Kind> Coordinators<K> {
+    /// Hosts nothing before [`Coordinators::start`]. `pause` is the least time between two writes of
+    /// this kind.
+    #[deprecated(note = "use `GroupCoordinators::new` or `TransactionCoordinators::new`")]
+    pub fn of_kind(kind: K, partitions: Partitions, _: Rc<Router>, pause: Duration) -> Self {
+        Self::in_environment(kind, Box::new(OnShard(partitions)), pause)
+    }
 }
 
 impl Shards {

@@ -35,14 +35,6 @@ pub(super) use lag::publish_lag;
 pub(crate) use subscriptions::{Sender, TakeHeartbeat};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinators};
 
-impl<K: Kind> Coordinators<K> {
-    /// Hosts nothing before [`Coordinators::start`]. `pause` is the least time between two writes of
-    /// this kind.
-    pub fn of_kind(kind: K, partitions: Partitions, _: Rc<Router>, pause: Duration) -> Self {
-        Self::in_environment(kind, Box::new(OnShard(partitions)), pause)
-    }
-}
-
 impl GroupCoordinators {
     /// Hosts nothing before [`Coordinators::start`].
     pub fn new(
@@ -76,7 +68,7 @@ impl TransactionCoordinators {
     }
 }
 
-struct OnShard(Partitions);
+pub(super) struct OnShard(pub Partitions);
 
 impl Environment for OnShard {
     fn now(&self) -> Instant {
