@@ -19,6 +19,9 @@ use super::{
 };
 use crate::base::{NodeId, TopicId};
 
+/// Operators set log levels by this name.
+const LOGGER: &str = "ringmain::cluster::control";
+
 /// Runs until all handles are gone, or the store fails: then the process must end, for what the
 /// disk holds is known only to recovery. Every command gets an answer.
 ///
@@ -62,7 +65,7 @@ where
                 let kind = ControllerErrorKind::StorageError;
                 group.refuse(&kind.with(error.to_string()));
                 if error.is_refusal() {
-                    tracing::warn!(%error, "a change of the metadata was refused");
+                    tracing::warn!(target: LOGGER, %error, "a change of the metadata was refused");
                     continue;
                 }
                 return Err(error);
@@ -74,9 +77,11 @@ where
         group.answer();
         if store.is_snapshot_due() || ends_group_configs {
             match store.snapshot(&image) {
-                Ok(()) => tracing::debug!(version = image.version(), "metadata snapshot written"),
+                Ok(()) => {
+                    tracing::debug!(target: LOGGER, version = image.version(), "metadata snapshot written");
+                }
                 Err(error) if error.is_refusal() => {
-                    tracing::warn!(%error, "no metadata snapshot was written");
+                    tracing::warn!(target: LOGGER, %error, "no metadata snapshot was written");
                 }
                 Err(error) => return Err(error),
             }

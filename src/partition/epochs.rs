@@ -160,9 +160,7 @@ impl LeaderEpochs {
     /// The contents of `leader-epoch-checkpoint`: version `0`, the count, then a line
     /// `epoch start` for each.
     pub fn encode(&self) -> String {
-        encode_leader_epochs(&Vec::from_iter(
-            self.0.iter().map(|(epoch, start)| (*epoch, *start)),
-        ))
+        encode_leader_epochs(&self.0)
     }
 
     /// Reads `leader-epoch-checkpoint`. It may be staler than the log: truncate it to the log's

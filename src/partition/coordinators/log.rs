@@ -103,24 +103,24 @@ impl<K: Kind> Coordinators<K> {
             Ok(()) => {
                 length.rewritten_bytes.set(length.bytes.get());
                 info!(
-                target: LOGGER,
-                                   partition = hosted.key.partition,
-                                   former_bytes,
-                                   bytes = length.bytes.get(),
-                                   "rewrote a partition of {}",
-                                   K::TOPIC
-                               );
+                    target: LOGGER,
+                    partition = hosted.key.partition,
+                    former_bytes,
+                    bytes = length.bytes.get(),
+                    "rewrote a partition of {}",
+                    K::TOPIC
+                );
             }
             Err(_) if self.0.is_stopped.get() => {}
             Err(reason) => {
                 length.bytes.set(length.bytes.get() + former_bytes);
                 warn!(
-                target: LOGGER,
-                                   partition = hosted.key.partition,
-                                   reason,
-                                   "a partition of {} was not rewritten; it stays long",
-                                   K::TOPIC
-                               );
+                    target: LOGGER,
+                    partition = hosted.key.partition,
+                    reason,
+                    "a partition of {} was not rewritten; it stays long",
+                    K::TOPIC
+                );
             }
         }
         length.is_rewriting.set(false);

@@ -15,6 +15,9 @@ use crate::io::disk::Disk;
 use crate::storage::checkpoint::MergedCheckpoint;
 use crate::storage::commit::format::Entry;
 
+/// Operators set log levels by this name.
+const LOGGER: &str = "ringmain::storage::log_manager::reading";
+
 /// The commit logs of a data directory. Its futures are woken by other threads.
 ///
 /// Both methods take the same `shard_of`: the shard that gets a partition's entries, or `None` to drop them.
@@ -59,6 +62,7 @@ impl SharedLogs {
                 let contents = log.read(disk).await?;
                 if contents.torn_groups > 0 {
                     info!(
+                        target: LOGGER,
                         groups = contents.torn_groups,
                         "the commit log ends in groups that were never acknowledged"
                     );
