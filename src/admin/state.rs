@@ -1,7 +1,7 @@
 //! What the answers are made from.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::cluster::{ClusterStatus, QuorumSummary};
 use super::stats::History;
+use crate::base::sync::lock;
 use crate::base::{NodeId, ShardId, TimestampMs};
 use crate::cluster::{ControlHandle, MetadataImage, shard_of};
 use crate::config::BrokerConfig;
@@ -133,11 +134,11 @@ impl AdminState {
 
     /// The image that the shards act on.
     pub fn set_image(&self, image: Arc<MetadataImage>) {
-        self.moves()
+        lock(&self.0.moves)
             .owners
             .retain(|key, _| image.topic_by_id(key.topic_id).is_some());
         // One assignment: a panic elsewhere cannot have left half of it.
-        *self.0.image.lock().unwrap_or_else(PoisonError::into_inner) = image;
+        *lock(&self.0.image) = image;
         self.0.changed.notify_waiters();
     }
 
@@ -202,7 +203,7 @@ impl AdminState {
         if let Some(shard) = self.0.metrics.shards().get(usize::from(to.0)) {
             shard.count_move(moved.pause_us);
         }
-        let mut moves = self.moves();
+        let mut moves = lock(&self.0.moves);
         moves.owners.insert(key, to);
         moves.last.push_front(moved);
         moves.last.truncate(MOVES_KEPT);
@@ -210,24 +211,18 @@ impl AdminState {
 
     /// The shard that has the partition.
     pub(super) fn owner_of(&self, key: PartitionKey) -> ShardId {
-        let moved = self.moves().owners.get(&key).copied();
+        let moved = lock(&self.0.moves).owners.get(&key).copied();
         let shard_count = u16::try_from(self.0.metrics.shards().len()).unwrap_or(u16::MAX);
         moved.unwrap_or_else(|| shard_of(key.topic_id, key.partition, shard_count))
     }
 
     /// Newest first.
     pub(super) fn last_moves(&self) -> Vec<MovedPartition> {
-        self.moves().last.iter().cloned().collect()
-    }
-
-    fn moves(&self) -> MutexGuard<'_, Moves> {
-        // Each change is whole: a panic elsewhere cannot have left half of one.
-        self.0.moves.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.moves).last.iter().cloned().collect()
     }
 
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
-        let image = self.0.image.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(&image)
+        Arc::clone(&lock(&self.0.image))
     }
 
     /// For the controller listener and admin HTTP, which belong to no shard. It shows under the first.
@@ -248,8 +243,4 @@ impl AdminState {
     pub(crate) fn node_id(&self) -> NodeId {
         self.0.node_id
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,6 +3,7 @@
 pub(crate) mod compact;
 pub mod ids;
 pub mod limits;
+pub(crate) mod sync;
 pub(crate) mod text;
 pub mod time;
 pub mod timers;

@@ -1,7 +1,7 @@
 //! The log-ins of browsers. They live in the memory of one node, which keeps neither passwords nor the cookies' values.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use axum::http::{HeaderMap, header};
 use base64::Engine;
@@ -10,6 +10,7 @@ use ring::digest::{SHA256, digest};
 
 use super::Console;
 use crate::base::TimestampMs;
+use crate::base::sync::lock;
 use crate::security::listener::ListenerSecurity;
 use crate::security::sasl::credential::ScramCredential;
 use crate::security::sasl::{Login, SaslServer};
@@ -43,7 +44,7 @@ impl Logins {
     /// Returns the cookie's value.
     fn add(&self, login: &Login, basis: Basis, now: TimestampMs) -> String {
         let value = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
-        let mut entries = self.lock();
+        let mut entries = lock(&self.0);
         entries.retain(|it| now.0 < it.expires_at_ms);
         let is_same = |it: &Entry| *it.principal == *login.principal;
         if entries.iter().filter(|it| is_same(it)).count() >= LOGINS_PER_PRINCIPAL_MAX
@@ -65,7 +66,7 @@ impl Logins {
     }
 
     fn find(&self, value: &str, now: TimestampMs) -> Option<(Arc<str>, Arc<Basis>)> {
-        let (digest, entries) = (digest_of(value), self.lock());
+        let (digest, entries) = (digest_of(value), lock(&self.0));
         let entry = entries
             .iter()
             .find(|it| it.digest == digest && now.0 < it.expires_at_ms)?;
@@ -74,11 +75,7 @@ impl Logins {
 
     fn remove(&self, value: &str) {
         let digest = digest_of(value);
-        self.lock().retain(|it| it.digest != digest);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).retain(|it| it.digest != digest);
     }
 }
 
@@ -192,6 +189,6 @@ mod tests {
         for user in 0..LOGINS_MAX {
             add(&logins, &user.to_string(), None);
         }
-        assert_eq!(logins.lock().len(), LOGINS_MAX);
+        assert_eq!(lock(&logins.0).len(), LOGINS_MAX);
     }
 }

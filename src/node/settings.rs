@@ -1,12 +1,13 @@
 //! Applies the dynamic settings that belong to the node and not to a shard.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tracing::warn;
 
 use crate::base::TopicId;
+use crate::base::sync::lock;
 use crate::cluster::{ControllerContext, Defaults, MetadataImage};
 use crate::config::network::ConnectionLimits;
 use crate::config::{BrokerConfig, BrokerSettings, Entries, TopicDefaults, alter};
@@ -51,7 +52,7 @@ impl InForce {
     pub(super) fn apply(&self, image: &MetadataImage) -> Option<BrokerSettings> {
         // Settings that no longer fit each other are reported by the shards.
         let config = broker_config(image, &self.config).ok()?;
-        *self.lock() = config.topic_defaults;
+        *lock(&self.topic_defaults) = config.topic_defaults;
         if *self.settings.borrow() != config.settings {
             self.settings.send_replace(config.settings.clone());
         }
@@ -62,12 +63,6 @@ impl InForce {
     pub(super) fn watch(&self) -> watch::Receiver<BrokerSettings> {
         self.settings.subscribe()
     }
-
-    fn lock(&self) -> MutexGuard<'_, TopicDefaults> {
-        self.topic_defaults
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 pub(super) fn controller_context(config: &BrokerConfig, in_force: InForce) -> ControllerContext {
@@ -76,7 +71,7 @@ pub(super) fn controller_context(config: &BrokerConfig, in_force: InForce) -> Co
             .iter()
             .map(|(name, text)| (name.clone(), Some(text.clone())))
             .collect();
-        let altered = alter::create_topic(&in_force.lock(), &given);
+        let altered = alter::create_topic(&lock(&in_force.topic_defaults), &given);
         for warning in altered.map_err(|error| error.to_string())?.warnings {
             warn!("{warning}");
         }

@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
-use super::snapshot::{DiskSpace, lock};
+use super::snapshot::DiskSpace;
 use super::traffic::TrafficTotals;
+use crate::base::sync::lock;
 use crate::config::observability::MetricsLimits;
 
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
@@ -14,6 +14,7 @@ use super::histogram::HistogramSnapshot;
 use super::node_metrics::NodeMetrics;
 use super::snapshot::Snapshots;
 use crate::base::TimestampMs;
+use crate::base::sync::lock;
 
 /// The counters of one shard, written by that shard and read by the admin thread.
 ///
@@ -261,12 +262,12 @@ impl ShardMetrics {
 
     /// More is known of the stall that was counted last.
     pub fn set_last_stall(&self, what: &str) {
-        *self.stall() = Some(what.to_owned());
+        *lock(&self.last_stall) = Some(what.to_owned());
     }
 
     /// The stall that was counted last.
     pub fn last_stall(&self) -> Option<String> {
-        self.stall().clone()
+        lock(&self.last_stall).clone()
     }
 
     /// What the commit log has done since the start, and how full it is.
@@ -334,18 +335,17 @@ impl ShardMetrics {
 
     /// A partition (`topic-0`) that cannot be served, and why, with what to do.
     pub fn partition_offline(&self, partition: &str, reason: &str) {
-        self.offline()
-            .insert(partition.to_owned(), reason.to_owned());
+        lock(&self.offline_partitions).insert(partition.to_owned(), reason.to_owned());
     }
 
     /// The partition is served again, or gone.
     pub fn partition_not_offline(&self, partition: &str) {
-        self.offline().remove(partition);
+        lock(&self.offline_partitions).remove(partition);
     }
 
     /// The partitions that cannot be served, with their reasons.
     pub fn offline_partitions(&self) -> BTreeMap<String, String> {
-        self.offline().clone()
+        lock(&self.offline_partitions).clone()
     }
 
     /// Connections that are open now.
@@ -389,19 +389,6 @@ impl ShardMetrics {
 
     pub(super) fn request_errors(&self) -> impl Iterator<Item = (Option<i16>, u64)> + '_ {
         self.request_errors.counted()
-    }
-
-    fn offline(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
-        // Whole entries go in and out: a panic elsewhere leaves none half done.
-        self.offline_partitions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn stall(&self) -> std::sync::MutexGuard<'_, Option<String>> {
-        self.last_stall
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

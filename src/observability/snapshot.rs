@@ -1,10 +1,11 @@
 //! What the shards publish for other threads. Snapshots are immutable, so a reader delays no core.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::traffic::Traffic;
+use crate::base::sync::lock;
 use crate::base::{PartitionIndex, TopicId};
 
 /// Lag that its coordinator has not renewed for this long is no longer reported.
@@ -133,11 +134,6 @@ impl Snapshots {
             .map(|lag| Arc::clone(&lag.groups))
             .collect()
     }
-}
-
-/// No holder leaves its value half changed, so a poisoned lock is still good.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use super::sasl::{CredentialLookup, Mechanism, SaslClient, SaslServer};
 use super::tls::{self, ClientTls, ServerTls};
 use super::{ANONYMOUS, FetchFailure, SecurityError};
+use crate::base::sync::lock;
 use crate::config::BrokerSettings;
 use crate::config::listeners::security_protocol;
 use crate::config::security::{SecurityProtocol, SecuritySettings};
@@ -145,10 +146,7 @@ impl ListenerSecurity {
         if self.protocol == SecurityProtocol::Plaintext {
             return;
         }
-        let mut last_failures = self
-            .last_failures
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_failures = lock(&self.last_failures);
         if let Some(settings) = changed {
             self.replace(self.with_settings(settings));
         }

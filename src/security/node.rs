@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Instant;
 
 use rustls::CommonState;
@@ -19,6 +19,7 @@ use super::sasl::credential::{
 };
 use super::trial::{ListenerAddresses, Trial};
 use super::{FetchFailure, SecurityError, audit};
+use crate::base::sync::lock;
 use crate::config::listeners::security_protocol;
 use crate::config::security::{SecurityProtocol, SecuritySettings};
 use crate::config::{BrokerConfig, BrokerSettings};
@@ -303,7 +304,7 @@ impl NodeSecurity {
         if self.allows_on_cluster(caller, operation) {
             return Ok(());
         }
-        let is_new = self.peer_denials().record(caller, listener, Instant::now());
+        let is_new = lock(&self.peer_denials).record(caller, listener, Instant::now());
         if is_new {
             audit::denied(caller, listener, operation, ResourceType::Cluster, CLUSTER);
         }
@@ -312,15 +313,9 @@ impl NodeSecurity {
 
     /// The error of [`Self::authorize_peer`], if it has denied anybody in the last seconds.
     pub fn recent_peer_denial(&self) -> Option<String> {
-        let denials = self.peer_denials();
+        let denials = lock(&self.peer_denials);
         let principal = denials.recent_principal(Instant::now())?;
         Some(lacks_cluster_action(&audit::shorten(principal)))
-    }
-
-    fn peer_denials(&self) -> MutexGuard<'_, PeerDenials> {
-        self.peer_denials
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where nodes are known by their certificates, the one that was dialed must be a node too: it is sent metadata, and

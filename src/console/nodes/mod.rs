@@ -11,13 +11,14 @@ mod queries;
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
 
 use crate::admin::AdminState;
 use crate::base::NodeId;
+use crate::base::sync::lock;
 use crate::client::Cluster;
 use crate::client::stream::Stream;
 use crate::config::{BrokerConfig, Endpoint};
@@ -143,7 +144,7 @@ impl Nodes {
         let endpoint = self.endpoint(node)?;
         if self.last_probe(node, LIVENESS_KEPT).is_none() {
             handshake::greet(&endpoint, &self.security).map_err(|it| self.failed(node, &it))?;
-            self.probes().insert(node, (Instant::now(), true));
+            lock(&self.probes).insert(node, (Instant::now(), true));
         }
         Ok(())
     }
@@ -151,7 +152,7 @@ impl Nodes {
     /// Remembers a timeout, and returns the message for the user.
     fn failed(&self, node: NodeId, error: &PeerError) -> String {
         if handshake::is_timeout(error) {
-            self.probes().insert(node, (Instant::now(), false));
+            lock(&self.probes).insert(node, (Instant::now(), false));
             return silent(node);
         }
         static WARNINGS: RateLimit<1, 1> = RateLimit::new();
@@ -166,12 +167,8 @@ impl Nodes {
     }
 
     fn last_probe(&self, node: NodeId, age_max: Duration) -> Option<bool> {
-        let (at, has_responded) = *self.probes().get(&node)?;
+        let (at, has_responded) = *lock(&self.probes).get(&node)?;
         (at.elapsed() < age_max).then_some(has_responded)
-    }
-
-    fn probes(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, bool)>> {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,8 +1,10 @@
 //! Connections between two requests, so that a page that polls causes no handshakes.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use crate::base::sync::lock;
 
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(20);
 const ENTRIES_MAX: usize = 32;
@@ -19,13 +21,13 @@ impl<K, V> Default for Pool<K, V> {
 impl<K: PartialEq, V> Pool<K, V> {
     /// The last one used, so that surplus ones become idle.
     pub fn take(&self, key: &K) -> Option<V> {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.0);
         let at = entries.iter().rposition(|it| it.0 == *key)?;
         entries.remove(at).map(|it| it.1)
     }
 
     pub fn put(&self, key: K, value: V) {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.0);
         if entries.len() >= ENTRIES_MAX {
             entries.pop_front();
         }
@@ -33,11 +35,7 @@ impl<K: PartialEq, V> Pool<K, V> {
     }
 
     pub fn close_idle(&self, now: Instant) {
-        self.lock().retain(|it| now.duration_since(it.2) < IDLE_MAX);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(K, V, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).retain(|it| now.duration_since(it.2) < IDLE_MAX);
     }
 }
 

@@ -9,6 +9,7 @@ use flume::{Receiver, RecvTimeoutError, Sender};
 use super::endpoint::{Endpoint, Retries};
 use super::jwks::{self, Key};
 use super::millis;
+use crate::base::sync::lock;
 use crate::config::security::SecuritySettings;
 use crate::security::sasl::{Mechanism, jaas};
 use crate::security::{FetchFailure, SecurityError};
@@ -71,10 +72,7 @@ impl KeyStore {
 
     /// Blocks to fetch the keys, unless that has succeeded before. With `retries`, for as long as the settings allow.
     pub fn fetch_first(&self, retries: bool) -> Result<(), FetchFailure> {
-        let mut unstarted = self
-            .unstarted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut unstarted = lock(&self.unstarted);
         let Some(refresher) = unstarted.as_mut() else {
             return Ok(());
         };
