@@ -143,29 +143,11 @@ pub fn alter_topic(
     current: &Entries,
     changes: &[Change],
 ) -> Result<Altered, AlterError> {
-    let operations = checked_operations(changes)?;
-    let mut entries = current.clone();
-    for (name, operation) in operations {
-        let (verb, operand) = match operation {
-            Operation::Set(value) => {
-                entries.insert(name.to_owned(), value.to_owned());
-                continue;
-            }
-            Operation::Delete => {
-                entries.remove(name);
-                continue;
-            }
-            Operation::Append(operand) => ("APPEND", operand),
-            Operation::Subtract(operand) => ("SUBTRACT", operand),
-        };
-        let Some(setting) = list_setting(table::topic_setting(name)) else {
-            return Err(AlterError::InvalidConfig(format!(
-                "Can't {verb} to key {name} because its type is not LIST."
-            )));
-        };
-        let text = edited_list(setting, entries.get(name), operation, operand);
-        entries.insert(name.to_owned(), text);
-    }
+    let entries = apply_changes(current, changes, |name, verb| {
+        let setting = table::topic_setting(name).filter(|setting| setting.kind == Kind::List);
+        let verb = verb.to_ascii_uppercase();
+        setting.ok_or_else(|| format!("Can't {verb} to key {name} because its type is not LIST."))
+    })?;
     accepted_topic(defaults, entries)
 }
 
@@ -185,35 +167,41 @@ pub fn alter_broker(
     scope: BrokerScope,
     changes: &[Change],
 ) -> Result<Altered, AlterError> {
-    let operations = checked_operations(changes)?;
-    let mut entries = entries_of(&broker.settings, scope).clone();
-    for (name, operation) in operations {
-        let (verb, operand) = match operation {
-            Operation::Set(value) => {
-                entries.insert(name.to_owned(), value.to_owned());
-                continue;
-            }
+    let current = entries_of(&broker.settings, scope);
+    let entries = apply_changes(current, changes, |name, verb| match setting_of(name) {
+        Some(setting) if setting.kind == Kind::List => Ok(setting),
+        Some(_) => Err(format!(
+            "Config value {verb} is not allowed for config key: {name}"
+        )),
+        None => Err(format!("Unknown config name: {name}")),
+    })?;
+    accepted_broker(broker, scope, entries)
+}
+
+/// `list_setting` gets the name and the verb of an append or subtract, and finds the list or says why there is none.
+fn apply_changes(
+    current: &Entries,
+    changes: &[Change],
+    list_setting: impl Fn(&str, &str) -> Result<&'static Setting, String>,
+) -> Result<Entries, AlterError> {
+    let mut entries = current.clone();
+    for (name, operation) in checked_operations(changes)? {
+        let edit_list = |verb, operand| -> Result<String, AlterError> {
+            let setting = list_setting(name, verb).map_err(AlterError::InvalidConfig)?;
+            Ok(edited_list(setting, entries.get(name), operation, operand))
+        };
+        let text = match operation {
+            Operation::Set(value) => value.to_owned(),
+            Operation::Append(operand) => edit_list("append", operand)?,
+            Operation::Subtract(operand) => edit_list("subtract", operand)?,
             Operation::Delete => {
                 entries.remove(name);
                 continue;
             }
-            Operation::Append(operand) => ("append", operand),
-            Operation::Subtract(operand) => ("subtract", operand),
         };
-        let Some(setting) = setting_of(name) else {
-            return Err(AlterError::InvalidConfig(format!(
-                "Unknown config name: {name}"
-            )));
-        };
-        if setting.kind != Kind::List {
-            return Err(AlterError::InvalidConfig(format!(
-                "Config value {verb} is not allowed for config key: {name}"
-            )));
-        }
-        let text = edited_list(setting, entries.get(name), operation, operand);
         entries.insert(name.to_owned(), text);
     }
-    accepted_broker(broker, scope, entries)
+    Ok(entries)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -290,10 +278,6 @@ pub(super) fn present(given: &[(String, Option<String>)]) -> Entries {
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
         .collect_compact()
-}
-
-fn list_setting(setting: Option<&'static Setting>) -> Option<&'static Setting> {
-    setting.filter(|setting| setting.kind == Kind::List)
 }
 
 /// The list after an append or subtract: it starts from the resource's own value, or else from
