@@ -62,6 +62,14 @@ impl fmt::Debug for BrokerSettings {
 }
 
 impl BrokerSettings {
+    /// Settings without dynamic entries.
+    pub(crate) fn from_static(static_entries: Entries) -> Self {
+        Self {
+            static_entries,
+            ..Self::default()
+        }
+    }
+
     /// The explicit layers, the one that goes first in front.
     pub fn layers(&self) -> [(Source, &Entries); 3] {
         [

@@ -264,10 +264,7 @@ impl Loading {
     }
 
     fn apply_listen(&mut self, endpoint: &super::endpoint::Endpoint) {
-        let settings = BrokerSettings {
-            static_entries: self.entries.clone(),
-            ..BrokerSettings::default()
-        };
+        let settings = BrokerSettings::from_static(self.entries.clone());
         let (listeners, problem) = super::listeners::with_listen_option(&settings, endpoint);
         if let (Some(problem), Some(place)) = (problem, self.places.get("listeners")) {
             let warning =
@@ -293,10 +290,7 @@ impl Loading {
         overrides: &Overrides,
         is_single_node: impl Fn(&Path) -> bool,
     ) {
-        let settings = BrokerSettings {
-            static_entries: self.entries.clone(),
-            ..BrokerSettings::default()
-        };
+        let settings = BrokerSettings::from_static(self.entries.clone());
         let directory = overrides.data_dir.clone().or(data_dir(&settings).ok());
         let mut alone = settings.clone();
         let mut ignored = Vec::new();
@@ -351,10 +345,7 @@ impl Loading {
         if overrides.data_dir.is_some() {
             self.entries.remove("log.dirs");
         }
-        let settings = BrokerSettings {
-            static_entries: std::mem::take(&mut self.entries),
-            ..BrokerSettings::default()
-        };
+        let settings = BrokerSettings::from_static(std::mem::take(&mut self.entries));
         match BrokerConfig::from_settings(settings) {
             Ok(mut config) if self.problems.is_empty() => {
                 if let Some(data_dir) = overrides.data_dir {

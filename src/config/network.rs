@@ -109,10 +109,9 @@ mod tests {
     #[test]
     fn overrides_take_ipv4_ipv6_and_host_names() {
         let text = "10.0.0.5:1, [::1]:2,fd00::7:3,::ffff:10.0.0.6:4,app-1 : 5,,x,:6,a b:7,c:many";
-        let limits = ConnectionLimits::from_settings(&BrokerSettings {
-            static_entries: [(OVERRIDES.to_owned(), text.to_owned())].into(),
-            ..BrokerSettings::default()
-        });
+        let limits = ConnectionLimits::from_settings(&BrokerSettings::from_static(
+            [(OVERRIDES.to_owned(), text.to_owned())].into(),
+        ));
         let addresses = [("10.0.0.5", 1), ("::1", 2), ("fd00::7", 3), ("10.0.0.6", 4)];
         let addresses = addresses.map(|(address, limit)| (address.parse().unwrap(), limit));
         assert_eq!(limits.by_address, addresses.into());

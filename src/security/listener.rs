@@ -291,13 +291,12 @@ mod tests {
             ("ssl.keystore.certificate.chain", identity.cert.pem()),
             ("sasl.enabled.mechanisms", mechanism.to_owned()),
         ];
-        BrokerSettings {
-            static_entries: entries
+        BrokerSettings::from_static(
+            entries
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect(),
-            ..BrokerSettings::default()
-        }
+        )
     }
 
     #[test]

@@ -229,10 +229,7 @@ fn a_broker_describes_every_setting_with_its_source() {
 
 #[test]
 fn passwords_are_never_shown() {
-    let settings = BrokerSettings {
-        static_entries: entries(&[("ssl.key.password", "geheim")]),
-        ..BrokerSettings::default()
-    };
+    let settings = BrokerSettings::from_static(entries(&[("ssl.key.password", "geheim")]));
     let described = broker_setting(&settings, "ssl.key.password");
     assert!(described.is_sensitive);
     assert_eq!(described.value, None);

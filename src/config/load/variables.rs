@@ -93,10 +93,7 @@ impl Loading {
             return;
         }
         let Some(advertised) = self.entries.get(ADVERTISED) else {
-            let settings = BrokerSettings {
-                static_entries: self.entries.clone(),
-                ..BrokerSettings::default()
-            };
+            let settings = BrokerSettings::from_static(self.entries.clone());
             if listeners::asks_for_security(&settings) {
                 let sentence = "is required with settings of TLS or SASL, because the default is PLAINTEXT on all \
                                 interfaces; set KAFKA_LISTENERS or KAFKA_ADVERTISED_LISTENERS";

@@ -23,10 +23,7 @@ fn entries(pairs: &[(&str, &str)]) -> Entries {
 }
 
 fn listener(pairs: &[(&str, &str)]) -> SecuritySettings {
-    let settings = BrokerSettings {
-        static_entries: entries(pairs),
-        ..BrokerSettings::default()
-    };
+    let settings = BrokerSettings::from_static(entries(pairs));
     SecuritySettings::of_listener(&settings, "IN")
 }
 

@@ -30,10 +30,7 @@ fn settings(pairs: &[(&str, &str)]) -> SecuritySettings {
     let entries = pairs
         .iter()
         .map(|(key, value)| (key.to_string(), value.to_string()));
-    let settings = BrokerSettings {
-        static_entries: entries.collect(),
-        ..BrokerSettings::default()
-    };
+    let settings = BrokerSettings::from_static(entries.collect());
     SecuritySettings::of_listener(&settings, "A")
 }
 

@@ -31,10 +31,8 @@ fn https(client_auth: &str, responses: &[(u16, &str)]) -> MockHttp {
 
 fn https_as(chain: &str, client_auth: &str, responses: &[(u16, &str)]) -> MockHttp {
     let client_auth = ("ssl.client.auth".to_owned(), client_auth.to_owned());
-    let settings = BrokerSettings {
-        static_entries: stores(chain).into_iter().chain([client_auth]).collect(),
-        ..BrokerSettings::default()
-    };
+    let settings =
+        BrokerSettings::from_static(stores(chain).into_iter().chain([client_auth]).collect());
     let tls = ServerTls::load(&SecuritySettings::of_listener(&settings, "A"), false);
     MockHttp::start_with(Some(tls.unwrap().config()), responses)
 }
