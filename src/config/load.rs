@@ -21,7 +21,7 @@ use super::table::{self, Setting};
 use super::value::{InvalidValue, Kind};
 use super::{bootstrap, cluster, listener_keys, providers, replicas, secrets};
 
-pub(super) use files::read_bytes;
+pub(crate) use files::read_bytes;
 
 /// Kafka ignores these settings of clients, so they are common in brokers' files.
 const CLIENT_KEYS: [&str; 2] = ["sasl.mechanism", "security.protocol"];

@@ -15,7 +15,7 @@ use crate::config::secrets::{is_secret, shown_key};
 use crate::config::security::LISTENER_PREFIX;
 use crate::config::{encoding, file, providers, table};
 
-/// Far above any configuration. It keeps a wrong path, such as a device or a segment, from filling the memory.
+/// Far above any configuration or key store. It keeps a wrong path, such as a device or a segment, from filling the memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl Loading {
@@ -192,7 +192,7 @@ fn syntax_hint(text: &str, line: usize) -> Option<String> {
     }
 }
 
-pub(in crate::config) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?
         .take(FILE_BYTES_MAX + 1)

@@ -1,16 +1,13 @@
 //! Finds a key store or trust store in the settings, and tells its format by its content.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::{fs, io};
 
 use super::pem;
 use crate::base::text::printable;
+use crate::config::load::read_bytes;
 use crate::config::secrets::assigns_secret;
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
-
-/// Far above any store. It keeps a wrong path from filling the memory.
-const FILE_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) enum Content {
     Pem(String),
@@ -99,15 +96,5 @@ pub(super) fn read_file(path: &str) -> io::Result<Vec<u8>> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(FILE_BYTES_MAX + 1)
-        .read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!(
-            "it is larger than {} MiB",
-            FILE_BYTES_MAX >> 20
-        )));
-    }
-    Ok(bytes)
+    read_bytes(path.as_ref())
 }
