@@ -9,7 +9,7 @@ use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use super::Broker;
 use super::errors::partition_code;
 use super::offsets::ask;
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession};
+use super::producer_ids::session_of;
 use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::shard::markers::EndTransactions;
 
@@ -20,10 +20,7 @@ pub async fn write_txn_markers(
     let mut questions = Vec::new();
     for asked in &request.markers {
         let marker = EndMarker {
-            producer: ProducerSession {
-                id: ProducerId(asked.producer_id.0),
-                epoch: ProducerEpoch(asked.producer_epoch),
-            },
+            producer: session_of(asked.producer_id, asked.producer_epoch),
             result: match asked.transaction_result {
                 true => TransactionResult::Commit,
                 false => TransactionResult::Abort,

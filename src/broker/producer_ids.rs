@@ -141,6 +141,14 @@ fn producer_state(producer: ActiveProducer) -> ProducerState {
         .with_current_txn_start_offset(transaction_start.0)
 }
 
+/// The producer that a request names.
+pub(super) fn session_of(id: kafka_protocol::messages::ProducerId, epoch: i16) -> ProducerSession {
+    ProducerSession {
+        id: ProducerId(id.0),
+        epoch: ProducerEpoch(epoch),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,8 @@ use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use super::Broker;
 use super::committed::{Answers, exists};
 use super::errors::{ResponseError, group_code, verification_code};
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TopicPartition};
+use super::producer_ids::session_of;
+use crate::base::{ProducerSession, TopicPartition};
 use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit, Transaction};
 use crate::coordinator::transaction::messages::AddPartitions;
 
@@ -75,10 +76,7 @@ async fn commit(
     if request.group_id.is_empty() {
         return Err(ResponseError::InvalidGroupId);
     }
-    let producer = ProducerSession {
-        id: ProducerId(request.producer_id.0),
-        epoch: ProducerEpoch(request.producer_epoch),
-    };
+    let producer = session_of(request.producer_id, request.producer_epoch);
     let mut commit = CommitRequest {
         membership: Membership {
             group: Text::from(request.group_id.as_str()),

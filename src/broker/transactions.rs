@@ -19,9 +19,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
-use super::producer_ids::next_id;
+use super::producer_ids::{next_id, session_of};
 use crate::base::compact::CollectCompact;
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
+use crate::base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use crate::coordinator::Text;
 use crate::coordinator::transaction::messages::{
     AddPartitions, DescribedTransaction, EndTransaction, InitProducer, ListedTransaction,
@@ -80,10 +80,7 @@ pub async fn init_producer(
     transactional_id: &TransactionalId,
     request: &InitProducerIdRequest,
 ) -> Result<ProducerSession, ResponseError> {
-    let expected = ProducerSession {
-        id: ProducerId(request.producer_id.0),
-        epoch: ProducerEpoch(request.producer_epoch),
-    };
+    let expected = session_of(request.producer_id, request.producer_epoch);
     let build = |new_id| {
         Request::InitProducer(InitProducer {
             transactional_id: Text::from(transactional_id.as_str()),
@@ -105,10 +102,7 @@ pub async fn end_txn(broker: &Broker, version: i16, request: EndTxnRequest) -> E
     let build = |new_id| {
         Request::End(EndTransaction {
             transactional_id: Text::from(request.transactional_id.as_str()),
-            producer: ProducerSession {
-                id: ProducerId(request.producer_id.0),
-                epoch: ProducerEpoch(request.producer_epoch),
-            },
+            producer: session_of(request.producer_id, request.producer_epoch),
             result: match request.committed {
                 true => TransactionResult::Commit,
                 false => TransactionResult::Abort,
@@ -142,10 +136,10 @@ pub async fn add_partitions_to_txn(
     if version < ADD_MANY_FROM {
         let add = AddPartitions {
             transactional_id: Text::from(request.v3_and_below_transactional_id.as_str()),
-            producer: ProducerSession {
-                id: ProducerId(request.v3_and_below_producer_id.0),
-                epoch: ProducerEpoch(request.v3_and_below_producer_epoch),
-            },
+            producer: session_of(
+                request.v3_and_below_producer_id,
+                request.v3_and_below_producer_epoch,
+            ),
             partitions: partitions(&request.v3_and_below_topics),
             verify_only: false,
         };
@@ -156,10 +150,7 @@ pub async fn add_partitions_to_txn(
     for transaction in request.transactions {
         let add = AddPartitions {
             transactional_id: Text::from(transaction.transactional_id.as_str()),
-            producer: ProducerSession {
-                id: ProducerId(transaction.producer_id.0),
-                epoch: ProducerEpoch(transaction.producer_epoch),
-            },
+            producer: session_of(transaction.producer_id, transaction.producer_epoch),
             partitions: partitions(&transaction.topics),
             verify_only: transaction.verify_only,
         };
@@ -260,10 +251,7 @@ pub async fn add_offsets_to_txn(
     };
     let add = Request::AddPartitions(AddPartitions {
         transactional_id: Text::from(request.transactional_id.as_str()),
-        producer: ProducerSession {
-            id: ProducerId(request.producer_id.0),
-            epoch: ProducerEpoch(request.producer_epoch),
-        },
+        producer: session_of(request.producer_id, request.producer_epoch),
         partitions: vec![partition],
         verify_only: false,
     });
