@@ -11,6 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::connection::Client;
 use super::error::ClientError;
+use super::responses::text;
 use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 
@@ -203,10 +204,6 @@ impl Client {
         }
         Ok(())
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// An error code and the broker's words.

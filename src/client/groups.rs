@@ -15,6 +15,7 @@ use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::address;
+use super::responses::text;
 use super::topics::topic_name;
 use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
@@ -195,10 +196,6 @@ impl Client {
         }
         Ok(())
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 fn id(group: &str) -> GroupId {

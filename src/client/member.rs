@@ -23,6 +23,7 @@ use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
 use super::groups::{GroupOffsets, read_assignment};
+use super::responses::text;
 use super::retry::Retry;
 use crate::base::compact::{CollectCompact, SortCompact};
 use crate::protocol::wire::{Reader, WireError, Writer};
@@ -275,10 +276,6 @@ impl Client {
             }
         }
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 fn id(group: &str) -> GroupId {

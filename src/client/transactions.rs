@@ -15,6 +15,7 @@ use super::cluster::{Cluster, by_leader};
 use super::error::ClientError;
 use super::groups::KeyType;
 use super::metadata::TopicInfo;
+use super::responses::text;
 use super::topics::topic_name;
 use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
@@ -213,10 +214,6 @@ impl Cluster {
         }
         Ok(())
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// ListTransactions 0 and 1: error code, states that nobody knows, transactions.
