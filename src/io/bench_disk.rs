@@ -284,8 +284,7 @@ impl Device {
 
     /// Overwrites blocks one after the other, each flushed before the next.
     fn write_and_flush(&mut self, write_bytes: usize, time: Duration) -> io::Result<FlushedWrites> {
-        let mut latency = Histogram::new_with_bounds(1_000, 600_000_000_000, 3)
-            .unwrap_or_else(|_| unreachable!("the bounds are constants that hdrhistogram takes"));
+        let mut latency = new_histogram();
         let mut buffer = filled(write_bytes, write_bytes as u64);
         let mut position = 0;
         let began = Instant::now();
@@ -365,6 +364,12 @@ fn check(result: i32, wanted: usize) -> io::Result<()> {
         Ok(done) if done < wanted => Err(io::ErrorKind::StorageFull.into()),
         Ok(_) => Ok(()),
     }
+}
+
+/// Nanoseconds up to ten minutes with three digits: beyond it, ten minutes.
+pub(crate) fn new_histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1_000, 600_000_000_000, 3)
+        .unwrap_or_else(|_| unreachable!("the bounds are constants that hdrhistogram takes"))
 }
 
 /// Bytes that a device can neither compress nor recognise as zeros.

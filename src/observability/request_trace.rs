@@ -10,9 +10,9 @@ use kafka_protocol::messages::ApiKey;
 
 use super::api_metrics::Stage;
 use super::request_log::{self, Refused};
-use super::shard_metrics::{ShardMetrics, nanoseconds};
+use super::shard_metrics::ShardMetrics;
 use crate::base::text::shortened;
-use crate::base::time::monotonic_now;
+use crate::base::time::{monotonic_now, nanoseconds};
 
 /// The time on a clock that all cores share.
 pub(crate) fn now_ns() -> u64 {

@@ -15,6 +15,7 @@ use super::node_metrics::NodeMetrics;
 use super::snapshot::Snapshots;
 use crate::base::TimestampMs;
 use crate::base::sync::lock;
+use crate::base::time::nanoseconds;
 
 /// The counters of one shard, written by that shard and read by the admin thread.
 ///
@@ -461,10 +462,6 @@ pub(super) struct ExecutorMetrics {
     pub flushes: Count,
     pub operations_in_flight: Count,
     pub operations_waiting: Count,
-}
-
-pub(super) fn nanoseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// One number.

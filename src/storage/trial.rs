@@ -18,6 +18,7 @@ use super::commit::format::FileHeader;
 use super::derived::DerivedState;
 use super::{AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup};
 use crate::base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
+use crate::io::bench_disk::new_histogram;
 use crate::io::disk::{Disk, Spawn};
 use crate::io::executor::{process_cpu_time, sleep, spawn_local};
 use crate::protocol::batch::Compression;
@@ -95,7 +96,7 @@ pub(crate) async fn run_with_state<D: Disk, S: DerivedState>(
         logs,
         record: record(trial.record_bytes),
         appends: Cell::new(0),
-        latency: RefCell::new(histogram()),
+        latency: RefCell::new(new_histogram()),
         ends: Cell::new(false),
     });
     let appenders: Vec<_> = (0..trial.in_flight)
@@ -106,14 +107,14 @@ pub(crate) async fn run_with_state<D: Disk, S: DerivedState>(
     let processor_time = process_cpu_time();
     let written = written_bytes()?;
     let appends = load.appends.get();
-    load.latency.replace(histogram());
+    load.latency.replace(new_histogram());
     sleep(trial.period).await;
     let figures = TrialFigures {
         appends: load.appends.get() - appends,
         took: began.elapsed(),
         processor_time: process_cpu_time().saturating_sub(processor_time),
         written_bytes: written_bytes()?.saturating_sub(written),
-        latency: load.latency.replace(histogram()),
+        latency: load.latency.replace(new_histogram()),
     };
     load.ends.set(true);
     for appender in appenders {
@@ -194,11 +195,6 @@ fn record(bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new(NOW);
     builder.push(NOW, None, Some(&vec![0x5a; bytes]), &[]);
     builder.build(Compression::None)
-}
-
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1_000, 600_000_000_000, 3)
-        .unwrap_or_else(|_| unreachable!("the bounds are constants that hdrhistogram takes"))
 }
 
 fn written_bytes() -> io::Result<u64> {

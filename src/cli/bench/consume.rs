@@ -10,15 +10,16 @@ use hdrhistogram::Histogram;
 use super::TargetArgs;
 use super::fetcher::FetchShape;
 use super::fetching::Cursor;
-use super::histogram::{nanoseconds, new_histogram};
 use super::load::{Goal, Load, drive};
 use super::produce::{seconds, share_disjointly};
 use super::receiver::Receiver;
 use super::report::Report;
 use super::target::Target;
+use crate::base::time::nanoseconds;
 use crate::cli::Failure;
 use crate::cli::units::{parse_bytes, show_bytes};
 use crate::client::topics::{EARLIEST, LATEST};
+use crate::io::bench_disk::new_histogram;
 
 /// Empty responses of a lane in a row before we believe that nothing comes any more.
 const EMPTY_RESPONSES_MAX: u32 = 60;

@@ -1,7 +1,6 @@
-//! Latencies: how they are counted, and the text form that HdrHistogram's plotter reads.
+//! Latencies: their percentiles, and the text form that HdrHistogram's plotter reads.
 
 use std::fmt::Write;
-use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
@@ -13,16 +12,6 @@ pub const QUANTILES: [(&str, f64); 5] = [
     ("p99.9", 0.999),
     ("p99.99", 0.9999),
 ];
-
-/// Nanoseconds up to ten minutes with three digits: beyond it, ten minutes.
-pub fn new_histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1_000, 600_000_000_000, 3)
-        .unwrap_or_else(|_| unreachable!("the bounds are constants that hdrhistogram takes"))
-}
-
-pub fn nanoseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
 
 /// A histogram of nanoseconds as `outputPercentileDistribution` of Java's HdrHistogram writes it, in
 /// milliseconds, with five lines for each halving of the distance to 100 %.
@@ -63,6 +52,7 @@ pub fn percentile_text(histogram: &Histogram<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::bench_disk::new_histogram;
 
     #[test]
     fn the_text_is_what_hdrhistogram_s_plotter_reads() {

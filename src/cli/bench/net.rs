@@ -14,17 +14,18 @@ use core_affinity::CoreId;
 use hdrhistogram::Histogram;
 use rustix::fs::{MemfdFlags, memfd_create, sendfile};
 
-use super::histogram::{nanoseconds, new_histogram};
 use super::meter::{Meter, Usage};
 use super::produce::seconds;
 use super::report::Report;
 use super::{OutputArgs, save};
 use crate::admin::stats::limits::Resource;
 use crate::base::compact::SortCompact;
+use crate::base::time::nanoseconds;
 use crate::cli::Failure;
 use crate::cli::options::parse_address;
 use crate::cli::output::tell;
 use crate::cli::units::parse_bytes;
+use crate::io::bench_disk::new_histogram;
 
 const PING_BYTES: usize = 1024;
 

@@ -268,15 +268,13 @@ fn build_batch(args: &ProduceArgs) -> Result<(Bytes, u64), String> {
             show_bytes(BATCH_BYTES_MAX)
         ));
     }
-    let now = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as i64);
-    let mut builder = BatchBuilder::new(TimestampMs(now));
+    let now = TimestampMs::now();
+    let mut builder = BatchBuilder::new(now);
     let mut random = Xoshiro256PlusPlus::seed_from_u64(0);
     let mut value = record_value(args.record_size as usize, &mut random);
     let header_bytes = builder.size_bytes();
     loop {
-        builder.push(TimestampMs(now), None, Some(&value), &[]);
+        builder.push(now, None, Some(&value), &[]);
         let record_bytes = (builder.size_bytes() - header_bytes) / builder.record_count() as usize;
         if (builder.size_bytes() + record_bytes + 4) as u64 > args.batch_bytes {
             break;

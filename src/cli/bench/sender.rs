@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use super::flights::{Departure, Flights};
-use super::histogram::{nanoseconds, new_histogram};
 use super::load::Load;
 use super::pipeline::{Attempt, Batches, Pipeline, Workload};
 use super::request::{ProduceAnswer, batch_error};
 use super::router::Router;
 use super::skew::Turns;
+use crate::base::time::nanoseconds;
 use crate::client::ClientError;
+use crate::io::bench_disk::new_histogram;
 
 /// A request due sooner than this is waited for by polling: a sleeping thread wakes about 60 us
 /// late, which would count as latency.
