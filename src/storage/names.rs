@@ -30,10 +30,7 @@ impl FileKind {
 pub fn folder_aside(folder: &str, id: uuid::Uuid, suffix: &str) -> String {
     const NAME_BYTES_MAX: usize = 255;
     let suffix = format!(".{}{suffix}", id.simple());
-    let mut kept = folder.len().min(NAME_BYTES_MAX - suffix.len());
-    while !folder.is_char_boundary(kept) {
-        kept -= 1;
-    }
+    let kept = folder.floor_char_boundary(NAME_BYTES_MAX - suffix.len());
     format!("{}{suffix}", &folder[..kept])
 }
 
