@@ -45,8 +45,10 @@ pub enum Compression {
 }
 
 impl Compression {
+    pub(crate) const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+
     pub fn from_code(code: i16) -> Option<Self> {
-        [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd]
+        Self::ALL
             .into_iter()
             .find(|compression| compression.code() == code)
     }

@@ -233,13 +233,7 @@ mod tests {
 
     #[test]
     fn what_is_left_keeps_its_offsets_and_times_in_each_compression() {
-        for compression in [
-            Compression::None,
-            Compression::Gzip,
-            Compression::Snappy,
-            Compression::Lz4,
-            Compression::Zstd,
-        ] {
+        for compression in Compression::ALL {
             let left = some(compact(&batch(compression), MARKERS, false, without(b"a")));
             let wanted = [
                 (41, 1001, b"b".to_vec(), None),

@@ -135,20 +135,12 @@ fn write_snappy_blocks(records: &mut impl Read, packed: &mut Vec<u8>) -> io::Res
 mod tests {
     use super::*;
 
-    const ALL: [Compression; 5] = [
-        Compression::None,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ];
-
     #[test]
     fn what_was_compressed_comes_back() {
         let records: Vec<u8> = (0..100_000_u32)
             .flat_map(|n| (n / 7).to_be_bytes())
             .collect();
-        for compression in ALL {
+        for compression in Compression::ALL {
             let packed = compress(compression, &records[..]).unwrap();
             let mut unpacked = Vec::new();
             decompressor(compression, &packed)

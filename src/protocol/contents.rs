@@ -229,17 +229,9 @@ mod tests {
     use crate::protocol::batch::{Compression, assign, set_max_timestamp, write_crc};
     use crate::protocol::builder::BatchBuilder;
 
-    const ALL: [Compression; 5] = [
-        Compression::None,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ];
-
     #[test]
     fn every_part_of_a_record_is_read_in_each_compression() {
-        for compression in ALL {
+        for compression in Compression::ALL {
             let mut builder = BatchBuilder::new(TimestampMs(1000));
             let headers = [("a", Some(&b"1"[..])), ("a", None)];
             builder.push(TimestampMs(1000), Some(b"key"), None, &headers);
