@@ -1,6 +1,7 @@
 use super::*;
 
 use std::cell::Cell;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,6 +37,16 @@ where
     spawn_pinned(settings("test", cores()[0]), make)
         .and_then(ExecutorHandle::join)
         .expect("the executor runs")
+}
+
+/// Runs `test` on an executor, with a new directory that has a file `probe`.
+pub fn on_an_executor<F: Future<Output = ()> + 'static>(
+    test: impl FnOnce(PathBuf) -> F + Send + 'static,
+) {
+    let dir = crate::io::test_dir();
+    let path = dir.path().to_owned();
+    std::fs::write(path.join("probe"), [1u8; 4096]).unwrap();
+    run(move || test(path));
 }
 
 /// Lets the executor's other tasks run until `condition` holds.

@@ -5,16 +5,7 @@ use rustix::fs::Mode;
 use super::*;
 use crate::io::disk::DiskFile;
 
-use crate::io::executor::tests::{run, wait_until};
-
-fn on_an_executor<F: Future<Output = ()> + 'static>(
-    test: impl FnOnce(PathBuf) -> F + Send + 'static,
-) {
-    let dir = crate::io::test_dir();
-    let path = dir.path().to_owned();
-    std::fs::write(path.join("probe"), [1u8; 4096]).unwrap();
-    run(move || test(path));
-}
+use crate::io::executor::tests::{on_an_executor, run, wait_until};
 
 #[test]
 fn a_probe_file_without_direct_io_is_refused() {

@@ -59,37 +59,51 @@ async fn bytes_of<F: DiskFile>(outcome: &ReadOutcome<F::Shared>) -> io::Result<V
     Ok(bytes)
 }
 
-/// Reads everything from the log's start on, checks every batch, and returns the end.
-async fn read_through<D: Disk, S: DerivedState>(log: &Log<D, S>, max_bytes: u64) -> Offset {
-    let mut offset = log.log_start_offset();
+/// Whether the log has the batches that `expected` gives for those found, without a gap from its start to its durable
+/// end. Returns that end.
+async fn check_batches<D: Disk, S: DerivedState>(
+    log: &Log<D, S>,
+    max_bytes: u64,
+    expected: impl Fn(&BatchView<'_>) -> AppendBatch,
+) -> Result<Offset, String> {
     let end = log.durable_offset();
+    let mut offset = log.log_start_offset();
     let mut is_first = true;
     while offset < end {
-        let outcome = log.read(offset, max_bytes, end, true).await.unwrap();
-        let bytes = bytes_of::<D::File>(&outcome).await.unwrap();
+        let outcome = log.read(offset, max_bytes, end, true).await;
+        let outcome = outcome.map_err(|error| format!("reading {offset}: {error}"))?;
+        let bytes = bytes_of::<D::File>(&outcome).await;
+        let bytes = bytes.map_err(|error| format!("reading {offset}: {error}"))?;
         let mut rest = &bytes[..];
-        assert!(!rest.is_empty(), "nothing at {offset}");
+        if rest.is_empty() {
+            return Err(format!("nothing at {offset}, before {end}"));
+        }
         while !rest.is_empty() {
-            let found = BatchView::whole(rest).unwrap();
-            if is_first {
-                assert!(found.base_offset() <= offset);
-                is_first = false;
-            } else {
-                assert_eq!(found.base_offset(), offset);
+            let found = BatchView::whole(rest).map_err(|fault| format!("at {offset}: {fault}"))?;
+            let follows =
+                found.base_offset() == offset || (is_first && found.base_offset() < offset);
+            if !follows || rest[..found.len()] != expected(&found).bytes[..] {
+                return Err(format!("the batch at {offset} is another"));
             }
-            let records = (found.last_offset().0 - found.base_offset().0 + 1) as i32;
-            let payload = found.len() - crate::base::limits::BATCH_HEADER_BYTES;
-            let expected = batch_at(found.base_offset(), records, payload);
-            assert!(
-                rest[..found.len()] == expected.bytes[..],
-                "batch at {offset}"
-            );
+            is_first = false;
             offset = found.last_offset().next();
             rest = &rest[found.len()..];
         }
     }
-    assert_eq!(offset, end);
-    end
+    if offset != end {
+        return Err(format!("the last batch ends at {offset} and not at {end}"));
+    }
+    Ok(end)
+}
+
+/// Reads everything from the log's start on, checks every batch, and returns the end.
+async fn read_through<D: Disk, S: DerivedState>(log: &Log<D, S>, max_bytes: u64) -> Offset {
+    let checked = check_batches(log, max_bytes, |found| {
+        let records = (found.last_offset().0 - found.base_offset().0 + 1) as i32;
+        let payload = found.len() - crate::base::limits::BATCH_HEADER_BYTES;
+        batch_at(found.base_offset(), records, payload)
+    });
+    checked.await.unwrap()
 }
 
 /// Appends and applies nothing: for logs without derived state.

@@ -156,9 +156,7 @@ const WITH_COMMIT_LOG: Scenario = Scenario {
 #[test]
 fn power_losses_at_every_operation_lose_nothing_acknowledged() {
     for seed in 0..24 {
-        if let Err(error) = every_operation(Scenario { seed, ..STRICT }) {
-            panic!("{error}");
-        }
+        every_operation(Scenario { seed, ..STRICT }).unwrap();
     }
 }
 
@@ -170,9 +168,7 @@ fn kills_at_every_operation_lose_nothing_acknowledged_even_when_the_power_fails_
             kills,
             ..STRICT
         };
-        if let Err(error) = every_operation(scenario) {
-            panic!("{error}");
-        }
+        every_operation(scenario).unwrap();
     }
 }
 
@@ -185,9 +181,7 @@ fn kills_lose_nothing_acknowledged_under_a_relaxed_flush_rule() {
             flush_messages,
             ..STRICT
         };
-        if let Err(error) = every_operation(scenario) {
-            panic!("{error}");
-        }
+        every_operation(scenario).unwrap();
     }
 }
 
@@ -207,12 +201,11 @@ fn a_log_that_does_not_flush_is_caught() {
 #[test]
 fn power_losses_at_every_operation_lose_nothing_that_the_commit_log_has() {
     for seed in 0..24 {
-        if let Err(error) = every_operation(Scenario {
+        every_operation(Scenario {
             seed,
             ..WITH_COMMIT_LOG
-        }) {
-            panic!("{error}");
-        }
+        })
+        .unwrap();
     }
 }
 
@@ -224,9 +217,7 @@ fn kills_at_every_operation_lose_nothing_that_the_commit_log_has() {
             kills,
             ..WITH_COMMIT_LOG
         };
-        if let Err(error) = every_operation(scenario) {
-            panic!("{error}");
-        }
+        every_operation(scenario).unwrap();
     }
 }
 

@@ -469,39 +469,10 @@ impl Held {
     /// Whether the log is what was appended, from its start to its durable end, and its derived
     /// state with it.
     pub async fn check(&self) -> Result<(), String> {
-        let described = |error| format!("partition {}: {error}", self.partition);
-        let log = self.log();
-        let end = log.durable_offset();
-        let mut offset = log.log_start_offset();
-        let mut is_first = true;
-        while offset < end {
-            let outcome = log.read(offset, 6_000, end, true).await;
-            let outcome =
-                outcome.map_err(|error| described(format!("reading {offset}: {error}")))?;
-            let bytes = bytes_of::<crate::io::sim_disk::SimFile>(&outcome)
-                .await
-                .map_err(|error| described(format!("reading {offset}: {error}")))?;
-            let mut rest = &bytes[..];
-            if rest.is_empty() {
-                return Err(described(format!("nothing at {offset}, before {end}")));
-            }
-            while !rest.is_empty() {
-                let found = BatchView::whole(rest)
-                    .map_err(|fault| described(format!("at {offset}: {fault}")))?;
-                let follows =
-                    found.base_offset() == offset || (is_first && found.base_offset() < offset);
-                let expected = batch_of(self.partition, found.base_offset());
-                if !follows || rest[..found.len()] != expected.bytes[..] {
-                    return Err(described(format!("the batch at {offset} is another")));
-                }
-                is_first = false;
-                offset = found.last_offset().next();
-                rest = &rest[found.len()..];
-            }
-        }
-        if offset != end {
-            return Err(described(format!("a batch ends at {offset}, not at {end}")));
-        }
+        let (log, partition) = (self.log(), self.partition);
+        check_batches(&log, 6_000, |it| batch_of(partition, it.base_offset()))
+            .await
+            .map_err(|error| format!("partition {partition}: {error}"))?;
         Ok(())
     }
 

@@ -3,17 +3,8 @@ use std::rc::Rc;
 use super::*;
 use crate::io::disk::Disk;
 use crate::io::executor::spawn_local;
-use crate::io::executor::tests::run;
+use crate::io::executor::tests::on_an_executor;
 use crate::io::real_disk::RealDisk;
-
-fn on_an_executor<F: Future<Output = ()> + 'static>(
-    test: impl FnOnce(PathBuf) -> F + Send + 'static,
-) {
-    let dir = crate::io::test_dir();
-    let path = dir.path().to_owned();
-    std::fs::write(path.join("probe"), [1u8; 4096]).unwrap();
-    run(move || test(path));
-}
 
 async fn storage(dir: &Path, tail_bytes_max: usize) -> Rc<CoreStorage<RealDisk>> {
     let disk = RealDisk::new(&dir.join("probe")).await.unwrap();

@@ -55,6 +55,16 @@ impl Left {
     fn read(&self, path: &Path) -> Vec<u8> {
         self.now(self.disk.read_file(path))
     }
+
+    /// Moves every position in a segment's offset index by one byte.
+    fn misalign_index(&self, nth: usize) {
+        let path = self.path(nth, FileKind::OffsetIndex);
+        let mut bytes = self.read(&path);
+        for entry in bytes.chunks_mut(8) {
+            entry[7] ^= 1;
+        }
+        self.write(&path, &bytes);
+    }
 }
 
 /// Lives once: appends, makes a checkpoint on the way, and ends.
@@ -297,28 +307,14 @@ fn the_decision_table_holds() {
         row(
             "index of a rolled segment points into batches",
             Kill,
-            |left| {
-                let path = left.path(1, OffsetIndex);
-                let mut bytes = left.read(&path);
-                for entry in bytes.chunks_mut(8) {
-                    entry[7] ^= 1;
-                }
-                left.write(&path, &bytes);
-            },
+            |left| left.misalign_index(1),
             true,
             Whole,
         ),
         row(
             "index of the active segment points into batches",
             CleanStop,
-            |left| {
-                let path = left.path(left.last(), OffsetIndex);
-                let mut bytes = left.read(&path);
-                for entry in bytes.chunks_mut(8) {
-                    entry[7] ^= 1;
-                }
-                left.write(&path, &bytes);
-            },
+            |left| left.misalign_index(left.last()),
             true,
             Whole,
         ),

@@ -332,39 +332,7 @@ impl Opened {
 
     /// Whether the log is exactly what was appended, from its start to its durable end.
     pub async fn check(&self) -> Result<(), String> {
-        let end = self.log.durable_offset();
-        let mut offset = self.log.log_start_offset();
-        let mut is_first = true;
-        while offset < end {
-            let outcome = self
-                .log
-                .read(offset, 4_000, end, true)
-                .await
-                .map_err(|error| format!("reading {offset}: {error}"))?;
-            let bytes = bytes_of::<crate::io::sim_disk::SimFile>(&outcome)
-                .await
-                .unwrap();
-            let mut rest = &bytes[..];
-            if rest.is_empty() {
-                return Err(format!("nothing at {offset}, before {end}"));
-            }
-            while !rest.is_empty() {
-                let found =
-                    BatchView::whole(rest).map_err(|fault| format!("at {offset}: {fault}"))?;
-                let follows =
-                    found.base_offset() == offset || (is_first && found.base_offset() < offset);
-                let expected = expected_batch(found.base_offset());
-                if !follows || rest[..found.len()] != expected.bytes[..] {
-                    return Err(format!("the batch at {offset} is another"));
-                }
-                is_first = false;
-                offset = found.last_offset().next();
-                rest = &rest[found.len()..];
-            }
-        }
-        if offset != end {
-            return Err(format!("the last batch ends at {offset} and not at {end}"));
-        }
+        check_batches(&self.log, 4_000, |it| expected_batch(it.base_offset())).await?;
         Ok(())
     }
 
