@@ -10,6 +10,16 @@ fn load(text: &str) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
     load_with(text, Overrides::default())
 }
 
+pub(super) fn broker(text: &str) -> BrokerConfig {
+    let loaded = BrokerConfig::from_texts(&[(Path::new("f"), text)], Overrides::default());
+    loaded.expect("a valid file").0
+}
+
+pub(super) fn entries(pairs: &[(&str, &str)]) -> Entries {
+    let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
+    pairs.iter().map(owned).collect()
+}
+
 fn load_with(
     text: &str,
     overrides: Overrides,

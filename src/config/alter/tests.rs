@@ -1,7 +1,5 @@
-use std::path::Path;
-
-use super::super::load::Overrides;
 use super::*;
+use crate::config::tests::{broker, entries};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -10,11 +8,6 @@ const SUBTRACT: i8 = 3;
 
 /// Names with values.
 type Pairs<'a> = &'a [(&'a str, &'a str)];
-
-fn entries(pairs: Pairs<'_>) -> Entries {
-    let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
-    pairs.iter().map(owned).collect()
-}
 
 fn given(pairs: &[(&str, Option<&str>)]) -> Vec<(String, Option<String>)> {
     pairs
@@ -34,11 +27,6 @@ fn change(operation: i8, name: &str, value: &str) -> Change {
 fn alter(current: &[(&str, &str)], changes: &[Change]) -> Result<Entries, AlterError> {
     let altered = alter_topic(&TopicDefaults::default(), &entries(current), changes)?;
     Ok(altered.entries)
-}
-
-fn broker(text: &str) -> BrokerConfig {
-    let loaded = BrokerConfig::from_texts(&[(Path::new("f"), text)], Overrides::default());
-    loaded.expect("a valid file").0
 }
 
 fn invalid_config(message: &str) -> AlterError {

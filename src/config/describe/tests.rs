@@ -1,18 +1,6 @@
-use std::path::Path;
-
-use super::super::load::Overrides;
-use super::super::{BrokerConfig, TopicConfig};
+use super::super::TopicConfig;
 use super::*;
-
-fn broker(text: &str) -> BrokerConfig {
-    let loaded = BrokerConfig::from_texts(&[(Path::new("f"), text)], Overrides::default());
-    loaded.expect("a valid file").0
-}
-
-fn entries(pairs: &[(&str, &str)]) -> Entries {
-    let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
-    pairs.iter().map(owned).collect()
-}
+use crate::config::tests::{broker, entries};
 
 fn topic_setting(broker: &BrokerSettings, own: &[(&str, &str)], name: &str) -> DescribedSetting {
     let names = [name.to_owned()];

@@ -201,6 +201,10 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
+    fn buckets() -> QuotaBuckets {
+        QuotaBuckets::new(&BrokerSettings::default())
+    }
+
     fn per_user(limit: f64) -> Quota {
         Quota {
             limit,
@@ -211,10 +215,7 @@ mod tests {
 
     #[test]
     fn usage_beyond_the_burst_is_paid_for_at_the_rate_in_force() {
-        let (buckets, now) = (
-            QuotaBuckets::new(&BrokerSettings::default()),
-            Instant::now(),
-        );
+        let (buckets, now) = (buckets(), Instant::now());
         let account = |limit, user, client| {
             buckets.account(QuotaKind::Produce, per_user(limit), user, client)
         };
@@ -246,10 +247,7 @@ mod tests {
 
     #[test]
     fn request_time_throttles_for_one_window_and_is_forgotten() {
-        let (buckets, now) = (
-            QuotaBuckets::new(&BrokerSettings::default()),
-            Instant::now(),
-        );
+        let (buckets, now) = (buckets(), Instant::now());
         let account = buckets.account(QuotaKind::RequestTime, per_user(1.0), "alice", "a");
         assert_eq!(buckets.record(&account, 1000.0, now), SECOND);
         assert_eq!(
@@ -260,10 +258,7 @@ mod tests {
 
     #[test]
     fn of_concurrent_fetches_only_one_exceeds_the_quota() {
-        let (buckets, now) = (
-            QuotaBuckets::new(&BrokerSettings::default()),
-            Instant::now(),
-        );
+        let (buckets, now) = (buckets(), Instant::now());
         let account = buckets.account(QuotaKind::Fetch, per_user(100.0), "alice", "a");
         let admitted = [(); 4].map(|()| buckets.record_if_within(&account, 1000.0, now));
         assert_eq!(admitted, [true, true, false, false]);
@@ -272,10 +267,7 @@ mod tests {
 
     #[test]
     fn a_refused_connection_does_not_count() {
-        let (buckets, now) = (
-            QuotaBuckets::new(&BrokerSettings::default()),
-            Instant::now(),
-        );
+        let (buckets, now) = (buckets(), Instant::now());
         let admit =
             |last, rate, at| buckets.admit_connection(IpAddr::from([127, 0, 0, last]), rate, at);
         for _ in 0..11 {
