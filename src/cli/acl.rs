@@ -137,9 +137,7 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         eprintln!("{}", table(&acls));
         format!("Remove {}?", counted(acls.len() as u64, "ACL"))
     };
-    if !args.yes && !confirm(question)? {
-        return Err(Failure::run("nothing was removed"));
-    }
+    confirm(args.yes, question, "nothing was removed")?;
     let (removed, outcome) = change(
         &mut cluster,
         &acls,

@@ -162,9 +162,8 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
             counted(members as u64, "member")
         )));
     }
-    if !args.yes && !confirm(|| format!("Set group `{}` to these offsets?", args.group))? {
-        return Err(Failure::run("no offset was changed"));
-    }
+    let question = || format!("Set group `{}` to these offsets?", args.group);
+    confirm(args.yes, question, "no offset was changed")?;
     let count = offset_reset::apply(&mut cluster, group, &resets)?;
     match args.json {
         true => printed,
@@ -205,9 +204,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
             groups.join("` and `")
         )
     };
-    if !args.yes && !confirm(question)? {
-        return Err(Failure::run("nothing was deleted"));
-    }
+    confirm(args.yes, question, "nothing was deleted")?;
     // All are deleted, whether or not somebody still reads.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());
     let result: Result<(), Failure> = groups.into_iter().try_for_each(|group| {

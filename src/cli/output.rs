@@ -123,10 +123,14 @@ pub fn tell(text: &str) {
 }
 
 /// Asks a person at a terminal, and takes only a clear yes. Where nobody is there to answer, what
-/// was asked for is meant.
-pub fn confirm(question: impl FnOnce() -> String) -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Ok(true);
+/// was asked for is meant. `yes` is `--yes`; any other answer fails with the message `declined`.
+pub fn confirm(
+    yes: bool,
+    question: impl FnOnce() -> String,
+    declined: &str,
+) -> Result<(), Failure> {
+    if yes || !io::stdin().is_terminal() {
+        return Ok(());
     }
     if !is_watched() {
         let message = "it asks first, and standard error goes elsewhere; give --yes";
@@ -137,7 +141,10 @@ pub fn confirm(question: impl FnOnce() -> String) -> Result<bool, Failure> {
     asked.and_then(|()| stderr.flush()).map_err(Failure::run)?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(Failure::run)?;
-    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::run(declined)),
+    }
 }
 
 /// An aligned table without lines: easy to read, and to cut with awk.

@@ -230,9 +230,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         let keys: Vec<&str> = row.quotas.keys().map(String::as_str).collect();
         format!("Delete {}?", keys.join(" and "))
     };
-    if !args.yes && !confirm(question)? {
-        return Err(Failure::run("nothing was deleted"));
-    }
+    confirm(args.yes, question, "nothing was deleted")?;
     apply(&mut cluster, &args.common, row, false)
 }
 

@@ -458,8 +458,9 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     if topics.is_empty() && !args.json {
         return print_line("nothing to delete");
     }
-    if !topics.is_empty() && !args.yes && !confirm(|| question(&mut cluster, &topics))? {
-        return Err(Failure::run("nothing was deleted"));
+    if !topics.is_empty() {
+        let question = || question(&mut cluster, &topics);
+        confirm(args.yes, question, "nothing was deleted")?;
     }
     // All are deleted, whether or not somebody still reads.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());

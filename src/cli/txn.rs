@@ -293,9 +293,7 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
                 info.state
             )
         };
-        if !args.yes && !confirm(question)? {
-            return Err(Failure::run("nothing was aborted"));
-        }
+        confirm(args.yes, question, "nothing was aborted")?;
         cluster.fence(id)?;
         return print_line(&match info.state.as_str() {
             "Ongoing" => format!("the producer of `{id}` is fenced, and its transaction aborted"),
@@ -326,9 +324,7 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
             topic.name
         )
     };
-    if !args.yes && !confirm(question)? {
-        return Err(Failure::run("nothing was aborted"));
-    }
+    confirm(args.yes, question, "nothing was aborted")?;
     cluster.abort_writer(&topic, &writer)?;
     print_line(&format!(
         "aborted the transaction in {}-{partition}",

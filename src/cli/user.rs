@@ -237,9 +237,8 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
             "user `{name}` has no password for that mechanism; `ringmain user list` shows what there is"
         )));
     }
-    if !args.yes && !confirm(|| format!("Delete user `{name}` for {}?", names(&doomed)))? {
-        return Err(Failure::run("nothing was deleted"));
-    }
+    let question = || format!("Delete user `{name}` for {}?", names(&doomed));
+    confirm(args.yes, question, "nothing was deleted")?;
     let mut done = Credentials::new();
     for (&mechanism, &iterations) in &doomed {
         cluster

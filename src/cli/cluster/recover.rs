@@ -170,10 +170,7 @@ fn ask(args: &RecoverArgs, report: &Report) -> Result<(), Failure> {
             report.node
         )
     };
-    match confirm(question)? {
-        true => Ok(()),
-        false => Err(Failure::run("nothing was changed")),
-    }
+    confirm(args.yes, question, "nothing was changed")
 }
 
 impl Report {

@@ -63,9 +63,7 @@ pub(super) fn run(args: &DeleteOffsetsArgs) -> Result<(), Failure> {
                 args.topic.join("` and `")
             )
         };
-        if !args.yes && !confirm(question)? {
-            return Err(Failure::run("no offset was deleted"));
-        }
+        confirm(args.yes, question, "no offset was deleted")?;
         result = rows
             .chunk_by_mut(|a, b| a.topic == b.topic)
             .try_for_each(|rows| delete(&mut cluster, &args.group, rows));

@@ -75,9 +75,7 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let (mut result, mut starts) = (Ok(()), BTreeMap::new());
     if !args.dry_run && !before.is_empty() {
         let question = || format!("Delete {} of topic `{}`?", record_count(&rows), topic.name);
-        if !args.yes && !confirm(question)? {
-            return Err(Failure::run("nothing was deleted"));
-        }
+        confirm(args.yes, question, "nothing was deleted")?;
         result = cluster.delete_records(&topic, &before, args.connect.timeout_ms(), &mut starts);
         for row in rows.iter_mut().filter(|it| it.count() > 0) {
             row.new_start_offset = starts.get(&row.partition).copied();
