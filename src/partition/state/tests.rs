@@ -5,11 +5,15 @@ use proptest::prelude::*;
 const NODE: NodeId = NodeId(1);
 const NOW: TimestampMs = TimestampMs(1_000_000);
 
-fn single(start: i64, end: i64) -> PartitionState {
-    let log = LogRange {
+fn range(start: i64, end: i64) -> LogRange {
+    LogRange {
         start: Offset(start),
         end: Offset(end),
-    };
+    }
+}
+
+fn single(start: i64, end: i64) -> PartitionState {
+    let log = range(start, end);
     PartitionState::new(NODE, Assignment::single(NODE, LeaderEpoch(5)), log, NOW)
 }
 
@@ -141,10 +145,7 @@ fn the_log_start_moves_up_to_the_high_watermark_only() {
 
 #[test]
 fn the_high_watermark_waits_for_every_in_sync_replica() {
-    let log = LogRange {
-        start: Offset(0),
-        end: Offset(0),
-    };
+    let log = range(0, 0);
     let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
     state.appended(Offset(10));
     assert_eq!(state.flushed(Offset(10)), None, "node 2 has nothing yet");
@@ -177,10 +178,7 @@ fn the_high_watermark_waits_for_every_in_sync_replica() {
 
 #[test]
 fn a_follower_cannot_claim_more_than_there_is() {
-    let log = LogRange {
-        start: Offset(0),
-        end: Offset(5),
-    };
+    let log = range(0, 5);
     let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
     let far = Offset(i64::MAX);
     assert_eq!(
@@ -200,10 +198,7 @@ fn an_older_assignment_is_ignored() {
 #[test]
 #[allow(deprecated)]
 fn a_replica_that_does_not_catch_up_in_time_lags() {
-    let log = LogRange {
-        start: Offset(0),
-        end: Offset(0),
-    };
+    let log = range(0, 0);
     let mut state = PartitionState::new(NODE, replicated(&[1, 2, 3]), log, NOW);
     state.appended(Offset(10));
     let later = |ms| TimestampMs(NOW.0 + ms);
@@ -220,10 +215,7 @@ fn a_replica_that_does_not_catch_up_in_time_lags() {
 
 #[test]
 fn latest_is_unknown_until_the_high_watermark_reaches_the_epochs_start() {
-    let log = LogRange {
-        start: Offset(0),
-        end: Offset(10),
-    };
+    let log = range(0, 10);
     let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
     let unknown = Err(PartitionError::OffsetNotAvailable {
         current: LeaderEpoch(5),
@@ -243,7 +235,7 @@ proptest! {
     /// (asserted inside) hold.
     #[test]
     fn the_high_watermark_only_rises(events in prop::collection::vec((0_u8..6, 0_i64..20), 1..80)) {
-        let log = LogRange { start: Offset(0), end: Offset(0) };
+        let log = range(0, 0);
         let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
         let mut before = state.high_watermark();
         for (kind, amount) in events {
