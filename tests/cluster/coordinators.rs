@@ -162,6 +162,8 @@ fn a_coordinator_that_resumes_does_not_answer_with_the_former_topics_offset() {
     assert_eq!(groups::committed(&mut wire, group, TOPIC, 0), (0, 100));
     cluster[node].pause();
     recreate(&cluster, &others);
+    // A node may not notice a pause under 400 ms.
+    std::thread::sleep(Duration::from_secs(1));
     let id = wire.send(8, &groups::fetch_request(8, group, TOPIC, 0));
     cluster[node].revive();
     let response = wire.receive::<kafka_protocol::messages::OffsetFetchRequest>(8, id);
