@@ -232,22 +232,33 @@ impl Node {
 
     /// The segment files of a partition such as `orders-0`, oldest first.
     pub fn segments(&self, partition: &str) -> Vec<PathBuf> {
+        self.files(partition, "log")
+    }
+
+    fn files(&self, partition: &str, extension: &str) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.data_dir.join(partition))
             .into_iter()
             .flatten();
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
-        paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
+        paths.retain(|path| path.extension().is_some_and(|it| it == extension));
         paths.sort();
         paths
     }
 
     /// A partition's batches on the disk, after a clean stop.
     pub fn stored(&self, partition: &str) -> Vec<Received> {
+        let stem = |path: &PathBuf| path.file_stem().unwrap().to_str().unwrap().to_owned();
+        let mut paths = self.segments(partition);
+        // A stop may interrupt a compaction whose output, `BASE-END.compacted`, already replaces these segments.
+        for output in self.files(partition, "compacted") {
+            let name = stem(&output);
+            let (base, end) = name.split_once('-').unwrap();
+            paths.retain(|path| !(base..end).contains(&stem(path).as_str()));
+            paths.push(output);
+        }
+        paths.sort();
         let read = |path| read_batches(fs::read(path).unwrap().into());
-        self.segments(partition)
-            .into_iter()
-            .flat_map(read)
-            .collect()
+        paths.into_iter().flat_map(read).collect()
     }
 
     fn file(&self, extension: &str) -> PathBuf {
