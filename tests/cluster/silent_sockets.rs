@@ -76,10 +76,21 @@ fn connect(authority: &Authority, protocol: &str, address: SocketAddr) -> Wire {
 }
 
 fn log_in(wire: &mut Wire) {
+    log_in_together(std::slice::from_mut(wire));
+}
+
+/// On a busy machine, a thousand in turn would take longer than the broker allows for a log-in.
+fn log_in_together(wires: &mut [Wire]) {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
-    assert_eq!(wire.call(1, &handshake).error_code, 0);
+    let ids = Vec::from_iter(wires.iter_mut().map(|wire| wire.send(1, &handshake)));
+    for (wire, id) in wires.iter_mut().zip(ids) {
+        assert_eq!(wire.receive::<SaslHandshakeRequest>(1, id).error_code, 0);
+    }
     let token = SaslAuthenticateRequest::default().with_auth_bytes("\0app\0secret".into());
-    assert_eq!(wire.call(2, &token).error_code, 0);
+    let ids = Vec::from_iter(wires.iter_mut().map(|wire| wire.send(2, &token)));
+    for (wire, id) in wires.iter_mut().zip(ids) {
+        assert_eq!(wire.receive::<SaslAuthenticateRequest>(2, id).error_code, 0);
+    }
 }
 
 #[test]
@@ -129,7 +140,7 @@ fn a_thousand_clients_of_one_address_connect_before_any_logs_in() {
     let broker = start(&authority, protocol, 8192);
     let mut clients: Vec<_> = (0..1000).map(|_| broker.wire()).collect();
     let _silent = stall(broker.address(), 2, 2000, FRAME_START);
-    clients.iter_mut().rev().for_each(log_in);
+    log_in_together(&mut clients);
 }
 
 #[test]
