@@ -56,6 +56,13 @@ struct Core {
     logs: Rc<LogManager<SimDisk, Managed>>,
 }
 
+impl Drop for Core {
+    /// The commit log and its members hold each other.
+    fn drop(&mut self) {
+        self.storage.drop_commit_log();
+    }
+}
+
 struct Node {
     cores: Vec<Core>,
     owner: usize,
