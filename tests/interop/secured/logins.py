@@ -47,14 +47,19 @@ def refused(session: Session, everything: bool) -> None:
 def reauthentication(session: Session, mechanism: str) -> None:
     """A producer works for more than two session lifetimes. Only Java reports its re-authentications."""
     pause_ms = 20 if session.name == "java" else 100
+    earlier = java_timeouts(session) if session.name == "java" else 0
     answer = session.exchange(Login("REAUTH", mechanism), REAUTH_MS * 5 // 2 // pause_ms, pause_ms)
     if session.name == "java":
         del answer["values"]
         assert answer["successful-reauthentication-total"] >= 1, answer
         assert answer["failed-reauthentication-total"] == 0, answer
         # A lost response shows as a request timeout. With Apache Kafka that happens now and then.
-        timeouts = (session.servers.home / "java.log").read_text().count("REQUEST_TIMED_OUT")
+        timeouts = java_timeouts(session) - earlier
         assert session.servers.is_kafka or not timeouts, "a request timed out; see java.log"
+
+
+def java_timeouts(session: Session) -> int:
+    return (session.servers.home / "java.log").read_text().count("REQUEST_TIMED_OUT")
 
 
 def scram_users(java: JavaSession) -> None:
