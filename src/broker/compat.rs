@@ -24,6 +24,7 @@ use super::security_changes::Refusal;
 use crate::cluster::ControllerErrorKind;
 use crate::cluster::controller::elect_leaders::{ElectionResult, decide};
 use crate::cluster::controller::reassign;
+use crate::net::usage::ConnectionUsage;
 use crate::net::{ConnectionContext, Frame};
 use crate::observability::request_trace::RequestTrace;
 use crate::protocol::fetch::FetchRequest;
@@ -46,8 +47,8 @@ pub async fn fetch(
     bytes_max: usize,
 ) -> BrokerOutcome {
     let caller = anonymous(&broker, ApiKey::Fetch);
-    let trace = RequestTrace::default();
-    super::fetch::handle(broker, &caller, header, request, bytes_max, &trace).await
+    let (trace, usage) = (RequestTrace::default(), ConnectionUsage::default());
+    super::fetch::handle(broker, &caller, header, request, bytes_max, &trace, &usage).await
 }
 
 #[deprecated(note = "use `dispatch`, which passes the caller's principal")]

@@ -21,8 +21,10 @@ use crate::base::limits::NAMED_TIMES_MAX;
 use crate::io::disk::Disk;
 use crate::io::executor::{self, TaskName};
 use crate::io::local::Permit;
+use crate::net::connection::ServiceState;
 use crate::net::{
-    ConnectionContext, Frame, Outcome, Reply, ReplyCharge, SentBytes, Service, Started,
+    ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, SentBytes, Service,
+    Started,
 };
 use crate::observability::request_log;
 use crate::observability::request_trace::RequestTrace;
@@ -69,6 +71,14 @@ impl Service<<ShardDisk as Disk>::File> for BrokerService {
         let metrics = self.0.shard().metrics();
         metrics.count_bytes(0, bytes.all);
         metrics.count_fetched_from_files(bytes.spliced, bytes.read);
+    }
+
+    fn detach_connection(&self, connection: &ConnectionUnsent) -> Option<ServiceState> {
+        self.0.detach_connection(connection.usage())
+    }
+
+    fn attach_connection(&self, connection: &ConnectionUnsent, state: &mut ServiceState) -> bool {
+        self.0.attach_connection(connection.usage(), state)
     }
 }
 
@@ -202,7 +212,13 @@ impl BrokerService {
                 let task = executor::spawn_local(async move {
                     let trace = charge.trace();
                     let fetching = pin!(fetch::handle(
-                        broker, &context, header, request, bytes_max, trace
+                        broker,
+                        &context,
+                        header,
+                        request,
+                        bytes_max,
+                        trace,
+                        charge.usage()
                     ));
                     let outcome = match &context.meter {
                         None => fetching.await,

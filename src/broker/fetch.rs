@@ -25,6 +25,7 @@ use crate::cluster::MetadataImage;
 use crate::io::disk::Extent;
 use crate::io::executor;
 use crate::io::local::Gate;
+use crate::net::usage::ConnectionUsage;
 use crate::net::{Outcome, Reply};
 use crate::observability::request_log::Refused;
 use crate::observability::request_trace::RequestTrace;
@@ -88,6 +89,7 @@ pub(super) async fn handle(
     request: FetchRequest,
     bytes_max: usize,
     trace: &RequestTrace,
+    usage: &ConnectionUsage,
 ) -> BrokerOutcome {
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     trace.allow_wait(max_wait);
@@ -137,6 +139,12 @@ pub(super) async fn handle(
     match finish_session(&broker, context, &found, &preferred) {
         Ok(answer) => {
             count_traffic(&broker, &places, &found);
+            let read = places.iter().zip(&found);
+            let read = read.filter_map(|(place, found)| {
+                Some((place.ok()?.key, found.as_ref().ok()?.read.bytes))
+            });
+            broker.count_usage(usage, read);
+            broker.record_fetch_session(usage, answer.session_id);
             respond(
                 &broker, &header, partitions, found, answer, &preferred, trace,
             )

@@ -13,9 +13,9 @@
 //! Epochs count 1, 2, … and wrap from 2^31-1 to 1. An incremental request must carry the epoch
 //! that its session expects; a repeated one is refused.
 //!
-//! A shard has a cache of its own for the connections that it accepted: ids are drawn from a
+//! A shard has a cache of its own for the connections that it serves: ids are drawn from a
 //! range of its own, so that a client that reconnects to another core finds no session there and
-//! starts over, instead of finding somebody else's.
+//! starts over, instead of finding somebody else's. A session moves with its connection, and keeps its id.
 //!
 //! Pure: the clock's reading and the random numbers are passed in.
 
@@ -178,6 +178,9 @@ impl PartitionKey {
     }
 }
 
+/// The sessions of a connection that moves to another shard, with their ids.
+pub(super) struct DetachedSessions(Vec<(i32, Session)>);
+
 /// The sessions of one shard.
 #[derive(Debug)]
 pub struct FetchSessionCache {
@@ -223,6 +226,40 @@ impl FetchSessionCache {
     /// How many sessions were evicted so far.
     pub fn evictions(&self) -> u64 {
         self.evictions
+    }
+
+    pub(super) fn contains(&self, id: i32) -> bool {
+        self.sessions.contains_key(&id)
+    }
+
+    /// Takes out those of the sessions that still exist.
+    pub(super) fn detach(&mut self, ids: &[i32]) -> DetachedSessions {
+        let sessions = ids.iter().filter_map(|id| Some((*id, self.remove(*id)?)));
+        DetachedSessions(sessions.collect())
+    }
+
+    /// Takes in all sessions and returns their ids, or takes none. It evicts as for new sessions.
+    pub(super) fn attach(
+        &mut self,
+        detached: &mut DetachedSessions,
+        now: TimestampMs,
+    ) -> Option<Vec<i32>> {
+        let sessions = &mut detached.0;
+        let size: usize = sessions.iter().map(|(_, session)| session.len()).sum();
+        if self.partitions + size > self.partitions_max
+            || sessions.iter().any(|(id, _)| self.contains(*id))
+        {
+            return None;
+        }
+        for (earlier, (_, session)) in sessions.iter().enumerate() {
+            if self.sessions.len() + earlier >= self.slots && !self.evict_for(session, now) {
+                return None;
+            }
+        }
+        self.partitions += size;
+        let ids = sessions.iter().map(|(id, _)| *id).collect();
+        self.sessions.extend(sessions.drain(..));
+        Some(ids)
     }
 
     /// Judges a request and says which partitions to fetch. The session, if there is one, takes
@@ -432,10 +469,10 @@ impl FetchSessionCache {
         true
     }
 
-    fn remove(&mut self, id: i32) {
-        if let Some(session) = self.sessions.remove(&id) {
-            self.partitions -= session.len();
-        }
+    fn remove(&mut self, id: i32) -> Option<Session> {
+        let session = self.sessions.remove(&id)?;
+        self.partitions -= session.len();
+        Some(session)
     }
 
     /// A random id of this shard's range that no session has.

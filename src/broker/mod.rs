@@ -21,6 +21,7 @@ pub mod features;
 pub mod fetch;
 pub mod fetch_session;
 pub mod groups;
+mod handover;
 pub mod log_dirs;
 pub mod markers;
 pub mod members;
@@ -64,7 +65,7 @@ use fetch_session::FetchSessionCache;
 use producer_ids::ProducerIds;
 use view::ClusterView;
 
-/// One shard's part of the broker: it serves the connections that the shard accepted on one listener.
+/// One shard's part of the broker: it serves the shard's connections of one listener.
 pub struct Broker {
     shard: Rc<Shard>,
     control: ControlHandle,

@@ -118,6 +118,10 @@ pub(super) async fn handle(
             partitions,
         });
     }
+    if let Some(charge) = &charge {
+        let written = items.iter().map(|it| (it.key, it.records.len() as u64));
+        broker.count_usage(charge.usage(), written);
+    }
     let call = Produce {
         transactional_id: request.transactional_id.map(Text::from),
         deadline: deadline_after(request.timeout_ms),

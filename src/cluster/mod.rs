@@ -11,6 +11,7 @@ pub mod image;
 pub mod records;
 pub(crate) mod reports;
 
+pub(crate) mod affinity;
 pub mod balance;
 pub mod controller;
 pub mod placement;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::broker::BrokerConfig;
 use super::layers::{BrokerSettings, Reader};
 
 const MAX: &str = "max.connections";
@@ -99,6 +100,13 @@ impl NetworkLimits {
             send_buffer_bytes: explicit("socket.send.buffer.bytes"),
             receive_buffer_bytes: explicit("socket.receive.buffer.bytes"),
         }
+    }
+}
+
+impl BrokerConfig {
+    pub(crate) fn moves_connections(&self) -> bool {
+        Reader(|name: &str| self.settings.value(name))
+            .boolean("ringmain.placement.connections.enable")
     }
 }
 

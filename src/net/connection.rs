@@ -6,8 +6,10 @@
 //!             (reader task)   in order          (writer task, in order)
 //! ```
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -74,7 +76,25 @@ pub trait Service<F: DiskFile>: 'static {
     fn count_received(&self, bytes: u64);
     /// Bytes of replies, for the metrics.
     fn count_sent(&self, bytes: SentBytes);
+
+    /// Takes out what the service keeps for a connection that moves to another core. `None` keeps it on this one.
+    #[doc(hidden)]
+    fn detach_connection(&self, _connection: &ConnectionUnsent) -> Option<ServiceState> {
+        None
+    }
+
+    /// The counterpart on the other core. False refuses the connection, and leaves `state` as it is.
+    #[doc(hidden)]
+    fn attach_connection(&self, _connection: &ConnectionUnsent, _state: &mut ServiceState) -> bool {
+        false
+    }
 }
+
+/// What a [`Service`] keeps for one connection, between two cores.
+pub(crate) type ServiceState = Box<dyn Any + Send>;
+
+/// A connection that is to pause starts no request for this long at most, while its responses are sent.
+const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// After so many bytes of requests and replies other connections get their turn. Some milliseconds' worth
 /// of a fast client's bytes are in its socket's buffer: without turns, that is how long they would wait.
@@ -87,6 +107,23 @@ pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
     service: Rc<S>,
     unsent: Rc<ConnectionUnsent>,
 ) -> FrameError {
+    let never = |_| None::<Infallible>;
+    let Err(end) = serve_until_paused(&mut reader, &context, service, &unsent, never).await;
+    end
+}
+
+/// [`serve_frames`], or until `pause` returns a value and all responses have been sent. The connection is then between
+/// two requests and used by no task, and can be served again.
+///
+/// `pause` is asked before a request, with the monotonic time of the last read. It is not asked while a fetch is in
+/// progress, which may be parked for long. Its value is dropped if the responses take over [`DRAIN_TIME_MAX`].
+pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
+    reader: &mut FrameReader,
+    context: &ConnectionContext,
+    service: Rc<S>,
+    unsent: &Rc<ConnectionUnsent>,
+    mut pause: impl FnMut(Duration) -> Option<T>,
+) -> Result<T, FrameError> {
     let socket = Rc::clone(reader.transport().socket());
     let outbound = Rc::new(Outbound::<F>::default());
     let writer = executor::spawn_local(write_replies(
@@ -106,11 +143,22 @@ pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
             socket.ended().await;
             outbound.finish();
         };
-        futures_lite::future::or(outbound.wait_for_room(&unsent), ended).await;
+        futures_lite::future::or(outbound.wait_for_room(unsent), ended).await;
+        // A response may mute the connection while it waits here. A muted one must hold no shared memory.
+        if let Err(end) = reader.wait_for_frame().await {
+            break end;
+        }
+        if !unsent.expects_reply()
+            && let Some(paused) = pause(Duration::from_nanos(reader.read_at_ns()))
+            // Boxed, so that the task does not keep room for it.
+            && Box::pin(executor::timeout(DRAIN_TIME_MAX, outbound.drain())).await == Ok(true)
+        {
+            outbound.finish();
+            writer.await;
+            return Ok(paused);
+        }
         let next = async {
-            // A response may mute the connection while it waits here. A muted one must hold no shared memory.
-            reader.wait_for_frame().await?;
-            wait_until_unmuted(&socket, &unsent).await?;
+            wait_until_unmuted(&socket, unsent).await?;
             reader.next().await
         };
         let frame = match next.await {
@@ -121,7 +169,7 @@ pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
         service.count_received(frame.bytes.len() as u64 + 4);
         let charge = Rc::new(unsent.charge());
         charge.trace().received(reader.read_at_ns());
-        let started = match service.start(&context, frame, &charge).await {
+        let started = match service.start(context, frame, &charge).await {
             Started::Alone(outcome) => Started::Done(unless_ended(&socket, outcome).await),
             started => started,
         };
@@ -136,7 +184,7 @@ pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
     outbound.finish();
     reader.transport().shutdown();
     writer.cancel().await;
-    end
+    Err(end)
 }
 
 /// The peer's end does not shorten the wait: what it has sent before is still served, and still subject to its quota.
@@ -178,6 +226,8 @@ struct Batch<S> {
 /// Started requests in order, between the two tasks.
 struct Outbound<F: DiskFile> {
     queue: RefCell<VecDeque<Queued<F::Shared>>>,
+    /// The queue is empty, and the writer has sent all that it took.
+    is_drained: Cell<bool>,
     finished: Cell<bool>,
     added: Notify,
     taken: Notify,
@@ -187,6 +237,7 @@ impl<F: DiskFile> Default for Outbound<F> {
     fn default() -> Self {
         Self {
             queue: RefCell::default(),
+            is_drained: Cell::new(true),
             finished: Cell::new(false),
             added: Notify::new(),
             taken: Notify::new(),
@@ -203,6 +254,7 @@ impl<F: DiskFile> Outbound<F> {
             settle(&queued.charge, outcome);
         }
         self.queue.borrow_mut().push_back(queued);
+        self.is_drained.set(false);
         self.added.notify_all();
     }
 
@@ -221,6 +273,14 @@ impl<F: DiskFile> Outbound<F> {
             }
             futures_lite::future::or(taken, unsent.changed()).await;
         }
+    }
+
+    /// Resolves when all responses have been sent, or with false when the connection has ended.
+    async fn drain(&self) -> bool {
+        while !self.finished.get() && !self.is_drained.get() {
+            self.taken.notified().await;
+        }
+        !self.finished.get()
     }
 
     /// The oldest request's outcome, or none when the connection has ended.
@@ -332,6 +392,7 @@ async fn write_replies<F: DiskFile, S: Service<F>>(
             Err(error) => Some(error.to_string()),
         };
         drop(batch.charges);
+        outbound.is_drained.set(outbound.queue.borrow().is_empty());
         outbound.taken.notify_all();
         if let Some(reason) = failure {
             debug!(peer = %transport.socket().peer(), reason, "closing a connection");

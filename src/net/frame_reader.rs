@@ -2,13 +2,14 @@
 //! that many bytes (Kafka protocol, "common request and response structure").
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures_lite::future::or;
 
 use super::request_quotas::{ByteCharge, RequestQuotas};
-use super::transport::Transport;
+use super::transport::{Detached, Transport};
 use crate::base::limits::{
     FRAME_BUDGET_WAIT_MS_MAX, FRAME_CHARGE_BYTES, SMALL_FRAME_BYTES_MAX, SOCKET_READ_BYTES_MAX,
     SOCKET_READ_BYTES_MIN,
@@ -99,6 +100,24 @@ pub struct FrameReader {
     budget: RequestBudget,
 }
 
+/// A reader on its way to another core, with the bytes that it has read ahead.
+pub(crate) struct DetachedReader {
+    transport: Detached,
+    buffer: BytesMut,
+    read_at_ns: u64,
+}
+
+impl DetachedReader {
+    /// As [`Detached::attach`].
+    pub fn attach(self, frame_bytes_max: usize, budget: RequestBudget) -> io::Result<FrameReader> {
+        Ok(FrameReader {
+            buffer: self.buffer,
+            read_at_ns: self.read_at_ns,
+            ..FrameReader::over(self.transport.attach()?, frame_bytes_max, budget)
+        })
+    }
+}
+
 impl FrameReader {
     pub(crate) fn over(
         transport: Transport,
@@ -127,6 +146,15 @@ impl FrameReader {
 
     pub(crate) fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
         (self.frame_bytes_max, self.budget) = (frame_bytes_max, budget);
+    }
+
+    /// As [`Transport::detach_as`]. Only between two frames.
+    pub(crate) fn detach(self, descriptor: OwnedFd) -> io::Result<DetachedReader> {
+        Ok(DetachedReader {
+            transport: self.transport.detach_as(descriptor)?,
+            buffer: self.buffer,
+            read_at_ns: self.read_at_ns,
+        })
     }
 
     /// The next frame, whole.

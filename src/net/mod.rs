@@ -2,7 +2,7 @@
 //!
 //! Reading order: `transport` and `tls` (the bytes), [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
 //! [`frame_reader`] (what comes in), [`connection`]
-//! (the two tasks of one connection, and the [`Service`](connection::Service) they serve),
+//! (the two tasks of one connection, and the [`Service`](connection::Service) they serve), `usage` (what decides its core),
 //! `admission` (connections before their log-in), `connection_quotas` and `request_quotas` (the node's limits), `dialing`, `peer`, `console_link` and `peer_login` (connections between
 //! nodes), `incoming`, `duplex` and `handshake_thread` (accepting and TLS for the threads that run tokio).
 //!
@@ -25,6 +25,7 @@ pub(crate) mod request_quotas;
 pub(crate) mod tls;
 pub(crate) mod transport;
 pub mod unsent;
+pub(crate) mod usage;
 
 mod compat;
 

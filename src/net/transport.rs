@@ -1,6 +1,7 @@
 //! The bytes of a connection: a plain socket, or TLS over one.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 
@@ -19,6 +20,8 @@ pub(crate) struct Transport {
 /// A connection on its way to another core.
 pub(crate) struct Detached {
     descriptor: OwnedFd,
+    /// A socket that was reset no longer tells.
+    peer: SocketAddr,
     tls: Option<TlsSession>,
 }
 
@@ -102,19 +105,26 @@ impl Transport {
 
     /// Fails if it has a clone.
     pub fn detach(self) -> io::Result<Detached> {
+        let descriptor = self.socket.as_fd().try_clone_to_owned()?;
+        self.detach_as(descriptor)
+    }
+
+    /// [`Self::detach`] with a duplicate of the socket's descriptor that the caller has made.
+    pub fn detach_as(self, descriptor: OwnedFd) -> io::Result<Detached> {
         let tls = self.tls.map(Rc::try_unwrap).transpose();
         let tls = tls.map_err(|_| io::Error::other("the connection is still in use"))?;
         Ok(Detached {
-            descriptor: self.socket.as_fd().try_clone_to_owned()?,
+            descriptor,
+            peer: self.socket.peer(),
             tls: tls.map(TlsStream::into_session),
         })
     }
 }
 
 impl Detached {
-    /// Brings the connection to the executor that calls. Fails only for one that has ended.
+    /// Brings the connection to the executor that calls. Fails only if that has no ring.
     pub fn attach(self) -> io::Result<Transport> {
-        let socket = Socket::new(self.descriptor)?;
+        let socket = Socket::of_pair(self.descriptor, self.peer)?;
         Ok(Transport::new(Rc::new(socket), self.tls))
     }
 }

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::usage::ConnectionUsage;
 use crate::base::limits::{
     UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
@@ -77,6 +78,7 @@ pub struct ConnectionUnsent {
     /// A quota keeps further requests from starting until then.
     muted_until: Cell<Option<Instant>>,
     trace: Rc<ConnectionTrace>,
+    usage: ConnectionUsage,
 }
 
 impl ConnectionUnsent {
@@ -88,6 +90,7 @@ impl ConnectionUnsent {
             changed: Notify::new(),
             muted_until: Cell::new(None),
             trace: Rc::default(),
+            usage: ConnectionUsage::default(),
         })
     }
 
@@ -118,6 +121,20 @@ impl ConnectionUnsent {
         bytes < UNSENT_REPLY_BYTES_MAX
             && (!self.core.is_over() || self.held_bytes.get() == 0)
             && !self.core.is_full()
+    }
+
+    pub(crate) fn usage(&self) -> &ConnectionUsage {
+        &self.usage
+    }
+
+    /// Whether a reply is [expected](ReplyCharge::expect), as that of a parked fetch is.
+    pub(super) fn expects_reply(&self) -> bool {
+        self.expected_bytes.get() > 0
+    }
+
+    pub(crate) fn mute(&self, duration: Duration) {
+        let until = &self.muted_until;
+        until.set(until.get().max(Instant::now().checked_add(duration)));
     }
 
     pub(crate) fn muted_for(&self) -> Option<Duration> {
@@ -154,6 +171,11 @@ impl ReplyCharge {
         &self.trace
     }
 
+    /// Of the request's connection.
+    pub(crate) fn usage(&self) -> &ConnectionUsage {
+        &self.connection.usage
+    }
+
     /// The reply will bring at most so many bytes: they count for the connection until it is there.
     /// One reply counts for half of the limit at most, so that other requests, perhaps the one
     /// that it waits for, can start beside a parked fetch.
@@ -168,8 +190,7 @@ impl ReplyCharge {
 
     /// Starts no further request of the connection for so long. Responses are still sent (KIP-219).
     pub(crate) fn mute(&self, duration: Duration) {
-        let until = &self.connection.muted_until;
-        until.set(until.get().max(Instant::now().checked_add(duration)));
+        self.connection.mute(duration);
     }
 
     /// Closes the connection when this reply has been sent.

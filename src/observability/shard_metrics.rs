@@ -39,6 +39,10 @@ pub struct ShardMetrics {
     pub(super) connections_opened: Count,
     pub(super) connections_closed: Count,
     pub(super) connections_rejected: Count,
+    /// From and to other cores, also those that were sent back.
+    connections_arrived: Count,
+    connections_departed: Count,
+    pub(super) connection_moves: Count,
     pub(super) successful_authentications: Count,
     pub(super) failed_authentications: Count,
     pub(super) throttled_requests: Count,
@@ -96,6 +100,9 @@ impl ShardMetrics {
             connections_opened: Count::default(),
             connections_closed: Count::default(),
             connections_rejected: Count::default(),
+            connections_arrived: Count::default(),
+            connections_departed: Count::default(),
+            connection_moves: Count::default(),
             successful_authentications: Count::default(),
             failed_authentications: Count::default(),
             throttled_requests: Count::default(),
@@ -190,6 +197,16 @@ impl ShardMetrics {
 
     pub fn connection_opened(&self) {
         self.connections_opened.add(1);
+    }
+
+    /// `has_moved` is false for a connection that the other core has sent back.
+    pub(crate) fn connection_arrived(&self, has_moved: bool) {
+        self.connections_arrived.add(1);
+        self.connection_moves.add(has_moved.into());
+    }
+
+    pub(crate) fn connection_departed(&self) {
+        self.connections_departed.add(1);
     }
 
     pub(crate) fn connection_rejected(&self) {
@@ -352,8 +369,8 @@ impl ShardMetrics {
     /// Connections that are open now.
     pub fn open_connections(&self) -> u64 {
         // The closed are read first: each was opened before it was closed.
-        let closed = self.connections_closed.get();
-        self.connections_opened.get().saturating_sub(closed)
+        let closed = self.connections_closed.get() + self.connections_departed.get();
+        (self.connections_opened.get() + self.connections_arrived.get()).saturating_sub(closed)
     }
 
     /// What the shard has done since the start.

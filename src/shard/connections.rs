@@ -1,7 +1,8 @@
-//! The connections of this shard: accepted, served, closed.
+//! The connections of this shard: accepted, served, moved to another shard, closed.
 
 mod accepting;
 mod console;
+mod moving;
 mod sasl;
 mod session;
 
@@ -32,6 +33,7 @@ pub use super::compat::accept;
 pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
 pub(crate) use console::{ConsoleLink, StatsQuery};
+pub(super) use moving::Acceptors;
 pub(super) use session::Established;
 
 /// The connections that the process may have, on all shards together. Clones are the same.
@@ -82,16 +84,22 @@ impl Drop for Place {
 struct Connection {
     socket: Rc<Socket>,
     unsent: Rc<ConnectionUnsent>,
+    slot: Slot,
+}
+
+/// A connection's share of the node's limits.
+struct Slot {
     _place: Place,
     /// A console's connection has none.
     _permit: Option<ConnectionPermit>,
 }
 
-/// The connections that this shard accepted.
+/// The connections that this shard serves.
 pub struct Connections<S> {
     shard: Rc<Shard>,
     pub(super) service: Rc<S>,
     frame_bytes_max: usize,
+    may_move: bool,
     budget: RequestBudget,
     places: Places,
     /// Without those that were told to go.
@@ -112,6 +120,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             shard,
             service,
             frame_bytes_max: config.socket_request_max_bytes,
+            may_move: config.moves_connections(),
             places,
             open: RefCell::default(),
             next_id: Cell::new(0),
@@ -138,16 +147,28 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             self.warn_of_open_files("all places are taken");
             self.close_most_silent();
         }
-        let id = self.next_id.replace(self.next_id.get() + 1);
         let unsent = ConnectionUnsent::new(Rc::clone(self.shard.unsent()));
-        let connection = Connection {
+        let id = self.insert(Connection {
             socket: Rc::clone(socket),
             unsent: Rc::clone(&unsent),
-            _place: self.places.take(),
-            _permit: permit,
-        };
-        self.open.borrow_mut().insert(id, connection);
+            slot: Slot {
+                _place: self.places.take(),
+                _permit: permit,
+            },
+        });
         (id, unsent)
+    }
+
+    fn insert(&self, connection: Connection) -> u64 {
+        let id = self.next_id.replace(self.next_id.get() + 1);
+        self.open.borrow_mut().insert(id, connection);
+        id
+    }
+
+    fn close_client(&self, id: u64, socket: &Socket) {
+        socket.shutdown();
+        self.open.borrow_mut().remove(&id);
+        self.shard.metrics().connection_closed();
     }
 
     pub fn close_all(&self) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::appends::AppendQueues;
 use super::calls::{Jobs, Lane, Pending};
+use super::connections::Acceptors;
 use super::coordinators::{
     GroupCoordinators, OFFSETS_TOPIC, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat,
     TransactionCoordinators, partition_of_group,
@@ -44,6 +45,7 @@ pub struct Shard {
     openings: Openings,
     append_queues: AppendQueues,
     jobs: Jobs,
+    acceptors: Acceptors,
     peers: Peers,
     security: OnceCell<Arc<NodeSecurity>>,
     metrics: Arc<ShardMetrics>,
@@ -87,6 +89,7 @@ impl Shard {
             openings: Openings::default(),
             append_queues: AppendQueues::new(budgets.queued_batches),
             jobs: Jobs::default(),
+            acceptors: Acceptors::default(),
             peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
             router,
@@ -113,6 +116,10 @@ impl Shard {
 
     pub(super) fn jobs(&self) -> &Jobs {
         &self.jobs
+    }
+
+    pub(super) fn acceptors(&self) -> &Acceptors {
+        &self.acceptors
     }
 
     pub(super) fn peers(&self) -> &Peers {

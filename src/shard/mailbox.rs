@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::calls::{Calls, Job};
@@ -30,6 +31,7 @@ pub struct Address {
     jobs: flume::Sender<Job>,
     /// Until the shard takes it.
     job_receiver: Arc<Mutex<Option<flume::Receiver<Job>>>>,
+    busy_percent: Arc<AtomicU8>,
 }
 
 impl Address {
@@ -55,6 +57,15 @@ impl Address {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()
+    }
+
+    /// The share of its recent time in which the shard had work.
+    pub(super) fn busy_percent(&self) -> u8 {
+        self.busy_percent.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_busy_percent(&self, percent: u8) {
+        self.busy_percent.store(percent, Ordering::Relaxed);
     }
 
     /// Messages that wait, for the metrics.
@@ -86,6 +97,7 @@ pub fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
                     answers: answer_sender,
                     jobs,
                     job_receiver: Arc::new(Mutex::new(Some(job_receiver))),
+                    busy_percent: Arc::default(),
                 },
                 Inbox { requests, answers },
             )

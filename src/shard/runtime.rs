@@ -36,7 +36,7 @@ use crate::io::ring::{self, across_threads};
 use crate::io::socket::BoundListener;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
-use crate::observability::ShardMetrics;
+use crate::observability::{CoreTime, ShardMetrics};
 use crate::partition::repair::folders_of;
 use crate::security::node::NodeSecurity;
 use crate::storage::CoreStorage;
@@ -207,6 +207,7 @@ impl Shards {
         for ((((core, inbox), listeners), metrics), shard) in parts.zip(0..) {
             let (beating, stalling) = (Arc::clone(&metrics), Arc::clone(&metrics));
             let address = addresses[usize::from(shard)].clone();
+            let mut published = CoreTime::default();
             let settings = ExecutorSettings {
                 name: format!("shard-{shard}"),
                 core: *core,
@@ -216,6 +217,7 @@ impl Shards {
                     beating.heartbeat(beat.late_by);
                     beating.mailbox_depth(address.depth() as u64);
                     beating.set_executor(&beat.usage);
+                    publish_load(&address, &mut published, beat.usage.time);
                 })),
                 on_stall: Some(Box::new(move |stall| report_stall(&stalling, &stall))),
             };
@@ -271,6 +273,19 @@ impl Shards {
             result = result.and_then(|is_clean| Ok(ended? && is_clean));
         }
         result
+    }
+}
+
+/// Tells the other shards how busy this one was since `published`, if that is long enough ago.
+fn publish_load(address: &Address, published: &mut CoreTime, now: CoreTime) {
+    const INTERVAL: Duration = Duration::from_millis(200);
+    let busy = |time: &CoreTime| time.busy + time.delayed;
+    let total = |time: &CoreTime| busy(time) + time.polling + time.parked;
+    let elapsed = total(&now).saturating_sub(total(published));
+    if elapsed >= INTERVAL {
+        let busy = busy(&now).saturating_sub(busy(published));
+        address.set_busy_percent((100.0 * busy.div_duration_f64(elapsed)) as u8);
+        *published = now;
     }
 }
 

@@ -10,6 +10,7 @@ mod codecs;
 mod cold_reads;
 mod compacted_reads;
 mod compaction;
+mod connection_moves;
 mod consumer_groups;
 mod coordinator_stop;
 mod deprecated_calls;

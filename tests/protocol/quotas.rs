@@ -26,7 +26,7 @@ fn start() -> Broker {
 }
 
 /// Sets the default of an entity type.
-fn set(broker: &Broker, entity_type: &str, key: &str, value: f64) {
+pub fn set(broker: &Broker, entity_type: &str, key: &str, value: f64) {
     let entity = EntityData::default()
         .with_entity_type(text(entity_type))
         .with_entity_name(None);

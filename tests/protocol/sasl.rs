@@ -36,12 +36,12 @@ fn token(user: &str, password: &str) -> SaslAuthenticateRequest {
     SaslAuthenticateRequest::default().with_auth_bytes(format!("\0{user}\0{password}").into())
 }
 
-fn log_in(wire: &mut Wire, user: &str, password: &str) -> SaslAuthenticateResponse {
+pub fn log_in(wire: &mut Wire, user: &str, password: &str) -> SaslAuthenticateResponse {
     assert_eq!(handshake(wire, 1, "PLAIN").error_code, 0);
     wire.call(2, &token(user, password))
 }
 
-fn is_served(wire: &mut Wire) -> bool {
+pub fn is_served(wire: &mut Wire) -> bool {
     let request = crate::support::wire::encode_request(9, 99, &MetadataRequest::default());
     wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Answered(_))
 }

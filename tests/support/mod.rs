@@ -29,7 +29,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 #[allow(unused_imports)]
-pub use waiting::{eventually, wait_equal, wait_for, wait_until};
+pub use waiting::{eventually, poll, wait_equal, wait_for, wait_until};
 
 /// Longer than any start on a loaded machine takes.
 const READY_WAIT_MAX: Duration = Duration::from_secs(60);

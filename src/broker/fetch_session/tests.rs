@@ -646,3 +646,26 @@ proptest! {
         prop_assert_eq!(shard.cache.partition_count(), total);
     }
 }
+
+#[test]
+fn a_session_moves_to_a_shard_that_has_a_slot_and_not_its_id() {
+    let open = |shard: &mut Shard| {
+        let full = request((NO_SESSION, INITIAL_EPOCH), vec![ask(0, 5)]);
+        shard.fetch(full, QUIET, START).unwrap().0
+    };
+    let mut from = Shard::new(1);
+    let id = open(&mut from);
+    let mut detached = from.cache.detach(&[id, id + 1]);
+    assert_eq!((from.cache.len(), from.cache.partition_count()), (0, 0));
+
+    let (mut full, mut colliding, mut free) = (Shard::new(1), Shard::new(2), Shard::new(1));
+    full.draws = 100;
+    assert_ne!(open(&mut full), id);
+    assert_eq!(open(&mut colliding), id);
+    assert_eq!(full.cache.attach(&mut detached, START), None);
+    assert_eq!(colliding.cache.attach(&mut detached, START), None);
+    assert_eq!(free.cache.attach(&mut detached, START), Some(vec![id]));
+    assert_eq!(free.cache.partition_count(), 1);
+    let next = free.fetch(request((id, 1), Vec::new()), QUIET, START);
+    assert_eq!(next, Ok((id, vec![ask(0, 5)])));
+}

@@ -45,6 +45,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.network.in.bytes", Long, "134217728", AtLeast(1048576), Medium, ReadOnly, Effective,
       "Memory limit per core for requests being read or processed, in bytes. At the limit, one \
        more request is read and the others wait."],
+    ["ringmain.placement.connections.enable", Boolean, "true", Any, Low, ReadOnly, Effective,
+      "Whether a client's connection moves to the core that owns the partitions of most of its produced \
+       and fetched bytes. If false, it stays on the core that accepted it."],
     ["ringmain.placement.interval.ms", Long, "10000", AtLeast(0), Medium, ClusterWide, Effective,
       "How often partitions are rebalanced from busy cores to idle ones, in milliseconds; 0 \
        disables rebalancing."],

@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 28] = [
+const COUNTERS: [(&str, &str, Read); 29] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -33,6 +33,11 @@ const COUNTERS: [(&str, &str, Read); 28] = [
     ("connections_closed", "Connections ended", |m| {
         m.connections_closed.get()
     }),
+    (
+        "connection_moves",
+        "Connections that came from another core",
+        |m| m.connection_moves.get(),
+    ),
     (
         "connections_rejected",
         "Connections rejected by max.connections.per.ip, its overrides or an address's connection rate",

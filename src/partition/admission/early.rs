@@ -71,7 +71,7 @@ impl EarlyBatches {
         })
     }
 
-    fn expire(&self, now: TimestampMs) {
+    pub fn expire(&self, now: TimestampMs) {
         if now.0.abs_diff(self.expired_at_ms.get()) >= 1000 {
             self.expired_at_ms.set(now.0);
             self.refused

@@ -5,22 +5,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
+use super::moving::Client;
 use super::session::{Established, File, Session, establish, login_budget};
 use super::{Connections, ConsoleServer};
+use crate::base::time::monotonic_now;
+use crate::cluster::affinity::Affinity;
 use crate::config::security::SecurityProtocol;
 use crate::io::executor;
 use crate::io::local::Semaphore;
 use crate::io::socket::{Listener, Socket, is_out_of_files};
 use crate::io::workers::{self, Lane};
 use crate::net::admission::{Admission, Eviction, Ticket};
-use crate::net::connection::serve_frames;
 use crate::net::frame_reader::FrameReader;
-use crate::net::{
-    ConnectionContext, ConnectionUnsent, FrameError, RequestBudget, Service, console_link, peer,
-};
-use crate::observability::request_log;
+use crate::net::{ConnectionContext, ConnectionUnsent, RequestBudget, Service, console_link, peer};
 use crate::security::listener::ListenerSecurity;
 use crate::security::quota::buckets::CONNECTION_DELAY_MAX;
 use crate::shard::replication::accept_peer;
@@ -30,9 +29,9 @@ const UNDECIDED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// One listener on one core. All listeners share the limits of `connections`.
 pub(in crate::shard) struct Acceptor<S> {
-    connections: Rc<Connections<S>>,
-    service: Rc<S>,
-    security: Arc<ListenerSecurity>,
+    pub(super) connections: Rc<Connections<S>>,
+    pub(super) service: Rc<S>,
+    pub(super) security: Arc<ListenerSecurity>,
     /// Of the connections that have not shown who they are yet.
     admission: Arc<Admission>,
     /// Held by the TLS handshake that is the next to go to the workers.
@@ -63,6 +62,8 @@ impl<S: Service<File>> Acceptor<S> {
         /// After a failure such as EMFILE: time for connections to close.
         const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
         let is_secured = self.security.protocol() != SecurityProtocol::Plaintext;
+        let (acceptors, this) = (self.connections.shard.acceptors(), Rc::downgrade(&self));
+        acceptors.register(self.security.name(), this);
         loop {
             match listener.accept().await {
                 Ok(socket) => {
@@ -182,47 +183,28 @@ impl<S: Service<File>> Acceptor<S> {
         let (id, unsent) = connections.admit(&socket, Some(permit));
         executor::spawn_local(async move {
             connections.shard.metrics().connection_opened();
-            self.serve(&socket, established, ticket, unsent).await;
-            socket.shutdown();
-            connections.open.borrow_mut().remove(&id);
-            connections.shard.metrics().connection_closed();
+            let login = Box::pin(self.log_in(&socket, established, ticket.as_ref(), &unsent));
+            let logged_in = match &ticket {
+                Some(ticket) => ticket.eviction.or(login).await.flatten(),
+                None => login.await,
+            };
+            let Some((mut reader, context, session)) = logged_in else {
+                return connections.close_client(id, &socket);
+            };
+            drop(ticket);
+            reader.set_limits(connections.frame_bytes_max, connections.budget.clone());
+            let client = Client {
+                id,
+                reader,
+                context,
+                session: Rc::new(session),
+                unsent,
+                affinity: Affinity::new(connections.shard.id(), monotonic_now()),
+            };
+            // A task of its own, so that the connection keeps no room for the log-in's state.
+            executor::spawn_local(self.serve(client)).detach();
         })
         .detach();
-    }
-
-    async fn serve(
-        &self,
-        socket: &Rc<Socket>,
-        established: Option<Established>,
-        ticket: Option<Ticket>,
-        unsent: Rc<ConnectionUnsent>,
-    ) {
-        let (connections, peer) = (&self.connections, socket.peer());
-        // Boxed, so that the task of an established connection does not keep room for it.
-        let login = Box::pin(self.log_in(socket, established, ticket.as_ref(), &unsent));
-        let logged_in = match &ticket {
-            Some(ticket) => ticket.eviction.or(login).await.flatten(),
-            None => login.await,
-        };
-        let Some((mut reader, context, session)) = logged_in else {
-            return;
-        };
-        drop(ticket);
-        reader.set_limits(connections.frame_bytes_max, connections.budget.clone());
-        match serve_frames(reader, context, Rc::new(session), unsent).await {
-            FrameError::Closed => debug!(%peer, "connection closed"),
-            // Clients end so, too: thousands of them would fill the log.
-            FrameError::Io(error) if error.kind() == io::ErrorKind::ConnectionReset => {
-                debug!(%peer, "connection reset");
-            }
-            end @ (FrameError::Length { .. } | FrameError::NoMemory { .. }) => {
-                // Its header was never read, so its API is unknown.
-                connections.shard.metrics().count_error(-1);
-                request_log::invalid(peer, &end.to_string());
-            }
-            end @ FrameError::ClosedInFrame => request_log::invalid(peer, &end.to_string()),
-            end => info!(%peer, reason = %end, "closed a connection"),
-        }
     }
 
     /// TLS and SASL, where the listener has them. `None` if the connection has to be closed.

@@ -49,6 +49,12 @@ struct Identity {
     expires_at: Option<Instant>,
 }
 
+/// An [`Identity`] without its principal, which can move to another core.
+pub(super) struct SaslLogin {
+    mechanism: Mechanism,
+    expires_at: Option<Instant>,
+}
+
 pub(super) struct SaslSession {
     listener: Arc<ListenerSecurity>,
     address: IpAddr,
@@ -69,6 +75,25 @@ impl SaslSession {
 
     pub fn principal(&self) -> Option<&Rc<str>> {
         self.identity.as_ref().map(|it| &it.principal)
+    }
+
+    /// `None` unless the client is logged in, and is not re-authenticating.
+    pub fn login(&self) -> Option<SaslLogin> {
+        let identity = self.identity.as_ref()?;
+        matches!(self.state, State::LoggedIn).then_some(SaslLogin {
+            mechanism: identity.mechanism,
+            expires_at: identity.expires_at,
+        })
+    }
+
+    /// Continues a session that began on another core.
+    pub fn resume(&mut self, principal: &Rc<str>, login: SaslLogin) {
+        self.identity = Some(Identity {
+            principal: Rc::clone(principal),
+            mechanism: login.mechanism,
+            expires_at: login.expires_at,
+        });
+        self.state = State::LoggedIn;
     }
 
     pub fn has_failed(&self) -> bool {

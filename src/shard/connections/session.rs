@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tracing::debug;
 
-use super::sasl::{SaslSession, Verdict};
+use super::sasl::{SaslLogin, SaslSession, Verdict};
 use crate::io::executor;
 use crate::io::socket::Socket;
 use crate::io::workers::Lane;
@@ -119,6 +119,22 @@ impl<S: Service<File>> Session<S> {
             service,
             shard,
             sasl,
+        }
+    }
+
+    pub fn is_authenticating(&self) -> bool {
+        self.sasl.is_some() && self.login().is_none()
+    }
+
+    /// As [`SaslSession::login`]; `None` without SASL.
+    pub fn login(&self) -> Option<SaslLogin> {
+        self.sasl.as_ref()?.borrow().login()
+    }
+
+    /// As [`SaslSession::resume`].
+    pub fn resume(&self, principal: &Rc<str>, login: SaslLogin) {
+        if let Some(sasl) = &self.sasl {
+            sasl.borrow_mut().resume(principal, login);
         }
     }
 

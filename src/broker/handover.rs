@@ -1,0 +1,52 @@
+//! The broker's part in moving a connection to another core: counting its traffic, and handing over its fetch sessions.
+
+use super::Broker;
+use super::fetch_session::{DetachedSessions, NO_SESSION};
+use crate::base::TimestampMs;
+use crate::net::connection::ServiceState;
+use crate::net::usage::ConnectionUsage;
+use crate::shard::messages::PartitionKey;
+
+impl Broker {
+    /// Counts one request's bytes of records.
+    pub(super) fn count_usage(
+        &self,
+        usage: &ConnectionUsage,
+        partitions: impl Iterator<Item = (PartitionKey, u64)>,
+    ) {
+        if self.shard.shard_count() > 1 {
+            usage.count(partitions.map(|(key, bytes)| (self.shard.owner_of(key), bytes)));
+        }
+    }
+
+    pub(super) fn record_fetch_session(&self, usage: &ConnectionUsage, id: i32) {
+        let mut ids = usage.fetch_sessions.borrow_mut();
+        if id != NO_SESSION && !ids.contains(&id) {
+            let cache = self.fetch_sessions.borrow();
+            ids.retain(|id| cache.contains(*id));
+            ids.push(id);
+        }
+    }
+
+    /// `None` while this core remembers refusals, on which the connection's next requests may depend.
+    pub(super) fn detach_connection(&self, usage: &ConnectionUsage) -> Option<ServiceState> {
+        self.early_batches.expire(TimestampMs::now());
+        if !self.early_batches.is_empty() || self.shard.has_lost_quorum() {
+            return None;
+        }
+        let ids = usage.fetch_sessions.take();
+        Some(Box::new(self.fetch_sessions.borrow_mut().detach(&ids)))
+    }
+
+    /// False if the cache has no room for the connection's fetch sessions.
+    pub(super) fn attach_connection(
+        &self,
+        usage: &ConnectionUsage,
+        state: &mut ServiceState,
+    ) -> bool {
+        let mut cache = self.fetch_sessions.borrow_mut();
+        let sessions = state.downcast_mut::<DetachedSessions>();
+        let ids = sessions.and_then(|sessions| cache.attach(sessions, TimestampMs::now()));
+        ids.map(|ids| usage.fetch_sessions.replace(ids)).is_some()
+    }
+}
