@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::authorization::records::{FetchCheck, Fetcher};
@@ -186,13 +187,10 @@ fn session_view(
     version: i16,
     fetcher: Fetcher,
 ) -> FetchRequestView {
+    // Names are copied: each partition clones its topic's, and all cores share the reference counts of the image's.
     let naming = |topic: &TopicRef| match topic {
-        TopicRef::Name(name) => {
-            let known = image.topic(name);
-            let name = known.map_or_else(|| name.as_str().into(), |topic| topic.name.clone());
-            (Some(name), TopicId::ZERO)
-        }
-        TopicRef::Id(id) => (image.topic_by_id(*id).map(|topic| topic.name.clone()), *id),
+        TopicRef::Name(name) => (Some(Arc::<str>::from(name.as_str())), TopicId::ZERO),
+        TopicRef::Id(id) => (image.topic_by_id(*id).map(|it| Arc::from(&*it.name)), *id),
     };
     let mut partitions = Vec::new();
     for topic in request.topics {

@@ -38,6 +38,7 @@ pub use super::compat::{Appended, StartedCall};
 pub struct Shard {
     this: Weak<Self>,
     router: Rc<Router>,
+    /// See [`own_copy`].
     image: RefCell<Arc<MetadataImage>>,
     partitions: Partitions,
     coordinators: GroupCoordinators,
@@ -93,7 +94,7 @@ impl Shard {
             peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
             router,
-            image: RefCell::new(image),
+            image: RefCell::new(own_copy(&image)),
             partitions,
             metrics,
             request_observer: Rc::new(observer),
@@ -185,7 +186,7 @@ impl Shard {
         &self.request_budget
     }
 
-    /// Cheaper than [`Self::image`], whose reference count all cores share. Must not be held across a wait.
+    /// Must not be held across a wait.
     pub(crate) fn security_image(&self) -> Ref<'_, SecurityImage> {
         Ref::map(self.image.borrow(), |image| image.security())
     }
@@ -206,7 +207,7 @@ impl Shard {
     /// Has requests see the new picture. **Invariant:** all shards have opened their partitions: a producer that
     /// hears of one too early would send several batches, of which the first could be refused alone.
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
-        *self.image.borrow_mut() = Arc::clone(image);
+        *self.image.borrow_mut() = own_copy(image);
         self.host_coordinators(image);
         let is_registered = self.partitions.own_id().is_some();
         self.peers.follow(image, is_registered);
@@ -327,6 +328,12 @@ impl Shard {
         let is_known = |it| key_of(&image, it).is_some();
         request.partitions.iter().all(is_known)
     }
+}
+
+/// Every produce and fetch clones the image's `Arc`, so each core has one with a reference count of its own. The copy
+/// is shallow.
+fn own_copy(image: &MetadataImage) -> Arc<MetadataImage> {
+    Arc::new(image.clone())
 }
 
 fn lane_of(request: &transaction::Request) -> Lane {

@@ -200,7 +200,8 @@ impl Shard {
         let name_of = |(item, _): (&ProduceItem, _)| {
             let topic = image.topic_by_id(item.key.topic_id)?;
             Some(TopicPartition {
-                topic: topic.name.clone(),
+                // A copy, because all cores share the reference count of the image's.
+                topic: (*topic.name).into(),
                 partition: item.key.partition,
             })
         };

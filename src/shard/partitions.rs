@@ -55,7 +55,7 @@ pub struct Partitions(Rc<Inner>);
 struct Inner {
     unwritten_bytes_max: usize,
     storage: Rc<CoreStorage<ShardDisk>>,
-    /// In force by the newest image.
+    /// In force by the newest image. This core's own copy, so that requests share no reference count with other cores.
     config: RefCell<Arc<BrokerConfig>>,
     /// The image whose topics the slots follow.
     image: RefCell<MetadataImage>,
@@ -112,7 +112,7 @@ impl Partitions {
             logs,
             storage,
             unwritten_bytes_max: config.network_in_bytes + config.commit_log_bytes as usize,
-            config: RefCell::new(config),
+            config: RefCell::new(Arc::new(BrokerConfig::clone(&config))),
             image: RefCell::new(MetadataImage::empty("")),
             router,
             metrics,
