@@ -144,7 +144,7 @@ pub(super) async fn handle(
     // The request's share of the memory is given back when its records are committed, acks=0 or
     // not, and even if the connection has gone by then.
     let (sender, receiver) = oneshot();
-    executor::spawn_local(async move {
+    executor::spawn_unboxed(async move {
         let outcome = finishing.await;
         drop(permits);
         // The connection may have gone: then nobody needs the outcome.

@@ -395,6 +395,12 @@ pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Tas
     Task(glommio::spawn_local(future))
 }
 
+/// [`spawn_local`] with one allocation less, for tasks that start with each request. Each use compiles the runtime's
+/// code for a task again.
+pub(crate) fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+    Task(glommio::spawn_local(named(future)))
+}
+
 /// Runs blocking work on the executor's helper thread; for rare calls that the ring lacks.
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     by_runtime(glommio::executor().spawn_blocking(work)).await

@@ -351,7 +351,7 @@ impl Shard {
         match job {
             Job::Call { from, id, start } => {
                 let (reply, shard) = (start(self), Rc::clone(self));
-                executor::spawn_local(async move {
+                executor::spawn_unboxed(async move {
                     let reply = reply.await;
                     let caller = shard.router().address(from);
                     // A caller that has stopped needs no reply.
