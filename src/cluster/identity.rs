@@ -12,6 +12,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -27,6 +28,8 @@ pub use super::compat::DataDirectory;
 
 /// The layout of the data directory that this version writes, and to which it migrates format 1.
 pub const DATA_FORMAT_VERSION: u32 = 2;
+/// Format 2 with backlog files. A directory gets it before its first one.
+pub(crate) const BACKLOG_FORMAT_VERSION: u32 = 3;
 pub(super) const IDENTITY_FILE_NAME: &str = "ringmain.json";
 pub(super) const LOCK_FILE_NAME: &str = ".lock";
 
@@ -74,7 +77,7 @@ pub enum DataDirectoryError {
     )]
     Unreadable { path: PathBuf, reason: String },
     #[error(
-        "{} is of format {found}, and this version knows formats up to {DATA_FORMAT_VERSION}; start \
+        "{} is of format {found}, and this version knows formats up to {BACKLOG_FORMAT_VERSION}; start \
          the version that wrote it",
         path.display()
     )]
@@ -194,8 +197,31 @@ pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectory
     Ok(read_identity_on(&RealFiles, directory)?.map(|(identity, _)| identity))
 }
 
-/// With the directory's format.
+/// Makes releases that know no backlog refuse the directory. Blocks.
+pub(crate) fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
+    // Several cores may ask at once.
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    match read_identity_file(&RealFiles, directory).map_err(io::Error::other)? {
+        // Also if it has that format: a killed process may have left it unflushed.
+        Some((identity, DATA_FORMAT_VERSION..)) => {
+            write_identity(&RealFiles, directory, &identity, BACKLOG_FORMAT_VERSION)
+                .map_err(io::Error::other)
+        }
+        _ => Err(io::Error::other("the data directory is not of format 2")),
+    }
+}
+
+/// With the format of the directory's metadata, which a backlog does not change.
 pub(super) fn read_identity_on(
+    files: &impl MetadataFiles,
+    directory: &Path,
+) -> Result<Option<(Identity, u32)>, DataDirectoryError> {
+    let found = read_identity_file(files, directory)?;
+    Ok(found.map(|(identity, format)| (identity, format.min(DATA_FORMAT_VERSION))))
+}
+
+pub(super) fn read_identity_file(
     files: &impl MetadataFiles,
     directory: &Path,
 ) -> Result<Option<(Identity, u32)>, DataDirectoryError> {
@@ -219,7 +245,7 @@ pub(super) fn read_identity_on(
     let value: serde_json::Value =
         serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
-        Some(found) if (1..=u64::from(DATA_FORMAT_VERSION)).contains(&found) => {}
+        Some(found) if (1..=u64::from(BACKLOG_FORMAT_VERSION)).contains(&found) => {}
         Some(found) => {
             return Err(DataDirectoryError::UnknownFormat {
                 path: path.to_owned(),

@@ -206,6 +206,10 @@ impl BrokerConfig {
         Some(self.unsigned("ringmain.shards")).filter(|count| *count > 0)
     }
 
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.unsigned("ringmain.backlog.bytes")
+    }
+
     pub(crate) fn producer_state_bytes(&self) -> usize {
         self.unsigned("ringmain.producer.state.bytes")
     }

@@ -117,6 +117,39 @@ impl BlockPool {
     }
 }
 
+/// Blocks in huge pages that their owner may write again.
+pub(crate) struct HugeBlocks(PooledBlocks);
+
+impl HugeBlocks {
+    /// `len` is whole blocks. `None` where the thread's pool has no room.
+    pub fn new(len: usize) -> Option<Self> {
+        /// The commit groups of both lanes.
+        const POOL_BYTES: usize = 8 << 20;
+        thread_local!(static POOL: BlockPool = BlockPool::new(POOL_BYTES));
+        let is_pooled = len >= POOLED_BYTES_MIN;
+        let blocks = is_pooled.then(|| POOL.with(|pool| pool.take(len / DISK_BLOCK_BYTES)));
+        blocks.flatten().map(Self)
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        let len = self.0.count * DISK_BLOCK_BYTES;
+        // SAFETY: the blocks are its own, and an anonymous mapping is initialised.
+        unsafe { std::slice::from_raw_parts(self.0.start().as_ptr(), len) }
+    }
+
+    pub fn bytes_mut(&mut self) -> &mut [u8] {
+        let len = self.0.count * DISK_BLOCK_BYTES;
+        // SAFETY: as above, and the borrow is exclusive.
+        unsafe { std::slice::from_raw_parts_mut(self.0.start().as_ptr(), len) }
+    }
+}
+
+impl fmt::Debug for HugeBlocks {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "HugeBlocks({})", self.0.count)
+    }
+}
+
 /// Whole blocks that are filled from front to back. What was put there stays as it is, so that it can
 /// be shared while more comes.
 pub struct BlockBuffer {

@@ -88,6 +88,11 @@ pub trait Disk: Clone + 'static {
     /// The former contents are overwritten in place: until it resolves, a crash leaves any mixture
     /// of both. What must be replaced whole is written beside it and renamed.
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
+    /// Writes any number of bytes into a file that exists, which grows no further than they reach. They are durable after
+    /// [`DiskFile::sync_data`]. No direct write of the same block may be in flight.
+    async fn write_into(&self, _path: &Path, _position: u64, _bytes: &[u8]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// The modification time of a file; `None` on a disk that keeps no times.
     async fn modified(&self, _path: &Path) -> io::Result<Option<TimestampMs>> {
         Ok(None)
@@ -125,6 +130,10 @@ pub trait DiskFile: 'static {
 
     /// A buffer of `len` bytes, a multiple of the block size; its contents are arbitrary.
     fn allocate(&self, len: usize) -> Self::Buffer;
+    /// The same for one that is written from again and again.
+    fn allocate_reused(&self, len: usize) -> Self::Buffer {
+        self.allocate(len)
+    }
     /// Resolves when the device has all of the bytes (not flushed). A short write is
     /// [`io::ErrorKind::StorageFull`].
     async fn write_at(&self, buffer: Rc<Self::Buffer>, position: u64) -> io::Result<()>;

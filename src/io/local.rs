@@ -33,6 +33,23 @@ pub async fn begin<'a, T: 'a>(future: impl Future<Output = T> + 'a) -> Begun<'a,
     }
 }
 
+/// Runs futures together, and returns their results in order. For a few dozen: each wakeup polls all that are not done.
+pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
+    let mut futures: Vec<_> = futures.map(|it| (Box::pin(it), None)).collect();
+    std::future::poll_fn(|context| {
+        for (future, output) in futures.iter_mut().filter(|it| it.1.is_none()) {
+            if let Poll::Ready(ready) = future.as_mut().poll(context) {
+                *output = Some(ready);
+            }
+        }
+        match futures.iter().all(|it| it.1.is_some()) {
+            true => Poll::Ready(futures.drain(..).filter_map(|it| it.1).collect()),
+            false => Poll::Pending,
+        }
+    })
+    .await
+}
+
 // --- oneshot ---------------------------------------------------------------------------------
 
 /// A slot for one value: the sender fills it, the receiver awaits it.

@@ -204,6 +204,15 @@ impl Disk for RealDisk {
         written.await.map_err(|error| with_path(path, error))
     }
 
+    async fn write_into(&self, path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
+        let (owned, bytes) = (path.to_owned(), bytes.to_vec());
+        let write = move || {
+            let file = std::fs::OpenOptions::new().write(true).open(owned)?;
+            file.write_all_at(&bytes, position)
+        };
+        blocking(write).await.map_err(|it| with_path(path, it))
+    }
+
     async fn modified(&self, path: &Path) -> io::Result<Option<TimestampMs>> {
         let path = path.to_owned();
         let metadata = blocking(move || std::fs::metadata(path)).await?;

@@ -558,6 +558,12 @@ impl Disk for SimDisk {
         self.flush(inode).await
     }
 
+    async fn write_into(&self, path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
+        let file = self.open(path, OpenMode::Existing).await?;
+        let bytes = bytes.to_vec();
+        file.change(ChangeKind::Write { position, bytes }).await
+    }
+
     async fn settle(&self) {
         yield_now().await;
     }
@@ -645,7 +651,12 @@ impl DiskFile for SimFile {
                 let bytes = current[start..end].to_vec();
                 if self.is_shared {
                     let fetched = state.fetched_bytes.entry(self.inode).or_default();
-                    *fetched = end.max(*fetched);
+                    match fetched.last_mut() {
+                        Some(last) if (last.start..=last.end).contains(&start) => {
+                            last.end = end.max(last.end);
+                        }
+                        _ => fetched.push(start..end),
+                    }
                 }
                 Ok(bytes)
             })

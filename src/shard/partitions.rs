@@ -22,6 +22,7 @@ use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
 use super::removal::Doomed;
 use crate::base::{LeaderEpoch, TimestampMs};
+use crate::cluster::identity::raise_format_for_backlog;
 use crate::cluster::reports::Incarnation;
 use crate::cluster::{MetadataImage, TopicImage, placement};
 use crate::config::{BrokerConfig, TopicConfig};
@@ -33,6 +34,7 @@ use crate::partition::admission::Admission;
 use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
+use crate::storage::backlog::BacklogSetup;
 use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
 use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot};
 use crate::storage::{CoreStorage, Log};
@@ -104,6 +106,12 @@ impl Partitions {
             generation,
             commit_log_bytes: config.commit_log_bytes,
             reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
+            backlog: BacklogSetup::new(
+                config.backlog_bytes(),
+                config.commit_log_bytes,
+                router.shard_count(),
+                raise_format_for_backlog,
+            ),
             yield_point: || Box::pin(executor::yield_if_needed()),
         };
         let logs = LogManager::new(Rc::clone(&storage), setup);

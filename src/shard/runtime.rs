@@ -346,6 +346,7 @@ impl ShardSeed {
             .is_clustered()
             .then(|| folders_of(&self.image, config.node_id));
         let mut found = across_threads(self.reader.read(&disk, self.shard, replicas)).await?;
+        let backlog = self.reader.backlog();
         drop(self.reader);
         let generation = found.generation().checked_add(1).filter(|it| *it < GENERATION_MAX).ok_or_else(|| {
             "a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()
@@ -358,6 +359,7 @@ impl ShardSeed {
             budgets.index_cache,
             self.open_segments_max,
         );
+        storage.backlog.attach(backlog);
         storage.set_noted_keys_bytes_max(budgets.noted_keys);
         storage.set_direct_bytes_min(config.direct_bytes);
         storage.set_compaction_pace(self.compaction_share.pace());

@@ -14,8 +14,10 @@
 //!   puts it into the segment later, in whole blocks, without a flush of its own.
 //! - *direct*: where much is waiting, the writer puts all that is pending into the segment at once
 //!   and flushes it, which makes it durable. The commit log takes a reference within a second: a start
-//!   then knows damage from a torn tail. A commit log that is behind sends logs with less this way too, as a
-//!   [direct group](super::commit::direct_group).
+//!   then knows damage from a torn tail.
+//!
+//! While the disk is overloaded, a log with large inline appends [defers](deferring) them: the backlog keeps them, and they
+//! count as written and flushed. They are [written back](write_back) later, or never.
 //!
 //! The durable offset is what acknowledgements and reads go by. A log without a commit log, or one
 //! whose `flush.messages` relaxes flushing, has the writer alone.
@@ -28,6 +30,7 @@ mod compaction;
 mod compat;
 mod data_dir;
 mod decode;
+mod deferring;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod in_flight;
@@ -48,6 +51,7 @@ mod truncate;
 pub(crate) mod unopened;
 mod upkeep;
 mod verify;
+mod write_back;
 mod writer;
 
 #[cfg(test)]
@@ -60,10 +64,10 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::task::Waker;
 
+use super::backlog::CoreBacklog;
 use super::budget::Budget;
 use super::checkpoint::PartitionCheckpoint;
 use super::commit::CommitLog;
-use super::commit::direct_group::DirectTicket;
 use super::commit::format::{Entry, EntryPlace, Reference};
 use super::derived::DerivedState;
 use super::error::{LogError, OpenError};
@@ -76,6 +80,7 @@ use crate::io::disk::{Disk, Spawn};
 use crate::io::local::Semaphore;
 use crate::observability::snapshot::DiskWrites;
 use data_dir::DataDirFlushes;
+use deferring::Deferring;
 use in_flight::InFlight;
 use segment::Segment;
 use space::Reserve;
@@ -96,6 +101,7 @@ pub use retention::Retention;
 pub use space::RESERVE_PART;
 pub use times::TimestampedOffset;
 pub(crate) use truncate::Cut;
+pub(crate) use write_back::Cursor;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
@@ -110,6 +116,7 @@ pub struct CoreStorage<D: Disk> {
     /// Indexes of rolled segments; the weight is in bytes.
     pub indexes: Budget,
     commit_log: RefCell<Option<Rc<CommitLog<D>>>>,
+    pub(crate) backlog: Rc<CoreBacklog<D>>,
     /// Logs that the next tick looks at.
     stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
     /// Logs that put into their segments what is in the commit log, at the same time.
@@ -146,6 +153,10 @@ enum Flaw {
     ReleasedTooEarly,
     /// A start writes its first checkpoint without having kept what its logs carried over.
     CarriedUnkept,
+    /// A span is released although its segment was not flushed.
+    WriteBackWithoutFlush,
+    /// The commit lane takes batches while runs before them are in flight.
+    EntriesOvertakeRuns,
 }
 
 /// A device has use for a few writes in flight beside the commit log's.
@@ -165,6 +176,7 @@ impl<D: Disk> CoreStorage<D> {
         open_files_max: usize,
     ) -> Rc<Self> {
         Rc::new(Self {
+            backlog: CoreBacklog::new(disk.clone()),
             disk,
             spawn,
             tail: TailCache::new(tail_bytes_max),
@@ -253,7 +265,7 @@ pub struct LogConfig {
     /// in bytes: a small partition stays small and a busy one seldom changes its size.
     pub preallocate_bytes_min: u64,
     pub preallocate_bytes_max: u64,
-    /// What one write takes at most, in bytes (a larger batch goes alone).
+    /// What one write takes at most, in bytes (a larger batch goes alone); four times as much while the commit log rests.
     pub write_bytes_max: usize,
     /// A write of so many bytes begins although the flush before it runs.
     pub ahead_bytes_min: usize,
@@ -379,6 +391,8 @@ struct LogInner<D: Disk, S: DerivedState> {
     checkpointing: Semaphore,
     /// For whoever writes the leader epochs or `dropped-below`.
     small_files: Semaphore,
+    /// Keeps the writer and write-back from writing the same block.
+    last_block: Semaphore,
     /// See [`Log::keep_snapshots_from`].
     committed: RefCell<Box<dyn Fn() -> Offset>>,
 }
@@ -424,6 +438,7 @@ struct CommitState {
     /// The last ones that are pending, which the commit log does not have.
     unlogged_count: usize,
     unlogged_bytes: usize,
+    deferring: Deferring,
     /// Which commit files hold batches of the log, and up to which offset; oldest first. Number 0 is those of former
     /// runs.
     files: VecDeque<(u64, Offset)>,
@@ -437,8 +452,6 @@ struct CommitState {
     again_from: Offset,
     /// What is durable below it is to be put into the segment, however little it is.
     stage_through: Option<Offset>,
-    /// From joining a direct group until the writer has written for it.
-    ticket: Option<DirectTicket>,
 }
 
 /// See [`LogInner`] for the order.
@@ -570,6 +583,7 @@ impl<S: DerivedState> OpenedLog<S> {
                 truncating: Semaphore::new(1),
                 checkpointing: Semaphore::new(1),
                 small_files: Semaphore::new(1),
+                last_block: Semaphore::new(1),
                 committed: RefCell::new(Box::new(|| Offset(i64::MAX))),
             }),
         }
@@ -642,7 +656,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         setup: LogSetup<S>,
         now: TimestampMs,
     ) -> Result<Self, OpenError> {
-        recovery::open(core, setup, now).await
+        recovery::open(core, setup, recovery::Spans::Startup, now).await
     }
 
     /// The end of the contiguous prefix that may be acknowledged: flushed, or, where
@@ -734,8 +748,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 // What waits for the commit log may wait for long.
                 let commit_log = self.inner.core.commit_log();
                 let is_stuck = commit_log.is_some_and(|log| {
-                    (state.commit.is_waiting && log.is_out_of_space())
-                        || (state.commit.due_acks > 0 && log.is_write_stuck())
+                    let (commit, deferring) = (&state.commit, &state.commit.deferring);
+                    ((commit.is_waiting || deferring.is_waiting) && log.is_out_of_space())
+                        || ((commit.due_acks > 0 || deferring.in_flight > 0)
+                            && log.is_write_stuck())
                 });
                 is_stuck.then_some(Err(LogError::StorageFull))
             })

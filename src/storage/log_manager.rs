@@ -10,6 +10,7 @@ mod reading;
 pub(crate) mod salvage;
 mod startup;
 mod unassigned;
+mod write_back;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -21,6 +22,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use super::backlog::BacklogSetup;
 use super::checkpoint::{self, CheckpointEntry};
 use super::commit::format::{Entry, EntryKind, EntryPlace, FileHeader};
 use super::truncation::{tag_ownership, untag_checkpoint};
@@ -84,6 +86,7 @@ pub(crate) struct ManagerSetup {
     pub commit_log_bytes: u64,
     /// See [`CoreStorage::set_reserve`].
     pub reserve_bytes: u64,
+    pub backlog: BacklogSetup,
     /// Awaited between the logs of a checkpoint, to let other tasks run.
     pub yield_point: fn() -> LocalTask,
 }
@@ -96,6 +99,7 @@ pub(crate) struct LogManager<D: Disk, L> {
     departed: RefCell<KeyMap<CheckpointEntry>>,
     unassigned: RefCell<KeyMap<unassigned::Unassigned>>,
     checkpoints: Checkpoints,
+    write_back: write_back::WriteBack,
 }
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
@@ -108,6 +112,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             departed: RefCell::default(),
             unassigned: RefCell::default(),
             checkpoints: Checkpoints::new(),
+            write_back: Default::default(),
         })
     }
 
@@ -193,9 +198,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    /// Starts the flushes that are due, and retries the writes that found no space.
-    pub fn tick(&self, now: TimestampMs) {
+    /// Starts the flushes that are due, and the write-back, and retries the writes that found no space.
+    pub fn tick(self: &Rc<Self>, now: TimestampMs) {
         self.storage.tick(now);
+        self.tick_backlog(now);
         if let Some(commit_log) = self.storage.commit_log() {
             commit_log.retry();
         }
@@ -211,6 +217,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             commit_log.stop().await;
         }
         let _permit = self.checkpoints.writing.acquire(1).await;
+        self.checkpoints.is_closed.set(true);
         let online = self.online();
         let mut entries = self.absent_entries();
         self.slots.borrow_mut().clear();
@@ -239,6 +246,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             commit_log
                 .close(&self.core_dir(), self.file_header(1))
                 .await?;
+            self.storage.backlog.keep_up().await;
         }
         Ok(unclosed)
     }

@@ -2,7 +2,7 @@
 //!
 //! Reading order: the batch and what is derived from it ([`batch_view`], [`index`]), the memory of
 //! the newest batches ([`tail`]), the log itself ([`log`]), what makes small appends of all logs
-//! durable together ([`commit`]), and the files that outlive them ([`checkpoint`],
+//! durable together ([`commit`]), what stays there under load (`backlog`), and the files that outlive them ([`checkpoint`],
 //! [`partition_files`]). `log_manager` starts, checkpoints and closes the logs of a core.
 //! [`trial`] runs all that under load, to measure it.
 //!
@@ -10,6 +10,7 @@
 //! partition's.
 
 pub mod aborted;
+pub(crate) mod backlog;
 pub mod batch_view;
 pub mod budget;
 pub mod checkpoint;

@@ -21,6 +21,7 @@ use std::path::Path;
 use bytes::{Buf, BufMut};
 
 use super::PartitionCheckpoint;
+use super::backlog::segment::parse_marker_name;
 use super::framing::{frame, unframe};
 use super::names::{FileKind, file_name, parse_file_name};
 use crate::base::{FilePosition, Offset};
@@ -123,13 +124,16 @@ impl Truncation {
     }
 
     fn removes(&self, name: &str) -> bool {
-        parse_file_name(name).is_some_and(|(offset, kind)| match kind {
-            FileKind::Snapshot => !(self.snapshots_from..=self.end).contains(&offset),
-            FileKind::TransactionIndex
-            | FileKind::Log
-            | FileKind::OffsetIndex
-            | FileKind::TimeIndex => !(self.kept_from..=self.last_base).contains(&offset),
-        })
+        let marked = parse_marker_name(name).map(|(base, _)| (base, FileKind::Log));
+        parse_file_name(name)
+            .or(marked)
+            .is_some_and(|(offset, kind)| match kind {
+                FileKind::Snapshot => !(self.snapshots_from..=self.end).contains(&offset),
+                FileKind::TransactionIndex
+                | FileKind::Log
+                | FileKind::OffsetIndex
+                | FileKind::TimeIndex => !(self.kept_from..=self.last_base).contains(&offset),
+            })
     }
 }
 

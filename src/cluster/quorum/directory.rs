@@ -13,7 +13,9 @@ use super::file::{Contents, QuorumFile, path_in};
 use super::log::RaftLog;
 use super::state::{RaftId, State};
 use super::{QuorumError, QuorumSettings};
-use crate::cluster::identity::{DATA_FORMAT_VERSION, Identity, read_identity_on, write_identity};
+use crate::cluster::identity::{
+    DATA_FORMAT_VERSION, Identity, read_identity_file, read_identity_on, write_identity,
+};
 use crate::cluster::image::MetadataImage;
 use crate::cluster::store::{LocalMetadataStore, MetadataFiles, RealFiles, StoreError, io_error};
 use crate::storage::names::parse_file_name;
@@ -72,7 +74,11 @@ pub(super) fn create<F: MetadataFiles>(
     files
         .create_dir_all(&directory)
         .map_err(|error| io_error("create", &directory, error))?;
-    write_identity(files, &settings.data_dir, &identity, DATA_FORMAT_VERSION)?;
+    let known = read_identity_file(files, &settings.data_dir)?;
+    let format = known
+        .map_or(0, |(_, format)| format)
+        .max(DATA_FORMAT_VERSION);
+    write_identity(files, &settings.data_dir, &identity, format)?;
     let file = QuorumFile::create(files, path_in(&settings.data_dir), id, log, settings.policy)?;
     Ok(Stored { identity, file })
 }

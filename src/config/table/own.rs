@@ -9,6 +9,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.admin.security.listener", String, null, Any, High, ReadOnly, Effective,
       "The client listener whose TLS settings and users the admin HTTP server uses. If not set, that \
        server has neither TLS nor log-in."],
+    ["ringmain.backlog.bytes", Long, "1099511627776", AtLeast(0), Medium, ReadOnly, Effective,
+      "The most that a node keeps in its backlog files, in bytes. While the disk is the bottleneck, records \
+       stay there instead of being written a second time to their segments. With 0, all go to their segments at once."],
     ["ringmain.commit.log.bytes", Long, "268435456", AtLeast(4194304), Medium, ReadOnly, Effective,
       "Size of each core's commit log (write-ahead log), in bytes. It is preallocated at first \
        startup and when the size changes. The default shrinks to fit the disk and the memory."],
@@ -28,7 +31,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        such as `0-3` or `0,2`. If not set, a CPU quota or little memory can mean fewer executors."],
     ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ReadOnly, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
-       its segment, in bytes. While the commit log has a backlog, a sixth of it is enough. `ringmain tune profile` recommends a value."],
+       its segment, in bytes. It is four times as much while the partition writes to the backlog. `ringmain tune profile` recommends a value."],
     ["ringmain.log.format", String, "text", OneOfIgnoringCase(&["text", "json"]), Medium, ReadOnly, Effective,
       "The format of the log on stderr: text, or one JSON object per line."],
     ["ringmain.log.slow.request.ms", Long, "1000", AtLeast(0), Low, ReadOnly, Effective,

@@ -18,6 +18,7 @@ use rustix::io::Errno;
 
 use super::{blocking, with_path};
 use crate::base::limits::DISK_BLOCK_BYTES;
+use crate::io::blocks::HugeBlocks;
 use crate::io::disk::{DiskFile, OpenMode};
 use crate::io::pace;
 use crate::io::ring::{self, StableBytes, StableBytesMut};
@@ -90,28 +91,40 @@ fn check_written(written: usize, wanted: usize, position: u64) -> io::Result<()>
 
 /// Memory for one direct write or read.
 #[derive(Debug)]
-pub struct RealBuffer(DmaBuffer);
+pub struct RealBuffer(Memory);
+
+#[derive(Debug)]
+enum Memory {
+    Runtime(DmaBuffer),
+    /// A write from small pages has a segment for each, which halves the rate of some disks.
+    Huge(HugeBlocks),
+}
 
 impl Deref for RealBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        self.0.as_bytes()
+        match &self.0 {
+            Memory::Runtime(buffer) => buffer.as_bytes(),
+            Memory::Huge(blocks) => blocks.bytes(),
+        }
     }
 }
 
 impl DerefMut for RealBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        self.0.as_bytes_mut()
+        match &mut self.0 {
+            Memory::Runtime(buffer) => buffer.as_bytes_mut(),
+            Memory::Huge(blocks) => blocks.bytes_mut(),
+        }
     }
 }
 
 #[allow(unsafe_code)]
-// SAFETY: the bytes are the runtime's, outside of the buffer's handle.
+// SAFETY: the bytes are the runtime's or a pool's, outside of the buffer's handle.
 unsafe impl StableBytes for RealBuffer {
     fn stable_bytes(&self) -> (*const u8, usize) {
-        let bytes = self.0.as_bytes();
-        (bytes.as_ptr(), bytes.len())
+        (self.as_ptr(), self.len())
     }
 }
 
@@ -119,7 +132,7 @@ unsafe impl StableBytes for RealBuffer {
 // SAFETY: as above, and they belong to this handle alone.
 unsafe impl StableBytesMut for RealBuffer {
     fn stable_bytes_mut(&mut self) -> (*mut u8, usize) {
-        let bytes = self.0.as_bytes_mut();
+        let bytes = &mut **self;
         (bytes.as_mut_ptr(), bytes.len())
     }
 }
@@ -171,11 +184,15 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, len: usize) -> RealBuffer {
         debug_assert_eq!(len % DISK_BLOCK_BYTES, 0);
-        RealBuffer(glommio::allocate_dma_buffer(len))
+        RealBuffer(Memory::Runtime(glommio::allocate_dma_buffer(len)))
+    }
+
+    fn allocate_reused(&self, len: usize) -> RealBuffer {
+        HugeBlocks::new(len).map_or_else(|| self.allocate(len), |it| RealBuffer(Memory::Huge(it)))
     }
 
     async fn write_at(&self, buffer: Rc<RealBuffer>, position: u64) -> io::Result<()> {
-        let wanted = buffer.0.len();
+        let wanted = buffer.len();
         let descriptor = self.descriptor();
         let (written, _) = ring::current()?
             .write_at(descriptor, buffer, position)

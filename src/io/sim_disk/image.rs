@@ -36,8 +36,8 @@ pub(super) struct SimState {
     pub(super) writes_lie: bool,
     /// `None` unless flushes wait to be released.
     pub held_flushes: Option<Vec<flume::Sender<()>>>,
-    /// By inode: the length of the prefix that fetches have read from.
-    pub(super) fetched_bytes: BTreeMap<usize, usize>,
+    /// By inode: the ranges that fetches have read.
+    pub(super) fetched_bytes: BTreeMap<usize, Vec<Range<usize>>>,
 }
 
 #[derive(Debug)]
@@ -98,18 +98,17 @@ impl SimState {
         inode: usize,
         change: &ChangeKind,
     ) -> io::Result<bool> {
-        let fetched = self.fetched_bytes.get(&inode).copied().unwrap_or(0);
+        let fetched = self.fetched_bytes.get(&inode).cloned().unwrap_or_default();
         let current = &self.file(inode)?.current;
-        Ok(match change {
-            ChangeKind::Size(len) => *len >= fetched as u64,
+        Ok(fetched.into_iter().all(|range| match change {
+            ChangeKind::Size(len) => *len >= range.end as u64,
             ChangeKind::Write { position, bytes } => {
-                let before = current.get(*position as usize..fetched).unwrap_or_default();
-                before
-                    .iter()
-                    .zip(bytes)
-                    .all(|(before, after)| before == after)
+                let position = *position as usize;
+                let both = range.start.max(position)..range.end.min(position + bytes.len());
+                both.is_empty()
+                    || current[both.clone()] == bytes[both.start - position..both.end - position]
             }
-        })
+        }))
     }
 
     pub(super) fn add(&mut self, inode: Inode) -> usize {

@@ -16,6 +16,7 @@ use crate::protocol::batch::{self, Attributes, Compression};
 use crate::protocol::builder::BatchBuilder;
 use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::storage::BatchView;
+use crate::storage::backlog::BacklogSetup;
 use crate::storage::log_manager::{
     LogManager, ManagedLog, ManagerSetup, PartitionKey, Placement, Slot, StartupReader,
 };
@@ -103,12 +104,12 @@ impl Node {
         disk.create_dir_all(Path::new(DATA)).await?;
         disk.sync_dir(Path::new("/")).await?;
         let mut cores = Vec::new();
+        let reader = StartupReader::new(Path::new(DATA), shard_count, LAST_CORE);
         for shard in (0..shard_count).map(ShardId) {
-            let mut found = StartupReader::new(Path::new(DATA), shard_count, LAST_CORE)
-                .read(disk, shard, None)
-                .await?;
+            let mut found = reader.read(disk, shard, None).await?;
             let storage = CoreStorage::new(disk.clone(), executor.spawn(), 2_000, 100_000, 3);
             storage.set_direct_bytes_min(3_000);
+            storage.backlog.attach(reader.backlog());
             let manager = ManagerSetup {
                 data_dir: DATA.into(),
                 shard,
@@ -117,6 +118,7 @@ impl Node {
                 generation: found.generation() + 1,
                 commit_log_bytes: 128 << 10,
                 reserve_bytes: 0,
+                backlog: BacklogSetup::SIMULATED,
                 yield_point: || Box::pin(async {}),
             };
             let logs = LogManager::new(Rc::clone(&storage), manager);
@@ -142,8 +144,6 @@ impl Node {
         }
         for core in &cores {
             core.logs.start_commit_log().await?;
-            let commit_log = core.storage.commit_log().unwrap();
-            commit_log.set_direct_group_bytes_min(1_500);
         }
         let owner = cores.len() - 1;
         match cores[owner].logs.get(KEY).unwrap() {
@@ -159,6 +159,17 @@ impl Node {
 
     fn core(&self) -> &Core {
         &self.cores[self.owner]
+    }
+
+    /// While the log is not compacted, it defers to the backlog.
+    fn force_overload(&self, is_forced: bool) {
+        for core in &self.cores {
+            core.storage.commit_log().unwrap().force_overload(is_forced);
+        }
+        self.partition.log.set_config(crate::storage::LogConfig {
+            is_compacted: !is_forced,
+            ..self.partition.log.config()
+        });
     }
 
     async fn move_to_next_core(&mut self) -> Outcome {

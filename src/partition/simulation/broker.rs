@@ -27,6 +27,7 @@ use crate::partition::repair::{Repairs, folders_of};
 use crate::partition::replayed::Replayed;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
+use crate::storage::backlog::BacklogSetup;
 use crate::storage::log_manager::{
     Found, LogManager, ManagedLog, ManagerSetup, PartitionKey, StartupReader,
 };
@@ -183,6 +184,7 @@ impl Broker {
                 100_000,
                 8,
             );
+            storage.backlog.attach(reader.backlog());
             storage.set_direct_bytes_min(world.pick(&[400, 9_000]));
             let setup = ManagerSetup {
                 data_dir: PathBuf::from(DATA_DIR),
@@ -192,6 +194,7 @@ impl Broker {
                 generation: found.generation() + 1,
                 commit_log_bytes: COMMIT_LOG_BYTES,
                 reserve_bytes: 1,
+                backlog: BacklogSetup::SIMULATED,
                 yield_point: || Box::pin(yield_now()),
             };
             let logs = LogManager::new(Rc::clone(&storage), setup);
@@ -214,8 +217,6 @@ impl Broker {
         }
         for core in self.cores() {
             core.logs.start_commit_log().await.unwrap();
-            let commit_log = core.storage.commit_log().unwrap();
-            commit_log.set_direct_group_bytes_min(core.storage.direct_bytes_min() / 2);
         }
         // Recovery reads through extents too, but no consumer has those.
         self.disk.forget_fetches();

@@ -29,7 +29,7 @@ impl World {
                 .log()
                 .segments()
                 .iter()
-                .rfind(|it| !it.is_active && it.end <= end)
+                .rfind(|it| !it.is_active && !it.has_marker && it.end <= end)
         {
             let path = self.dir(key).join(file_name(segment.base, FileKind::Log));
             self.overwrite(node, &path, BATCH_CRC_POSITION, "damaged segment");

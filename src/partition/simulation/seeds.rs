@@ -34,6 +34,8 @@ const EXPECTED_EVENTS: &[&str] = &[
     "coordinator log rewritten",
     "stale marker refused",
     "follower read",
+    "read from the backlog",
+    "write-back",
     "DeleteRecords",
     "retention",
     "compaction",

@@ -48,6 +48,20 @@ impl Broker {
                 world.send(self.node, self.node, Message::IsrChanges(changes));
             }
             for core in self.cores() {
+                if let Some(commit_log) = core.storage.commit_log() {
+                    // Two of three seconds, at another time on each node.
+                    let second = world.clock.now_ms() / 1_000 + self.node.0 as u64;
+                    commit_log.force_overload(!second.is_multiple_of(3));
+                }
+                let backlog = &core.storage.backlog;
+                for (bytes, event) in [
+                    (&backlog.fetched_bytes, "read from the backlog"),
+                    (&backlog.written_back_bytes, "write-back"),
+                ] {
+                    if bytes.get() > 0 {
+                        world.trace.count(self.node, event);
+                    }
+                }
                 core.logs.tick(world.clock.timestamp());
                 self.update_admission(&core);
             }

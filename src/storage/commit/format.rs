@@ -310,6 +310,8 @@ pub struct GroupWriter<'a> {
     buffer: &'a mut [u8],
     /// Where the next entry goes.
     at: usize,
+    /// Where the batches of the last entry begin.
+    batches_at: usize,
     entry_count: u32,
 }
 
@@ -319,6 +321,7 @@ impl<'a> GroupWriter<'a> {
         Self {
             buffer,
             at: GROUP_HEADER_BYTES,
+            batches_at: GROUP_HEADER_BYTES,
             entry_count: 0,
         }
     }
@@ -351,6 +354,23 @@ impl<'a> GroupWriter<'a> {
         self.put(INLINE, place, &len, batches)
     }
 
+    /// Appends batches to the last entry, which is inline. False, and nothing done, where there is no room.
+    pub(crate) fn extend_inline(&mut self, batches: &[u8]) -> bool {
+        let Some(room) = self.buffer.get_mut(self.at..self.at + batches.len()) else {
+            return false;
+        };
+        room.copy_from_slice(batches);
+        self.at += batches.len();
+        let len = (self.at - self.batches_at) as u32;
+        self.buffer[self.batches_at - 4..self.batches_at].copy_from_slice(&len.to_be_bytes());
+        true
+    }
+
+    /// Of the header and the entries so far.
+    pub(crate) fn len(&self) -> usize {
+        self.at
+    }
+
     fn put(&mut self, kind: u8, place: &EntryPlace, fields: &[u8], batches: &[u8]) -> bool {
         let len = ENTRY_PREFIX_BYTES + fields.len() + batches.len();
         let Some(room) = self.buffer.get_mut(self.at..self.at + len) else {
@@ -373,6 +393,7 @@ impl<'a> GroupWriter<'a> {
             at += piece.len();
         }
         self.at += len;
+        self.batches_at = self.at - batches.len();
         self.entry_count += 1;
         true
     }
@@ -383,6 +404,7 @@ impl<'a> GroupWriter<'a> {
             buffer,
             at: len,
             entry_count,
+            ..
         } = self;
         buffer[..4].copy_from_slice(GROUP_MAGIC);
         buffer[8..16].copy_from_slice(&log_id.to_be_bytes());

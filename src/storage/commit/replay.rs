@@ -258,11 +258,7 @@ async fn read_file<D: Disk>(disk: &D, path: &Path, log_id: u64) -> Result<Chain,
     };
     let file = disk.open(path, OpenMode::Existing).await.map_err(failed)?;
     let size_bytes = file.size().await.map_err(failed)?;
-    let mut window = Window {
-        file: &file,
-        start: 0,
-        bytes: Bytes::new(),
-    };
+    let mut window = Window::new(&file);
     let mut chain = Chain {
         file: path.to_owned(),
         end: BLOCK,
@@ -303,16 +299,21 @@ async fn read_file<D: Disk>(disk: &D, path: &Path, log_id: u64) -> Result<Chain,
 }
 
 /// A part of a file in memory.
-struct Window<'a, F: DiskFile> {
+pub(crate) struct Window<'a, F: DiskFile> {
     file: &'a F,
     start: u64,
     bytes: Bytes,
 }
 
-impl<F: DiskFile> Window<'_, F> {
+impl<'a, F: DiskFile> Window<'a, F> {
+    pub fn new(file: &'a F) -> Self {
+        let (start, bytes) = (0, Bytes::new());
+        Self { file, start, bytes }
+    }
+
     /// The bytes of the group whose header is at `position`, as far as the file has them; nothing
     /// where no header is there.
-    async fn group_at(&mut self, position: u64) -> io::Result<Option<Bytes>> {
+    pub async fn group_at(&mut self, position: u64) -> io::Result<Option<Bytes>> {
         self.load(position, DISK_BLOCK_BYTES).await?;
         let Some(header) = GroupHeader::decode(self.from(position)) else {
             return Ok(None);

@@ -98,23 +98,18 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inline_bytes_max = commit_log
             .as_ref()
             .map_or(usize::MAX, |log| log.inline_bytes_max());
-        let route = state.note_unlogged(len, inline_bytes_max);
-        if let Some(commit_log) = &commit_log {
-            commit_log.note_append(len);
-        }
-        if let Some(commit_log) = commit_log
-            && route == Route::Inline
-        {
-            commit_log.note_arrival();
-            let submits = !std::mem::replace(&mut state.commit.is_waiting, true);
-            drop(state);
-            if submits {
-                commit_log.submit(inner.clone());
-            }
-            return Ok(());
-        }
+        let direct_bytes_min = inner.direct_bytes_min(&state);
+        let route = state.note_unlogged(len, inline_bytes_max, direct_bytes_min);
+        let is_inline = commit_log.is_some() && route == Route::Inline;
+        let needs_marker =
+            commit_log.is_some_and(|it| LogInner::<D, S>::ask_for_marker(&mut state, &it));
         drop(state);
-        inner.wake_writer();
+        if is_inline {
+            inner.submit_unlogged(Some(len));
+        }
+        if needs_marker || !is_inline {
+            inner.wake_writer();
+        }
         Ok(())
     }
 

@@ -35,7 +35,7 @@ use futures_lite::future::yield_now;
 
 use super::keys::Keys;
 use super::recovery::indexed;
-use super::scan::{Found, Scanner};
+use super::scan::Found;
 use super::segment::Segment;
 use super::{Log, LogInner};
 use crate::base::limits::DISK_BLOCK_BYTES;
@@ -193,7 +193,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(Some(compacted))
     }
 
-    /// The segments, oldest first, that are flushed whole, stable whole, and old enough.
+    /// The segments, oldest first, that are flushed whole in their own files, stable whole, and old enough.
     async fn compactable(
         &self,
         rules: &CompactionRules,
@@ -207,7 +207,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let segments = state.segments.iter().cloned().zip(ends);
             segments
                 .take_while(|(segment, end)| {
-                    *end <= flushed.min(stable_end) && !segment.is_saving.get()
+                    *end <= flushed.min(stable_end)
+                        && !segment.is_saving.get()
+                        && !segment.backlog.has_marker()
                 })
                 .map(|(segment, end)| Candidate { segment, end })
                 .collect()
@@ -250,7 +252,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let open = self.inner.open_for_reading(&first.segment).await;
         let open = open.map_err(io::Error::other)?;
         let size_bytes = first.segment.size_bytes.get();
-        let mut scanner = Scanner::look(&open.file, size_bytes);
+        let mut scanner = open.look(size_bytes);
         Ok(match scanner.header_at(0).await? {
             Found::Batch(oldest) => {
                 now.0.saturating_sub(oldest.max_timestamp().0) > rules.max_lag_ms
@@ -343,7 +345,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         // Whoever waits for a small append would wait for the device to read this before.
         let commit_log = self.core.commit_log();
         let gate = commit_log.map_or_else(Gate::opened, |log| log.between_groups());
-        let mut scanner = Scanner::walk(&open.file, size_bytes).through(gate);
+        let mut scanner = open.walk(size_bytes).through(gate);
         let (mut position, mut turn_bytes) = (0, 0);
         loop {
             let batch = match scanner
@@ -735,10 +737,10 @@ impl Replacement {
 }
 
 /// A log is not closed while one of its tasks runs.
-struct BackgroundTask<'a, D: Disk, S: DerivedState>(&'a LogInner<D, S>);
+pub(super) struct BackgroundTask<'a, D: Disk, S: DerivedState>(&'a LogInner<D, S>);
 
 impl<'a, D: Disk, S: DerivedState> BackgroundTask<'a, D, S> {
-    fn begin(log: &'a LogInner<D, S>) -> Self {
+    pub(super) fn begin(log: &'a LogInner<D, S>) -> Self {
         log.state.borrow_mut().background_tasks += 1;
         Self(log)
     }

@@ -48,9 +48,10 @@ impl InFlight {
         self.free.acquire(bytes.saturating_mul(weight)).await
     }
 
-    /// The same for a write of a direct group, for which the commit log waits anyway.
-    pub async fn begin_in_group(&self, bytes: usize) -> Permit {
-        self.free.acquire(bytes).await
+    /// How many times the usual size a write may have: a large one saves fsyncs, but a group would wait behind it.
+    pub fn write_factor(&self, groups: u64) -> usize {
+        let is_resting = self.groups.get() == groups && self.bytes_since_group.get() > REST_BYTES;
+        if is_resting { WEIGHT_BESIDE_GROUPS } else { 1 }
     }
 }
 
@@ -80,6 +81,7 @@ mod tests {
         for _ in 0..REST_BYTES / WRITE_BYTES {
             drop(block_on(in_flight.begin(WRITE_BYTES, 1)));
         }
+        assert_eq!([1, 2].map(|groups| in_flight.write_factor(groups)), [4, 1]);
         assert_eq!(begun_at_once(&in_flight, 1), 4);
         assert_eq!(begun_at_once(&in_flight, 2), 1, "a group was written");
     }

@@ -10,6 +10,8 @@ use crate::base::compact::SortCompact;
 use crate::base::{FilePosition, Offset};
 use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
 use crate::storage::aborted::encode_aborted;
+use crate::storage::backlog::Release;
+use crate::storage::backlog::segment::marker_name;
 use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::LogError;
@@ -26,6 +28,9 @@ const SNAPSHOTS_KEPT: usize = 2;
 /// The active segment's index files are brought up to date at a checkpoint when they are so many
 /// bytes of log behind: recovery then reads no more than that to mend them.
 const INDEX_BEHIND_BYTES_MAX: u64 = 8 << 20;
+
+/// The same of a segment with runs, whose checkpoints are frequent: each rewrites and fsyncs both files.
+const DEFERRED_INDEX_BEHIND_BYTES_MAX: u64 = 32 << 20;
 
 /// A hurried close leaves so many bytes of log unindexed: the startup reads them at once.
 const UNINDEXED_BYTES_MAX: u64 = 64 << 10;
@@ -48,6 +53,7 @@ pub struct SegmentInfo {
     pub end: Offset,
     pub size_bytes: u64,
     pub is_active: bool,
+    pub has_marker: bool,
     /// Of its records; unknown while a rolled segment's index is not loaded.
     pub max_timestamp: Option<crate::base::TimestampMs>,
 }
@@ -144,9 +150,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             };
             (state.active().clone(), state.flushed, durable)
         };
+        let behind_bytes_max = match active.backlog.has_marker() {
+            true => DEFERRED_INDEX_BEHIND_BYTES_MAX,
+            false => INDEX_BEHIND_BYTES_MAX,
+        };
         if mark.segment_base == active.base
-            && mark.position.saturating_sub(active.index_saved_bytes.get())
-                >= INDEX_BEHIND_BYTES_MAX
+            && mark.position.saturating_sub(active.index_saved_bytes.get()) >= behind_bytes_max
         {
             let index = active.index.borrow().clone();
             if let Some(index) = index {
@@ -235,6 +244,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                     end: next.map_or(state.log_end, |next| next.base),
                     size_bytes: segment.size_bytes.get(),
                     is_active: next.is_none(),
+                    has_marker: segment.backlog.has_marker(),
                     max_timestamp: segment
                         .with_index(|index| index.max_timestamp())
                         .flatten()
@@ -281,7 +291,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             if segments.is_empty() {
                 break;
             }
-            let mut paths = Vec::new();
+            let (mut paths, mut markers) = (Vec::new(), Vec::new());
             for segment in &segments {
                 segment.doom().await;
                 for kind in [
@@ -292,8 +302,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 ] {
                     paths.push(inner.dir.join(segment.file_name(kind)));
                 }
+                let marker = segment.backlog.marker.get().id();
+                markers.extend(marker.map(|id| inner.dir.join(marker_name(segment.base, id))));
             }
             inner.core.disk.remove_files(paths).await?;
+            if !markers.is_empty() {
+                // No file with holes may outlast its marker.
+                inner.core.disk.sync_dir(&inner.dir).await?;
+                inner.release_runs(&segments, Release::Expired);
+                inner.core.disk.remove_files(markers).await?;
+            }
             removed += segments.len();
         }
         if removed > 0 {
@@ -344,7 +362,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             // Appends may have come while the flush above ran, and the flush rule may be relaxed.
             if inner.state.borrow().flushed != mark {
                 let open = inner.open_active(mark).await?;
-                open.file.sync_data().await?;
+                open.file().sync_data().await?;
                 inner.state.borrow_mut().advance_flushed(mark);
             }
             if active.allocated_bytes.get() != size_bytes {
@@ -352,9 +370,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                     .open(&inner.core, &inner.dir, OpenMode::Existing)
                     .await?;
                 // Not flushed: recovery trims whatever zeros a power cut leaves behind the last batch.
-                open.file.truncate(size_bytes).await?;
+                open.file().truncate(size_bytes).await?;
                 active.allocated_bytes.set(size_bytes);
             }
+            inner.remove_unused_marker(&active).await?;
             inner.save_last_append(&active).await;
             let index = active.index.borrow_mut().take();
             let spared_bytes = if is_hurried { UNINDEXED_BYTES_MAX } else { 0 };
@@ -393,6 +412,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inner = &self.inner;
         // The log is damaged, and another replica has its records.
         let _ = self.drain().await;
+        if self.has_markers() {
+            let _turn = inner.maintenance.acquire(1).await;
+            if let Err(error) = inner
+                .write_back_segments(Offset::ZERO, Offset(i64::MAX))
+                .await
+            {
+                tracing::warn!(dir = %inner.dir.display(), %error, "cannot write back all records of a damaged replica; their backlog files stay until the next startup");
+            }
+        }
         inner.stop().await;
         let _segments = self.keep_segments().await;
         let _permit = inner.small_files.acquire(1).await;
@@ -420,7 +448,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         // Not earlier: a full commit log waits for a checkpoint, which may need this permit.
         let _permit = inner.small_files.acquire(1).await;
-        for segment in segments {
+        for segment in &segments {
             segment.doom().await;
         }
         let disk = &inner.core.disk;
@@ -429,6 +457,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let doomed = inner.dir.with_file_name(doomed);
         disk.rename(&inner.dir, &doomed).await?;
         inner.core.sync_folder_entry(&inner.dir).await?;
+        inner.release_runs(&segments, Release::Deleted);
         Ok(doomed)
     }
 }

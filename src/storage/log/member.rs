@@ -5,24 +5,23 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 use super::carried::FORMER_FILES;
+use super::deferring::Deferring;
 use super::{CommitState, Condition, LogIdentity, LogInner, LogState, Route};
 use crate::base::{LeaderEpoch, Offset};
 use crate::io::disk::{Disk, DiskFile};
-use crate::storage::commit::direct_group::DirectTicket;
+use crate::storage::backlog::BacklogFile;
 use crate::storage::commit::format::{Entry, EntryKind, EntryPlace, HeadersChecksum, Reference};
-use crate::storage::commit::log::Ack;
+use crate::storage::commit::log::{Ack, Lane, LoggedRun};
 use crate::storage::commit::{CommitMember, Group};
 use crate::storage::derived::DerivedState;
 use crate::storage::tail::TailBatch;
 
 /// A log goes back to the inline way where less waits than this part of what made it leave it.
 const LEAVE_DIRECT_PART: usize = 2;
-
-/// A log joins a direct group with more than this part of `direct_bytes_min`: by default, from two 16 KiB batches.
-const DIRECT_GROUP_PART: usize = 6;
 
 /// So many pending bytes are logged once more rather than written, when their commit file is to be
 /// free: a write and a flush for a few kibibytes cost more than the bytes do.
@@ -35,10 +34,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// look again.
     pub(super) fn leave_direct_route(self: &Rc<Self>) -> bool {
         let mut state = self.state.borrow_mut();
-        let Some(commit_log) = self.core.commit_log() else {
-            return false;
-        };
-        if state.condition != Condition::Open {
+        if self.core.commit_log().is_none() || state.condition != Condition::Open {
             return false;
         }
         let is_due = state.commit.unlogged_count > 0 && state.is_strict() && !state.drains;
@@ -47,12 +43,40 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return true;
         }
         let was_direct = std::mem::replace(&mut state.commit.route, Route::Inline) == Route::Direct;
-        let submits = is_due && !std::mem::replace(&mut state.commit.is_waiting, true);
         drop(state);
-        if submits {
-            commit_log.submit(self.clone());
-        }
+        self.submit_unlogged(None);
         was_direct
+    }
+
+    /// Has the commit log take the unlogged batches, if they are for it and may go now. `appended_bytes` is the size of
+    /// the one that was just appended.
+    pub(super) fn submit_unlogged(self: &Rc<Self>, appended_bytes: Option<usize>) {
+        let mut state = self.state.borrow_mut();
+        let Some(commit_log) = state
+            .has_loggable()
+            .then(|| self.core.commit_log())
+            .flatten()
+        else {
+            return;
+        };
+        let Some(lane) = self.lane(&state, &commit_log) else {
+            return;
+        };
+        let commit = &mut state.commit;
+        let is_waiting = match lane {
+            Lane::Commit => &mut commit.is_waiting,
+            Lane::Backlog => &mut commit.deferring.is_waiting,
+        };
+        let (member, bytes) = match (std::mem::replace(is_waiting, true), appended_bytes) {
+            (false, _) => (
+                Some(self.clone() as Rc<dyn CommitMember>),
+                commit.unlogged_bytes,
+            ),
+            (true, Some(bytes)) => (None, bytes),
+            (true, None) => return,
+        };
+        drop(state);
+        commit_log.submit_to(lane, member, bytes);
     }
 
     /// Has the commit log take the references to direct writes that it does not have yet.
@@ -96,6 +120,58 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             batch.logged_in = group.file_number();
         }
         Some(is_logged)
+    }
+
+    /// Fills a group of the commit lane. True where there is more than fits.
+    fn fill_entries(self: &Rc<Self>, group: &mut Group<'_>) -> bool {
+        let mut state = self.state.borrow_mut();
+        let state = &mut *state;
+        state.commit.is_waiting = false;
+        if matches!(state.condition, Condition::Failed(_) | Condition::Closed) {
+            return false;
+        }
+        let mut has_more = false;
+        let mut durable = None;
+        while let Some((place, reference)) = state.commit.references.pop_front() {
+            let entry = Entry {
+                place,
+                kind: EntryKind::Reference(reference),
+            };
+            if !group.push(&entry) {
+                state.commit.references.push_front((place, reference));
+                has_more = true;
+                break;
+            }
+            durable = Some(reference.end);
+        }
+        has_more = has_more || self.fill_again(state, group);
+        if !has_more
+            && state.has_loggable()
+            && (self.core.commit_log())
+                .is_some_and(|it| self.lane(state, &it) == Some(Lane::Commit))
+        {
+            let (mut logged, mut logged_bytes) = (0, 0);
+            for batch in state.last_batches_mut(state.commit.unlogged_count) {
+                let is_logged = self.log_batch(batch, group);
+                if is_logged != Some(true) {
+                    has_more = is_logged.is_some();
+                    break;
+                }
+                logged += 1;
+                logged_bytes += batch.len as usize;
+                durable = Some(batch.last_offset.next());
+            }
+            state.commit.unlogged_count -= logged;
+            state.commit.unlogged_bytes -= logged_bytes;
+        }
+        if let Some(end) = durable {
+            self.note_in_file(state, group, end);
+            state.commit.due_acks += 1;
+            group.acknowledge(self.clone(), Ack::Durable(end));
+        }
+        // The commit log keeps a member that has more at the front of those that wait.
+        state.commit.is_waiting = has_more;
+        has_more
     }
 
     /// Logs pending batches once more. True where there is more than fits.
@@ -284,56 +360,19 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
 impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
     fn fill(self: Rc<Self>, group: &mut Group<'_>) -> bool {
-        let mut state = self.state.borrow_mut();
-        let state = &mut *state;
-        state.commit.is_waiting = false;
-        if matches!(state.condition, Condition::Failed(_) | Condition::Closed) {
-            return false;
+        let has_more = match group.lane() {
+            Lane::Commit => self.fill_entries(group),
+            Lane::Backlog => self.fill_run(group),
+        };
+        if !has_more {
+            // What is left is for the other lane.
+            self.submit_unlogged(None);
         }
-        let mut has_more = false;
-        let mut durable = None;
-        while let Some((place, reference)) = state.commit.references.pop_front() {
-            let entry = Entry {
-                place,
-                kind: EntryKind::Reference(reference),
-            };
-            if !group.push(&entry) {
-                state.commit.references.push_front((place, reference));
-                has_more = true;
-                break;
-            }
-            durable = Some(reference.end);
-        }
-        has_more = has_more || self.fill_again(state, group);
-        if !has_more
-            && state.commit.route == Route::Inline
-            && !state.drains
-            && state.is_strict()
-            && !state.commit.has_unlogged_writes
-            && state.commit.unlogged_count > 0
-        {
-            let (mut logged, mut logged_bytes) = (0, 0);
-            for batch in state.last_batches_mut(state.commit.unlogged_count) {
-                let is_logged = self.log_batch(batch, group);
-                if is_logged != Some(true) {
-                    has_more = is_logged.is_some();
-                    break;
-                }
-                logged += 1;
-                logged_bytes += batch.len as usize;
-                durable = Some(batch.last_offset.next());
-            }
-            state.commit.unlogged_count -= logged;
-            state.commit.unlogged_bytes -= logged_bytes;
-        }
-        if let Some(end) = durable {
-            self.note_in_file(state, group, end);
-            state.commit.due_acks += 1;
-            group.acknowledge(self.clone(), Ack::Durable(end));
-        }
-        // The commit log keeps a member that has more at the front of those that wait.
-        state.commit.is_waiting = has_more;
         has_more
+    }
+
+    fn run_committed(self: Rc<Self>, file: &Arc<BacklogFile>, run: LoggedRun) {
+        self.note_run_flushed(file, run);
     }
 
     fn committed(self: Rc<Self>, ack: Ack) {
@@ -361,25 +400,6 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
         if stages || matches!(ack, Ack::LoggedAgain { .. }) {
             self.wake_writer();
         }
-    }
-
-    fn direct_bytes(&self) -> Option<usize> {
-        let state = self.state.borrow();
-        let bytes = state.commit.unlogged_bytes;
-        let may_join = state.commit.route == Route::Inline
-            && state.condition == Condition::Open
-            && state.is_strict()
-            && !state.drains;
-        (may_join && bytes > state.config.direct_bytes_min / DIRECT_GROUP_PART).then_some(bytes)
-    }
-
-    fn write_directly(self: Rc<Self>, ticket: DirectTicket) {
-        {
-            let commit = &mut self.state.borrow_mut().commit;
-            commit.route = Route::Direct;
-            commit.ticket = Some(ticket);
-        }
-        self.wake_writer();
     }
 
     fn out_of_space(&self) {
@@ -431,7 +451,7 @@ impl CommitState {
             logged_again: (Offset::ZERO, 0),
             again_from: Offset::ZERO,
             stage_through: None,
-            ticket: None,
+            deferring: Deferring::default(),
             stages_all: false,
             due_acks: 0,
             stale_acks: 0,
@@ -445,14 +465,31 @@ impl<F: DiskFile> LogState<F> {
         self.condition == Condition::Closed
     }
 
+    /// Whether batches wait that the commit log is to take, in either lane.
+    pub(super) fn has_loggable(&self) -> bool {
+        self.commit.unlogged_count > 0
+            && self.commit.route == Route::Inline
+            && !self.drains
+            && self.is_strict()
+            && !self.commit.has_unlogged_writes
+            && matches!(self.condition, Condition::Open | Condition::Full)
+    }
+
     /// Notes a batch that was appended, and says which way it takes.
-    pub(super) fn note_unlogged(&mut self, len: usize, inline_bytes_max: usize) -> Route {
+    pub(super) fn note_unlogged(
+        &mut self,
+        len: usize,
+        inline_bytes_max: usize,
+        direct_bytes_min: usize,
+    ) -> Route {
+        self.commit.unlogged_count += 1;
+        self.commit.unlogged_bytes += len;
+        if len <= inline_bytes_max {
+            self.note_run_bytes();
+        }
         let is_strict = self.is_strict();
         let commit = &mut self.commit;
-        commit.unlogged_count += 1;
-        commit.unlogged_bytes += len;
-        let is_large =
-            len > inline_bytes_max || commit.unlogged_bytes >= self.config.direct_bytes_min;
+        let is_large = len > inline_bytes_max || commit.unlogged_bytes >= direct_bytes_min;
         if is_large || commit.has_unlogged_writes {
             commit.route = Route::Direct;
         }
@@ -464,14 +501,12 @@ impl<F: DiskFile> LogState<F> {
     }
 
     /// Whether the log is on the direct way and what waits is better logged inline.
-    pub(super) fn little_is_direct(&self, inline_bytes_max: usize) -> bool {
+    pub(super) fn little_is_direct(&self, direct_bytes_min: usize) -> bool {
         let commit = &self.commit;
-        let direct_bytes_min = self.config.direct_bytes_min.min(inline_bytes_max);
         commit.route == Route::Direct
             && !self.drains
             && self.is_strict()
             && !commit.has_unlogged_writes
-            && commit.ticket.is_none()
             && commit.unlogged_bytes < direct_bytes_min / LEAVE_DIRECT_PART
     }
 }

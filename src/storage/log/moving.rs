@@ -5,7 +5,7 @@
 //!   old core   what is pending goes to the segment, is flushed | closed -> parts
 //!   new core                                                                 parts -> open
 //! ```
-//! Nothing that the old core's commit log holds of it is needed from then on. It stays there until its
+//! Its spans in the backlog go with it. Nothing that the old core's commit log holds of it is needed from then on. It stays there until its
 //! file is used again: a start puts it below what the new core logs, whose ownership is greater.
 
 use std::collections::VecDeque;
@@ -139,6 +139,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             events: setup.events,
             report: Default::default(),
         };
-        log.with(core, flushed)
+        let log = log.with(core, flushed);
+        let has_markers = &log.inner.core.backlog.has_markers;
+        has_markers.set(has_markers.get() || log.has_markers());
+        log
     }
 }

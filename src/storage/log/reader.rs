@@ -1,5 +1,5 @@
 //! Reading by offset: extents, not bytes. The newest batches come from memory, the rest as a
-//! stretch of a file, found through the index and a look at the headers.
+//! stretch of a file or as runs in the backlog, found through the index and a look at the headers.
 
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -8,12 +8,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::scan::{Found, Scanner};
-use super::segment::{OpenFile, Segment};
+use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
 use crate::base::Offset;
 use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::io::disk::{Disk, DiskFile, Extent, OpenMode};
 use crate::protocol::batch::BatchHeader;
+use crate::storage::backlog::segment::OpenFile;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
 use crate::storage::index::SegmentIndex;
@@ -131,7 +132,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         };
         inner.load_index(&segment).await.ok()?;
         let open = inner.open_for_reading(&segment).await.ok()?;
-        let mut scanner = Scanner::look(&open.file, segment.written_bytes.get());
+        let mut scanner = open.look(segment.written_bytes.get());
         let from = inner.ask_index(&segment, |index| index.position_at_or_before(offset));
         let found = inner.find_batch(&segment, &mut scanner, from, offset).await;
         let (position, ..) = found.ok()??;
@@ -307,7 +308,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.load_index(segment).await?;
         let open = self.open_for_reading(segment).await?;
         let limit = segment.written_bytes.get();
-        let mut scanner = Scanner::look(&open.file, limit);
+        let mut scanner = open.look(limit);
         let from = self.ask_index(segment, |index| index.position_at_or_before(offset));
         let mut found = self.find_batch(segment, &mut scanner, from, offset).await?;
         while skips_empty
@@ -356,17 +357,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 _ => break,
             }
         }
-        let shared = self.looked_at(segment, open.share())?;
+        let (extents, backlog_bytes) = self.looked_at(segment, open.extents(start..end).await)?;
+        (self.core.backlog.fetched_bytes).update(|bytes| bytes + backlog_bytes);
         let end_offset = self.ask_index(segment, |index| index.end_before(end));
         let end_offset = end_offset.unwrap_or_else(|| self.written_end(segment));
         Ok(Break(ReadOutcome {
             end: end_offset,
             has_more: end_offset < visible_end,
-            extents: vec![Extent::File {
-                file: shared,
-                position: start,
-                len: end - start,
-            }],
+            extents,
             len: end - start,
         }))
     }
@@ -494,7 +492,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let interval_bytes = self.state.borrow().config.index_interval_bytes;
         let open = self.open_for_reading(segment).await?;
         let size_bytes = segment.size_bytes.get();
-        let mut scanner = Scanner::walk(&open.file, size_bytes);
+        let mut scanner = open.walk(size_bytes);
         let mut index = SegmentIndex::new(segment.base);
         let mut position = 0;
         loop {

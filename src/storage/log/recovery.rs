@@ -7,6 +7,7 @@
 //! | zeros after the last batch | reserved space: trimmed |
 //! | the commit log ahead of the segment | its batches are put into their places first; a little is carried over |
 //! | entries of commit logs kept by a start that could not open it | put into their places as well |
+//! | a marker | the segment's runs are read from the backlog; without any, the segment is scanned and the marker removed |
 //! | a bad batch in the last segment, at or above the durable offset | a torn tail: cut, and said |
 //! | a bad batch below the durable offset, or before a later segment | damage: offline |
 //! | a missing file, or one shorter than the durable position | damage: offline |
@@ -22,6 +23,7 @@
 //! A segment gets its file only when all before it is flushed and trimmed; so a bad batch in a
 //! segment that has a successor is damage even without a checkpoint.
 
+mod backlog;
 mod compacted;
 mod derived;
 mod indexes;
@@ -33,13 +35,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+pub(super) use self::backlog::Spans;
 use self::logged::{Patch, compare_reference};
 use super::compaction::{IN_WORK, Replacement};
-use super::scan::{Found, Scanner};
+use super::scan::Found;
 use super::segment::Segment;
 use super::{AppendBatch, CoreStorage, FlushedLog, Log, LogConfig, LogSetup, Mark, OpenedLog};
 use crate::base::{FilePosition, Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::storage::backlog::MarkerId;
+use crate::storage::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
 use crate::storage::batch_view::{BatchFault, BatchView};
 use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::commit::format::{Entry, HeadersChecksum, Reference};
@@ -82,6 +87,7 @@ struct Folder {
     snapshots: BTreeSet<Offset>,
     /// Sizes of the lists of aborted transactions in bytes, by base offset.
     aborted: BTreeMap<Offset, u64>,
+    markers: Vec<(Offset, MarkerId)>,
     has_kept_entries: bool,
     has_truncation: bool,
     has_pending_truncation: bool,
@@ -118,6 +124,7 @@ impl Folder {
                     folder.unfinished.push(name)
                 }
                 None => {
+                    folder.markers.extend(parse_marker_name(&name));
                     folder.has_kept_entries |= name == KEPT_ENTRIES;
                     folder.has_truncation |= name == TRUNCATION;
                     folder.has_pending_truncation |= name == PENDING_TRUNCATION;
@@ -166,6 +173,8 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     config: &'a LogConfig,
     derived: &'a RefCell<S>,
     folder: Folder,
+    /// Of the segments that have runs, by base offset.
+    backlogs: BTreeMap<Offset, Rc<SegmentBacklog>>,
     truncation: Option<Truncation>,
     /// Damage below it is not cut.
     durable_offset: Offset,
@@ -190,6 +199,7 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
 pub(super) async fn open<D: Disk, S: DerivedState>(
     core: Rc<CoreStorage<D>>,
     setup: LogSetup<S>,
+    spans: Spans,
     now: TimestampMs,
 ) -> Result<Log<D, S>, OpenError> {
     let LogSetup {
@@ -221,6 +231,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         config: &config,
         derived: &derived,
         folder,
+        backlogs: BTreeMap::new(),
         durable_offset: checkpoint
             .as_ref()
             .map_or(Offset::ZERO, |checkpoint| checkpoint.durable_offset),
@@ -235,8 +246,11 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         compaction: CompactionMark::default(),
         now,
     };
-    let recovered = recovery.recover(checkpoint.as_ref(), logged).await?;
+    let recovered = recovery
+        .recover(checkpoint.as_ref(), logged, &spans)
+        .await?;
     let dropped_below = recovery.dropped_below(recovered.log_end).await?;
+    recovery.claim_runs(spans);
     let report = recovery.report.clone();
     let compaction = recovery.compaction;
     let snapshots = recovery.folder.snapshots.iter().copied().collect();
@@ -303,6 +317,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         &mut self,
         checkpoint: Option<&PartitionCheckpoint>,
         logged: Vec<Entry>,
+        spans: &Spans,
     ) -> Result<Recovered<D::File>, OpenError> {
         self.finish_compaction().await?;
         let first_base = self.folder.logs.keys().next().copied();
@@ -316,6 +331,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let last_base = last_base.map(|base| base.max(self.compaction.gaps_below));
         self.finish_deletion(log_start.min(snapshot_end), last_base)
             .await?;
+        self.attach_runs(spans).await?;
         let flushed_offset = checkpoint.map_or(Offset::ZERO, |known| known.flushed_offset);
         let flushed_offset = flushed_offset.max(self.compaction.gaps_below);
         let mut logged = self.with_kept(logged).await?;
@@ -334,7 +350,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .map(|(base, size_bytes)| (*base, *size_bytes))
             .collect();
         for (nth, (base, size_bytes)) in trusted.iter().enumerate() {
-            let segment = Rc::new(Segment::rolled(*base, self.now, *size_bytes));
+            let segment = Rc::new(self.segment_with_runs(*base, *size_bytes));
             if !self.folder.has_indexes(*base) {
                 let end = trusted
                     .get(nth + 1)
@@ -415,6 +431,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.forget_removed_markers(&segments, log_end).await?;
         self.mend_aborted(&segments, log_end).await?;
         self.remove_kept().await?;
+        self.remove_unused_markers().await?;
         Ok(Recovered {
             segments,
             log_start: log_start.min(log_end),
@@ -433,7 +450,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     fn existing_segment(&self, base: Offset, size_bytes: u64) -> Segment<D::File> {
-        let segment = Segment::rolled(base, self.now, size_bytes);
+        let segment = self.segment_with_runs(base, size_bytes);
         segment.index_saved_bytes.set(0);
         segment
     }
@@ -448,7 +465,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     async fn open_segment(
         &self,
         segment: &Segment<D::File>,
-    ) -> Result<Rc<super::segment::OpenFile<D::File>>, OpenError> {
+    ) -> Result<Rc<OpenFile<D::File>>, OpenError> {
         let opened = segment.open(self.core, self.dir, OpenMode::Existing).await;
         self.io(opened)
     }
@@ -632,7 +649,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let from = position;
         if position < size_bytes {
             let open = self.open_segment(segment).await?;
-            let mut scanner = Scanner::walk(&open.file, size_bytes);
+            let mut scanner = open.walk(size_bytes);
             loop {
                 let due = self.due(Some(expected));
                 match self.io(scanner.batch_at(position, due).await)? {
@@ -668,7 +685,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             return Err(self.corrupt(segment.base, position, reason));
         }
         if let Some((fault, is_blank)) = fault {
-            if next.is_none() && expected < self.durable_offset {
+            let is_before_run = position < segment.backlog.end().into();
+            if is_before_run || (next.is_none() && expected < self.durable_offset) {
                 return Err(self.corrupt(segment.base, position, fault));
             }
             if !is_blank {
@@ -685,10 +703,10 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         if position < size_bytes || position > from || next.is_some() {
             let open = self.open_segment(segment).await?;
             if position < size_bytes {
-                self.io(open.file.truncate(position).await)?;
+                self.io(open.file().truncate(position).await)?;
             }
             // After a killed process the batches may be on the device and not flushed.
-            self.io(open.file.sync_data().await)?;
+            self.io(open.file().sync_data().await)?;
         }
         segment.size_bytes.set(position);
         segment.written_bytes.set(position);

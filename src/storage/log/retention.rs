@@ -3,7 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
-use super::scan::{Found, Scanner};
+use super::scan::Found;
 use super::segment::Segment;
 use super::{Log, LogInner, LogState};
 use crate::base::{Offset, TimestampMs};
@@ -183,7 +183,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .open_for_reading(segment)
             .await
             .map_err(io::Error::other)?;
-        let mut scanner = Scanner::walk(&open.file, segment.written_bytes.get());
+        let mut scanner = open.walk(segment.written_bytes.get());
         let (mut position, mut found) = (0, false);
         while !found && let Found::Batch(batch) = scanner.header_at(position).await? {
             if self.state.borrow().is_closed() {

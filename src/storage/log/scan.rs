@@ -8,6 +8,7 @@ use crate::base::Offset;
 use crate::base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use crate::io::disk::DiskFile;
 use crate::io::local::{Begun, Gate, begin};
+use crate::storage::backlog::segment::{OpenFile, ReadBytes};
 use crate::storage::batch_view::{BatchFault, BatchView};
 
 /// What lies at a position.
@@ -19,9 +20,35 @@ pub enum Found<'a> {
     Bad(BatchFault),
 }
 
+enum Source<'a, F: DiskFile> {
+    File(&'a F),
+    /// With its runs in the backlog.
+    Segment(&'a OpenFile<F>),
+}
+
+impl<F: DiskFile> OpenFile<F> {
+    /// As [`Scanner::look`].
+    pub fn look(&self, size_bytes: u64) -> Scanner<'_, F> {
+        let source = Source::Segment(self);
+        Scanner {
+            source,
+            ..Scanner::look(self.file(), size_bytes)
+        }
+    }
+
+    /// As [`Scanner::walk`].
+    pub fn walk(&self, size_bytes: u64) -> Scanner<'_, F> {
+        let source = Source::Segment(self);
+        Scanner {
+            source,
+            ..Scanner::walk(self.file(), size_bytes)
+        }
+    }
+}
+
 /// Reads a file from its front to `size_bytes`, a window at a time. Of no use after a read that failed.
 pub struct Scanner<'a, F: DiskFile> {
-    file: &'a F,
+    source: Source<'a, F>,
     size_bytes: u64,
     window_bytes: usize,
     /// How many windows are read ahead at most, and at present.
@@ -32,10 +59,10 @@ pub struct Scanner<'a, F: DiskFile> {
     /// How often the gate was closed when the last window came.
     closings: u64,
     /// Windows that follow each other without gaps, and where the first one begins.
-    windows: VecDeque<F::Bytes>,
+    windows: VecDeque<ReadBytes<F>>,
     start: u64,
     /// Those behind them, which are being read, and where the last one ends.
-    coming: VecDeque<Begun<'a, io::Result<F::Bytes>>>,
+    coming: VecDeque<Begun<'a, io::Result<ReadBytes<F>>>>,
     coming_end: u64,
     /// What was asked for last, where it lies in more than one window.
     joined: Vec<u8>,
@@ -64,7 +91,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
 
     fn new(file: &'a F, size_bytes: u64, window_bytes: usize, ahead_max: usize) -> Self {
         Self {
-            file,
+            source: Source::File(file),
             size_bytes,
             window_bytes,
             ahead_max,
@@ -197,8 +224,14 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         let left = self.size_bytes.saturating_sub(self.coming_end);
         let len = left.min(self.window_bytes as u64);
         if len > 0 {
-            let reading = self.file.read_at(self.coming_end, len as usize);
-            self.coming.push_back(begin(reading).await);
+            let position = self.coming_end;
+            self.coming.push_back(match self.source {
+                Source::File(file) => {
+                    let reading = file.read_at(position, len as usize);
+                    begin(async { reading.await.map(ReadBytes::Whole) }).await
+                }
+                Source::Segment(open) => begin(open.read_at(position, len as usize)).await,
+            });
             self.coming_end += len;
         }
         len > 0

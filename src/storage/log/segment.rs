@@ -12,26 +12,11 @@ use super::keys::NotedKeys;
 use crate::base::{Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
 use crate::io::local::oneshot;
+use crate::storage::backlog::Span;
+use crate::storage::backlog::segment::{Marker, OpenFile, SegmentBacklog};
 use crate::storage::budget::Slot;
 use crate::storage::index::SegmentIndex;
 use crate::storage::names::{FileKind, file_name};
-
-/// A file and its handle for other cores.
-pub struct OpenFile<F: DiskFile> {
-    pub file: F,
-    shared: RefCell<Option<F::Shared>>,
-}
-
-impl<F: DiskFile> OpenFile<F> {
-    /// The handle that a reader on any core opens the file by; made once.
-    pub fn share(&self) -> io::Result<F::Shared> {
-        let mut shared = self.shared.borrow_mut();
-        if let Some(shared) = &*shared {
-            return Ok(shared.clone());
-        }
-        Ok(shared.insert(self.file.share()?).clone())
-    }
-}
 
 /// While it lives, a task writes the segment's index files.
 pub struct Saving<'a>(&'a Cell<bool>);
@@ -68,7 +53,7 @@ pub struct Segment<F: DiskFile> {
     pub has_untimed: Cell<Option<bool>>,
     /// Bytes of batches, pending ones included.
     pub size_bytes: Cell<u64>,
-    /// Bytes of batches that the file has whole.
+    /// Bytes of batches that the file or the backlog has whole.
     pub written_bytes: Cell<u64>,
     /// Bytes that the file has: a part of the next batch may be among them.
     pub staged_bytes: Cell<u64>,
@@ -90,6 +75,8 @@ pub struct Segment<F: DiskFile> {
     pub is_saving: Cell<bool>,
     /// The files are being removed: nobody may open them any more.
     pub is_doomed: Cell<bool>,
+    /// Not to be replaced once the file was opened.
+    pub backlog: Rc<SegmentBacklog>,
     /// Opens in progress.
     opening: Rc<Cell<usize>>,
     file: Rc<Slot<OpenFile<F>>>,
@@ -110,6 +97,8 @@ pub struct SegmentParts {
     index_saved_bytes: u64,
     greatest_timestamp: Option<TimestampMs>,
     snapshot: Option<Vec<u8>>,
+    marker: Marker,
+    spans: Vec<Span>,
 }
 
 impl<F: DiskFile> Segment<F> {
@@ -128,6 +117,8 @@ impl<F: DiskFile> Segment<F> {
             index_saved_bytes: self.index_saved_bytes.get(),
             greatest_timestamp: self.greatest_timestamp.get(),
             snapshot: self.snapshot.borrow_mut().take(),
+            marker: self.backlog.marker.get(),
+            spans: self.backlog.spans.take(),
         }
     }
 
@@ -141,6 +132,8 @@ impl<F: DiskFile> Segment<F> {
         segment.greatest_timestamp.set(parts.greatest_timestamp);
         *segment.index.borrow_mut() = parts.index;
         *segment.snapshot.borrow_mut() = parts.snapshot;
+        segment.backlog.marker.set(parts.marker);
+        segment.backlog.spans.replace(parts.spans);
         segment
     }
 
@@ -163,6 +156,7 @@ impl<F: DiskFile> Segment<F> {
             snapshot: RefCell::new(None),
             is_saving: Cell::new(false),
             is_doomed: Cell::new(false),
+            backlog: Rc::default(),
             opening: Rc::default(),
             file: Rc::default(),
             saved_index: Rc::default(),
@@ -213,10 +207,12 @@ impl<F: DiskFile> Segment<F> {
             drop(opening);
             let _ = sender.send(file);
         }));
-        let file = Rc::new(OpenFile {
-            file: opened.await.map_err(io::Error::other)??,
-            shared: RefCell::new(None),
-        });
+        let file = opened.await.map_err(io::Error::other)??;
+        let file = Rc::new(OpenFile::new(
+            file,
+            Rc::clone(&self.backlog),
+            core.backlog.clone(),
+        ));
         core.files.load(&self.file, file.clone(), 1);
         Ok(file)
     }

@@ -1,9 +1,9 @@
 //! Tests of the log, on the real disk and on the simulated one.
 
+mod backlog;
 mod compaction;
 mod crash;
 mod deletion;
-mod direct_groups;
 mod node;
 mod real;
 mod recovery;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_lite::future::yield_now;
 
 use super::moving::Draining;
+use super::recovery::{self, Spans};
 use super::{Log, LogEvents, LogInner, LogSetup};
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::io::disk::Disk;
@@ -149,9 +150,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             derived: Rc::new(RefCell::new(blank)),
             events: LogEvents::default(),
         };
-        Self::open(Rc::clone(core), setup, now)
-            .await
-            .map_err(io::Error::other)
+        let segments = self.inner.state.borrow().segments.clone();
+        let spans = segments.iter().filter_map(|segment| {
+            let backlog = &segment.backlog;
+            Some((backlog.marker.get().id()?, backlog.spans.borrow().clone()))
+        });
+        let spans = Spans::Inherited(spans.collect());
+        let recovered = recovery::open(Rc::clone(core), setup, spans, now).await;
+        let recovered = recovered.map_err(io::Error::other)?;
+        for segment in &segments {
+            // They are the recovered log's now, or released.
+            segment.backlog.spans.take();
+        }
+        Ok(recovered)
     }
 }
 
@@ -179,6 +190,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             new.is_stirred = old.is_stirred;
             new.writer_runs = old.writer_runs;
             new.commit.is_waiting = old.commit.is_waiting;
+            new.commit.deferring.is_waiting = old.commit.deferring.is_waiting;
             new.commit.stale_acks = old.commit.stale_acks + old.commit.due_acks;
         }
         self.durable_waiters.wake_all();

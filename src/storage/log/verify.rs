@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::scan::{Found, Scanner};
+use super::scan::Found;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner};
 use crate::base::{LeaderEpoch, Offset};
@@ -143,7 +143,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .core
             .commit_log()
             .map_or_else(Gate::opened, |log| log.between_groups());
-        let mut scanner = Scanner::walk(&open.file, size_bytes).through(gate);
+        let mut scanner = open.walk(size_bytes).through(gate);
         let (mut position, mut paced, mut next, mut epoch) =
             (0, 0, segment.base, LeaderEpoch::UNKNOWN);
         while !self.has_given_up(segment) {

@@ -11,8 +11,6 @@
 //! when the write that it covers is complete and the flush before it has ended, so acknowledgements
 //! are in order.
 //!
-//! In a [direct group](crate::storage::commit::direct_group) the flush also waits for the writes of the other members.
-//!
 //! What is in the commit log is only *staged*: written in whole blocks, without a flush, when enough
 //! is there. What is left of the last block stays pending and in the commit log.
 
@@ -26,10 +24,11 @@ use std::time::Instant;
 use futures_lite::future::zip;
 
 use super::member::ReferenceBuilder;
-use super::segment::{OpenFile, Segment};
+use super::segment::Segment;
 use super::{BLOCK, Condition, LogInner, LogState, Mark, Route};
 use crate::base::Offset;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::storage::backlog::segment::OpenFile;
 use crate::storage::commit::format::{EntryPlace, Reference};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::is_full;
@@ -53,7 +52,7 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
         let mut state = inner.state.borrow_mut();
         state.writer_runs = false;
         state.writer_waker = None;
-        state.commit.ticket = None;
+        inner.skip_deferred(&mut state);
         let fills = matches!(&result, Err(error) if is_full(error));
         let is_news = fills && state.condition == Condition::Open;
         if is_news {
@@ -111,15 +110,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     true => Some(self.core.staging.acquire(1).await),
                     false => None,
                 };
+                self.skip_deferred(&mut self.state.borrow_mut());
                 if let Some([segment, next]) = self.segment_to_finish() {
-                    self.leave_direct_group();
                     self.finish_segment(&segment, &next).await?;
+                } else if let Some(segment) = self.segment_to_mark() {
+                    self.create_marker(&segment).await?;
                 } else if let Some(group) = self.take_group() {
                     unflushed = self.write_group(group).await?;
-                    if unflushed.is_none() {
-                        // The flush rule was relaxed meanwhile.
-                        self.leave_direct_group();
-                    }
                 } else if let Some(mark) = self.requested_flush() {
                     unflushed = Some(Written {
                         file: self.open_active(mark).await?,
@@ -132,12 +129,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 continue;
             };
             let flushed = Cell::new(false);
-            let ticket = self.state.borrow_mut().commit.ticket.take();
             let flush = async {
-                let _ticket = match ticket {
-                    Some(ticket) => Some(ticket.wait_for_writes().await),
-                    None => None,
-                };
                 let result = self.flush(&written).await;
                 flushed.set(true);
                 if result.is_ok() {
@@ -158,19 +150,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// The whole core waits for a direct group, so a member leaves it before anything but a write and its flush. File
-    /// creation, for one, queues behind deletions on the helper thread.
-    fn leave_direct_group(&self) {
-        self.state.borrow_mut().commit.ticket = None;
-    }
-
     async fn flush(&self, written: &Written<D::File>) -> io::Result<()> {
         #[cfg(test)]
         if self.core.flaw.get() == super::Flaw::DirectWithoutFlush && written.reference.is_some() {
             return Ok(());
         }
         let started = Instant::now();
-        flush_once(&written.file.file).await?;
+        flush_once(written.file.file()).await?;
         let mut writes = self.core.segment_writes.borrow_mut();
         writes.flushes += 1;
         writes.flush_time += started.elapsed();
@@ -192,6 +178,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     fn take_group(&self) -> Option<Group<D::File>> {
         let commit_log = self.core.commit_log();
         let has_commit_log = commit_log.is_some();
+        let groups = (commit_log.as_ref()).map_or(0, |log| log.counters().groups.get());
         let inline_bytes_max = commit_log.map_or(usize::MAX, |log| log.inline_bytes_max());
         let mut state = self.state.borrow_mut();
         if matches!(state.condition, Condition::Failed(_)) {
@@ -202,7 +189,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return None;
         }
         let is_staging = state.is_staging(has_commit_log);
-        if has_commit_log && !is_staging && state.little_is_direct(inline_bytes_max) {
+        let direct_bytes_min = self.direct_bytes_min(&state).min(inline_bytes_max);
+        if has_commit_log && !is_staging && state.little_is_direct(direct_bytes_min) {
             return None;
         }
         // A commit file must be flushed before the segment may rely on it.
@@ -213,7 +201,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         };
         let segment = state.segment(segment_base)?.clone();
         let start = segment.staged_bytes.get();
-        let end_max = start + state.config.write_bytes_max as u64;
+        let factor = self.core.in_flight.write_factor(groups);
+        let end_max =
+            start.saturating_add(state.config.write_bytes_max.saturating_mul(factor) as u64);
         let mut group = Group {
             segment,
             chunks: Vec::new(),
@@ -284,20 +274,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let file = self.open_for_writing(segment).await?;
         let first_block = group.start - group.start % BLOCK;
         let end_block = group.end.next_multiple_of(BLOCK);
-        self.preallocate(segment, &file.file, end_block).await?;
+        self.preallocate(segment, file.file(), end_block).await?;
         let commit_log = self.core.commit_log();
         let groups = commit_log.map_or(0, |log| log.counters().groups.get());
         let write_bytes = (end_block - first_block) as usize;
-        let (is_in_group, is_relaxed) = {
-            let state = self.state.borrow();
-            (state.commit.ticket.is_some(), !state.is_strict())
-        };
-        let _turn = match is_in_group {
-            true => self.core.in_flight.begin_in_group(write_bytes).await,
-            false => self.core.in_flight.begin(write_bytes, groups).await,
-        };
+        let is_relaxed = !self.state.borrow().is_strict();
+        let _turn = self.core.in_flight.begin(write_bytes, groups).await;
+        let _last_block = self.last_block.acquire(1).await;
         let head_bytes = (group.start - first_block) as usize;
-        let head = self.tail_block(&file.file, first_block, head_bytes).await?;
+        let head = self.tail_block(&file, first_block, head_bytes).await?;
         let stretch = group.start..group.end;
         let blocks = self.core.tail.blocks(&group.chunks, head, stretch);
         // A chunk keeps its batches until they are written.
@@ -305,9 +290,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         #[cfg(test)]
         let pieces = self.leave_out(group, pieces);
         if is_relaxed && group.end - group.start < CACHED_BYTES_MAX {
-            file.file.write_cached_at(pieces, first_block).await?;
+            file.file().write_cached_at(pieces, first_block).await?;
         } else {
-            file.file.write_pieces_at(pieces, first_block).await?;
+            file.file().write_pieces_at(pieces, first_block).await?;
         }
         self.core.segment_writes.borrow_mut().bytes += write_bytes as u64;
         if end_block > segment.allocated_bytes.get() {
@@ -337,10 +322,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.core.tail.pool().padded(&written).into_iter().collect()
     }
 
-    /// The bytes before the write in its first block: remembered, or read after a restart.
+    /// The bytes before the write in its first block: remembered, or read after a restart or a run.
     async fn tail_block(
         &self,
-        file: &D::File,
+        file: &OpenFile<D::File>,
         first_block: u64,
         head_bytes: usize,
     ) -> io::Result<Vec<u8>> {
@@ -362,7 +347,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// The segment's file, made where it is missing. The new entry is durable, and so is the
     /// snapshot that belongs to it, before anything is written.
-    async fn open_for_writing(
+    pub(super) async fn open_for_writing(
         &self,
         segment: &Rc<Segment<D::File>>,
     ) -> io::Result<Rc<OpenFile<D::File>>> {
@@ -370,7 +355,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if segment.exists.get() {
             return segment.open(core, &self.dir, OpenMode::Existing).await;
         }
-        self.leave_direct_group();
         let snapshot = segment.snapshot.borrow().clone();
         if let Some(snapshot) = snapshot.filter(|snapshot| !snapshot.is_empty()) {
             self.save_snapshot(segment.base, &snapshot).await?;
@@ -418,11 +402,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         end: u64,
     ) -> io::Result<()> {
         let allocated_bytes = segment.allocated_bytes.get();
-        // A log that is closing would only give the space back.
-        if end <= allocated_bytes || self.state.borrow().drains {
+        // A log that is closing would only give the space back, and holes for runs are to take none.
+        if end <= allocated_bytes || self.state.borrow().drains || segment.backlog.has_marker() {
             return Ok(());
         }
-        self.leave_direct_group();
         let wanted = {
             let config = &self.state.borrow().config;
             let step = end.clamp(
@@ -567,10 +550,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if segment.exists.get() {
             let file = self.open_for_writing(segment).await?;
             if segment.allocated_bytes.get() != size_bytes {
-                file.file.truncate(size_bytes).await?;
+                file.file().truncate(size_bytes).await?;
                 segment.allocated_bytes.set(size_bytes);
             }
-            flush_once(&file.file).await?;
+            flush_once(file.file()).await?;
         }
         if self.state.borrow().pending_count == 0 {
             // Nothing is written into it soon, and the segments before it may be removed.

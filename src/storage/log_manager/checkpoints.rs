@@ -15,6 +15,8 @@ pub(super) struct Checkpoints {
     pub writing: Semaphore,
     /// Commit groups up to this one are not needed.
     pub released_group: Cell<u64>,
+    /// The last checkpoint is being written, or was.
+    pub is_closed: Cell<bool>,
     sequence: Cell<u64>,
     /// The startup shards of migrated partitions that the commit log may hold.
     guests_from: RefCell<BTreeSet<ShardId>>,
@@ -28,6 +30,7 @@ impl Checkpoints {
         Self {
             writing: Semaphore::new(1),
             released_group: Cell::new(0),
+            is_closed: Cell::new(false),
             sequence: Cell::new(0),
             guests_from: RefCell::default(),
             begun: Cell::new(0),
@@ -53,6 +56,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         if saved.get() > begun_before {
             return Ok(());
         }
+        if self.checkpoints.is_closed.get() {
+            return Err(io::Error::other("the logs are closed"));
+        }
         begun.update(|begun| begun + 1);
         self.write_entries(self.current_entries().await).await?;
         saved.set(begun.get());
@@ -64,6 +70,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// # Errors
     /// The device failed or is full.
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
+        self.complete_unopened().await;
         let _permit = self.checkpoints.writing.acquire(1).await;
         let checkpoint = self.checkpoint_of(self.current_entries().await).await?;
         let (disk, setup) = (&self.storage.disk, &self.setup);

@@ -10,6 +10,8 @@ use tracing::warn;
 use super::{Found, PartitionKey, Placement, salvage};
 use crate::base::{PartitionIndex, ShardId, TopicId};
 use crate::io::disk::Disk;
+use crate::storage::backlog::Backlog;
+use crate::storage::backlog::startup::BacklogReader;
 use crate::storage::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
 use crate::storage::commit::ReplayError;
 use crate::storage::commit::replay::shared::{ByShard, SharedLogs};
@@ -20,6 +22,7 @@ pub(crate) struct StartupReader {
     shard_count: u16,
     placement: Placement,
     overview: OnceCell<Result<Overview, String>>,
+    backlog: BacklogReader,
 }
 
 /// The checkpoints, and the headers of the commit logs.
@@ -37,7 +40,13 @@ impl StartupReader {
             shard_count,
             placement,
             overview: OnceCell::new(),
+            backlog: BacklogReader::new(data_dir, shard_count),
         }
+    }
+
+    /// To be attached to each core's storage. Complete once [`read`](Self::read) has returned.
+    pub fn backlog(&self) -> Arc<Backlog> {
+        self.backlog.backlog()
     }
 
     /// What all cores left for the shard, which calls this once. With the folder names of this node's replicas, a
@@ -62,11 +71,17 @@ impl StartupReader {
             damaged: all.damaged.clone(),
         };
         let shard_of = self.shard_of();
+        let backlog = self.backlog.read(disk, shard).await;
+        if let Err(error) = &backlog
+            && !matches!(**error, ReplayError::Damaged { .. })
+        {
+            return Err(error.to_string());
+        }
         let logged = match &overview.logs {
             Ok(logs) => logs.take(disk, shard, &shard_of).await,
             Err(error) => Err(Arc::clone(error)),
         };
-        let error = match logged {
+        let error = match logged.and_then(|logged| backlog.map(|()| logged)) {
             Ok(logged) => {
                 return Ok(Found {
                     checkpoints,

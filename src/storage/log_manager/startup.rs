@@ -4,7 +4,7 @@
 //! | phase | calls | afterwards |
 //! |---|---|---|
 //! | 1 | [`StartupReader::read`](super::StartupReader::read), `open_all`, `finish_recovery` | the old commit logs' batches are in flushed segments or spill files |
-//! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this run |
+//! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this run, and only open logs have runs in the backlog |
 //! | 3 | `start_commit_log` | the old checkpoints and commit logs are gone |
 
 use std::io;
@@ -161,6 +161,15 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
+    /// Due in phase 2, when all logs are open and no folder is renamed.
+    pub(super) async fn complete_unopened(&self) {
+        if self.setup.shard == ShardId(0)
+            && let Err(error) = self.storage.backlog.complete_unopened().await
+        {
+            warn!(%error, "cannot write back the records of a partition that is not open; their backlog files stay until the next startup");
+        }
+    }
+
     /// Begins the commit log of this run, and has it take the WAL-only batches.
     ///
     /// # Errors
@@ -183,6 +192,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             before_reuse,
         )
         .await?;
+        storage.backlog.start(setup.backlog, setup.reserve_bytes);
+        commit_log.use_backlog(Rc::clone(&storage.backlog));
         storage.set_commit_log(Rc::clone(&commit_log));
         storage.set_reserve(setup.reserve_bytes);
         storage.check_space(&setup.data_dir, 0).await;

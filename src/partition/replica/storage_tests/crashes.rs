@@ -263,7 +263,10 @@ impl Workload {
             (checked, _) => checked?,
         };
         self.next = None;
-        for _ in 0..120 {
+        for step in 0..120 {
+            if step % 10 == 0 {
+                node.force_overload(self.random.percent(60));
+            }
             self.step(&mut node).await?;
         }
         for core in &node.cores {

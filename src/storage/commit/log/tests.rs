@@ -6,6 +6,8 @@ use uuid::Uuid;
 
 use super::super::format::{EntryKind, EntryPlace};
 use super::super::replay::{self, LoggedEntries};
+use futures_lite::future::yield_now;
+
 use super::*;
 use crate::base::{LeaderEpoch, ShardId, TopicId};
 use crate::io::sim_disk::SimDisk;

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use bytes::Bytes;
-
 use super::{BLOCK, LoggedEntries, WINDOW_BYTES, Window};
 use crate::base::{PartitionIndex, TopicId};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
@@ -91,11 +89,7 @@ async fn read_groups<F: DiskFile>(
     log_id: u64,
     groups: &mut BTreeMap<u64, Vec<Entry>>,
 ) -> io::Result<()> {
-    let mut window = Window {
-        file,
-        start: 0,
-        bytes: Bytes::new(),
-    };
+    let mut window = Window::new(file);
     let (mut position, size_bytes) = (BLOCK, file.size().await?);
     while position < size_bytes {
         let Ok(group) = window.group_at(position).await else {

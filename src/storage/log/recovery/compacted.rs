@@ -11,7 +11,7 @@ use crate::storage::dropped::{
     DROPPED_BELOW, NEXT_DROPPED_BELOW, decode_dropped_below, encode_dropped_below,
 };
 use crate::storage::error::OpenError;
-use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::log::scan::Found;
 use crate::storage::log::segment::Segment;
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, decode_compaction_mark, replace_file,
@@ -104,7 +104,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             };
             let index = self.saved_index(segment, whole).await;
             let open = self.open_segment(segment).await?;
-            let mut scanner = Scanner::look(&open.file, whole.position);
+            let mut scanner = open.look(whole.position);
             let mut gone = HashSet::new();
             for marker in aborted.iter().map(|one| one.last_offset) {
                 let from = index

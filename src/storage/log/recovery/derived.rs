@@ -12,7 +12,7 @@ use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::OpenError;
 use crate::storage::index::SegmentIndex;
-use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::log::scan::Found;
 use crate::storage::log::segment::Segment;
 use crate::storage::names::FileKind;
 
@@ -164,7 +164,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         from: Offset,
     ) -> Result<(), OpenError> {
         let open = self.open_segment(segment).await?;
-        let mut scanner = Scanner::walk(&open.file, end.position);
+        let mut scanner = open.walk(end.position);
         let (mut position, mut next) = (start, segment.base);
         loop {
             match self.io(scanner.batch_at(position, None).await)? {

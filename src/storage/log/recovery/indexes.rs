@@ -6,7 +6,7 @@ use crate::io::disk::Disk;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::OpenError;
 use crate::storage::index::SegmentIndex;
-use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::log::scan::Found;
 use crate::storage::log::segment::Segment;
 use crate::storage::names::FileKind;
 
@@ -80,7 +80,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         start: Start,
     ) -> Result<Result<(), (u64, String)>, OpenError> {
         let open = self.open_segment(segment).await?;
-        let mut scanner = Scanner::walk(&open.file, start.position);
+        let mut scanner = open.walk(start.position);
         let mut position = from;
         let result = loop {
             match self.io(scanner.batch_at(position, self.due(expected)).await)? {
@@ -114,7 +114,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             return Ok(());
         }
         let open = self.open_segment(segment).await?;
-        let mut scanner = Scanner::look(&open.file, segment.size_bytes.get());
+        let mut scanner = open.look(segment.size_bytes.get());
         if let Found::Batch(first) = self.io(scanner.header_at(0).await)? {
             index.set_first_timestamp(first.max_timestamp());
         }

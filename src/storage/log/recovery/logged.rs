@@ -211,6 +211,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let disk = &self.core.disk;
         let path = self.path(patch.segment_base, FileKind::Log);
         let known = self.folder.logs.get(&patch.segment_base).copied();
+        if known.is_none() {
+            self.secure_last_size().await?;
+        }
         let file = self.io(disk.open(&path, OpenMode::Create).await)?;
         let size_bytes = known.unwrap_or(0);
         let end = patch.start + patch.bytes.len() as u64;

@@ -11,6 +11,7 @@ use super::*;
 use crate::base::{ShardId, TopicId};
 use crate::io::local::oneshot;
 use crate::io::sim_disk::{SimDisk, SimRandom};
+use crate::storage::backlog::BacklogSetup;
 use crate::storage::log_manager::{
     LogManager, ManagedLog, ManagerSetup, PartitionKey, Slot, StartupReader, moves_of,
 };
@@ -18,6 +19,8 @@ use crate::storage::partition_files::place_partition_metadata;
 
 /// Four files of six blocks: groups of twelve kibibytes, batches of six.
 pub const COMMIT_LOG_BYTES: u64 = 96 << 10;
+
+pub const BACKLOG_FILE_BYTES: u64 = BacklogSetup::SIMULATED.file_bytes;
 
 pub fn topic_id(partition: usize) -> TopicId {
     TopicId(uuid::Uuid::from_u128(partition as u128 + 1))
@@ -166,6 +169,7 @@ impl Node {
         for shard in 0..core_count {
             let storage = CoreStorage::new(disk.clone(), spawn.clone(), 5_000, 100_000, 3);
             storage.flaw.set(flaw);
+            storage.backlog.attach(reader.backlog());
             let own: Vec<_> = (shard..partition_count).step_by(core_count).collect();
             let core = Core::recover(
                 storage,
@@ -277,11 +281,39 @@ impl Node {
         Ok(())
     }
 
-    /// A few partitions seldom make the backlog that a direct group takes otherwise.
-    pub fn favor_direct_groups(&self) {
+    /// The loads here are too small for a real overload.
+    pub fn force_overload(&self, is_forced: bool) {
         for commit_log in self.cores.iter().flat_map(|it| it.storage.commit_log()) {
-            commit_log.set_direct_group_bytes_min(3_000);
+            commit_log.force_overload(is_forced);
         }
+    }
+
+    pub fn storage(&self, core: usize) -> &CoreStorage<SimDisk> {
+        &self.cores[core].storage
+    }
+
+    pub fn limit_backlog(&self, bytes_max: u64) {
+        let setup = BacklogSetup {
+            bytes_max,
+            ..BacklogSetup::SIMULATED
+        };
+        self.cores
+            .iter()
+            .for_each(|it| it.storage.backlog.start(setup, 0));
+    }
+
+    pub fn reserve(&self, bytes: u64) {
+        for core in &self.cores {
+            core.storage.set_reserve(bytes);
+            core.storage.backlog.start(BacklogSetup::SIMULATED, bytes);
+        }
+    }
+
+    pub async fn delete(&self, held: &Held) {
+        self.cores[held.core.get()]
+            .manager
+            .remove(key(held.partition));
+        held.log().retire().await.unwrap();
     }
 
     /// What a shard does now and then.
@@ -329,6 +361,7 @@ impl Core {
             commit_log_bytes: COMMIT_LOG_BYTES,
             // Without a reserve, every kind of write meets a full disk.
             reserve_bytes: 0,
+            backlog: BacklogSetup::SIMULATED,
             yield_point: || Box::pin(yield_now()),
         };
         let manager = LogManager::new(storage.clone(), setup);
@@ -419,7 +452,7 @@ impl Held {
         let commit = &state.commit;
         let commit_log = log.inner.core.commit_log();
         format!(
-            "partition {}: {:?} end {} durable {} written {:?} flushed {:?} pending {} strict {} route {:?} unlogged {} waits {} files {:?} again {:?} {} from {} through {:?} unlogged writes {} writer {} short {:?}",
+            "partition {}: {:?} end {} durable {} written {:?} flushed {:?} pending {} strict {} route {:?} unlogged {} waits {} files {:?} again {:?} {} from {} through {:?} unlogged writes {} writer {} short {:?} {:?}",
             self.partition,
             state.condition,
             state.log_end,
@@ -439,6 +472,7 @@ impl Held {
             commit.has_unlogged_writes,
             state.writer_runs,
             commit_log.map(|log| log.is_short_of_room()),
+            commit.deferring,
         )
     }
 
@@ -449,11 +483,19 @@ impl Held {
         )
     }
 
+    /// Larger segments hold more spans.
+    pub fn set_segment_bytes(&self, segment_bytes: u64) {
+        self.log().set_config(LogConfig {
+            segment_bytes,
+            ..self.log().config()
+        });
+    }
+
     pub fn set_flush_messages(&self, flush_messages: u64) {
         self.promise.is_relaxed.set(flush_messages > 1);
         self.log().set_config(LogConfig {
             flush_messages,
-            ..config()
+            ..self.log().config()
         });
     }
 

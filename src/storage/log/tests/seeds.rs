@@ -36,7 +36,11 @@ type Promises = RefCell<Vec<Option<Rc<Promise>>>>;
 async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
     // Some lives append much at once, others little and wait for it.
     let burst_max = [1, 3, 12][random.below(3) as usize];
-    for _ in 0..steps {
+    let overload_percent = [0, 60, 90, 100][random.below(4) as usize];
+    for step in 0..steps {
+        if step % 6 == 0 {
+            node.force_overload(random.percent(overload_percent));
+        }
         let held = &node.partitions[random.below(node.partitions.len() as u64) as usize];
         match random.below(40) {
             0..18 => append_some(held, 1 + random.below(burst_max)),
@@ -227,8 +231,10 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
                 Err(error) if is_injected(&error) => return Ok(()),
                 started => started?,
             };
-            if (seed + life) % 2 == 1 {
-                node.favor_direct_groups();
+            if seed % 2 == 1 {
+                for held in &node.partitions {
+                    held.set_segment_bytes(60_000);
+                }
             }
             stage.set("checking");
             let check = async |held: &Held| match held.check().await {
@@ -383,6 +389,16 @@ fn a_move_that_no_checkpoint_announced_is_caught() {
 #[test]
 fn a_commit_file_that_is_used_again_too_early_is_caught() {
     assert!(is_caught(Lie::None, Flaw::ReleasedTooEarly));
+}
+
+#[test]
+fn a_write_back_that_was_not_flushed_is_caught() {
+    assert!(is_caught(Lie::None, Flaw::WriteBackWithoutFlush));
+}
+
+#[test]
+fn entries_that_overtake_runs_are_caught() {
+    assert!(is_caught(Lie::None, Flaw::EntriesOvertakeRuns));
 }
 
 #[test]

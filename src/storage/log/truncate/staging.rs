@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use super::Cut;
 use crate::base::{LeaderEpoch, Offset};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::io::disk::{Disk, OpenMode};
 use crate::protocol::compaction::gap_filler;
 use crate::storage::aborted::encode_aborted;
 use crate::storage::dropped::{DROPPED_BELOW, encode_dropped_below};
 use crate::storage::index::SegmentIndex;
 use crate::storage::log::compaction::Output;
 use crate::storage::log::recovery::indexed;
-use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::log::scan::Found;
 use crate::storage::log::segment::Segment;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::{
@@ -157,7 +157,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             splits_batch: false,
         };
         let open = inner.open_for_reading(segment).await?;
-        let mut scanner = Scanner::look(&open.file, segment.size_bytes.get());
+        let mut scanner = open.look(segment.size_bytes.get());
         let base_max = end.max(self.gaps_below());
         while kept.end < end {
             // Whole batches, since a damaged header would move the cut. The CRC does not cover the base offset.
@@ -192,6 +192,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         suffix: &[u8],
     ) -> io::Result<()> {
         let inner = &self.inner;
+        self.write_back_replaced(segment.base).await?;
         if !inner.core.has_room(self.dir(), size_bytes).await {
             let reason =
                 format!("a truncation must copy {size_bytes} bytes of a segment; free some space");
@@ -206,7 +207,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let mut output = Output::new(&file);
         while output.position() < size_bytes {
             let len = (size_bytes - output.position()).min(COPIED_BYTES_AT_A_TIME) as usize;
-            let bytes = source.file.read_at(output.position(), len).await?;
+            let bytes = source.read_at(output.position(), len).await?;
             output
                 .put(bytes.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?)
                 .await?;
@@ -215,8 +216,22 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         output.finish().await.map(drop)
     }
 
+    /// A staged file keeps the marker of the segment that it replaces, so that must go first.
+    async fn write_back_replaced(&self, base: Offset) -> io::Result<()> {
+        self.inner.write_back_segments(base, base).await?;
+        let state = self.inner.state.borrow();
+        match state
+            .segment(base)
+            .is_some_and(|it| it.backlog.has_marker())
+        {
+            true => Err(io::Error::other("a segment could not be written back")),
+            false => Ok(()),
+        }
+    }
+
     async fn stage_first_batch(&self, plan: &mut Truncation, bytes: &[u8]) -> io::Result<()> {
         let batch = BatchView::header(bytes).map_err(io::Error::other)?;
+        self.write_back_replaced(batch.base_offset()).await?;
         plan.kept_from = batch.base_offset();
         plan.last_base = batch.base_offset();
         plan.last_size_bytes = bytes.len() as u64;

@@ -1,0 +1,321 @@
+//! The backlog: batches whose only copy is in a core's sequential log. While the disk is the bottleneck, a core writes
+//! large runs of batches to *backlog files* instead of its commit log, and does not write them to their segments.
+//!
+//! ```text
+//!   segment file   [== written ==][....... hole .......][= direct =][... hole
+//!                                  |  span   |  span   |             | span
+//!   backlog files          [ run ][ run ]..  [ run ].. [ run ] table
+//! ```
+//! - A *run* is the consecutive batches of one segment in one commit group. The *run table* at the end of a file says where
+//!   each belongs ([`table`]).
+//! - A *span* is a range of a segment whose runs are all in one file. Memory holds spans, and run tables are read on demand.
+//! - A segment with runs has a *marker* beside it, an empty file whose name has the random id that its runs carry. Removing
+//!   the marker voids them, so deletion, truncation and compaction never change a backlog file.
+//! - Reads take from the runs what they have, and the rest from the segment's file ([`segment`]). [`write_back`] fills the
+//!   holes.
+//!
+//! Invariants:
+//! - A run on disk whose marker exists has the right bytes for its position, as far as its segment reaches.
+//! - A segment gives up a span only when the bytes are fsynced in its file, or durably deleted.
+//! - A file is removed when it has no users. A span that is dropped without a [release](Backlog::release) keeps its file
+//!   until the next startup.
+
+mod files;
+mod reading;
+pub(crate) mod segment;
+pub(crate) mod startup;
+pub(crate) mod table;
+pub(crate) mod write_back;
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::base::TimestampMs;
+pub(crate) use files::CoreBacklog;
+use table::Table;
+
+/// The folder of the backlog files in a data directory.
+pub(crate) const BACKLOG_DIR: &str = "backlog";
+
+/// No file is begun beyond so many spans on a node: 256 MiB of them.
+const SPANS_MAX: usize = 16 << 20;
+
+/// Names the runs of one segment. Random.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct MarkerId(pub u64);
+
+/// How a core uses the backlog.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BacklogSetup {
+    /// Of all files of the node; 0 begins none.
+    pub bytes_max: u64,
+    pub file_bytes: u64,
+    /// So long a file may hold expired records before the others in it are written back, whatever the load.
+    pub expired_ms_max: i64,
+    /// Makes releases without a backlog refuse the data directory. Blocks.
+    pub raise_format: fn(&Path) -> io::Result<()>,
+}
+
+impl BacklogSetup {
+    /// A span takes 16 bytes of memory, and a crash leaves one file per core to be scanned.
+    const FILE_BYTES_MAX: u64 = 128 << 20;
+
+    /// Write-back on a full disk needs room for one file, which the reserve for the commit log provides.
+    pub fn new(
+        bytes_max: u64,
+        commit_log_bytes: u64,
+        shard_count: u16,
+        raise_format: fn(&Path) -> io::Result<()>,
+    ) -> Self {
+        let share_bytes = bytes_max / (4 * u64::from(shard_count.max(1)));
+        let file_bytes = Self::FILE_BYTES_MAX.min(commit_log_bytes / 2);
+        Self {
+            bytes_max,
+            file_bytes: file_bytes.min(share_bytes.max(4 << 20)),
+            expired_ms_max: 10 * 60 * 1000,
+            raise_format,
+        }
+    }
+}
+
+#[cfg(test)]
+impl BacklogSetup {
+    /// For commit logs of about 100 KiB.
+    pub const SIMULATED: Self = Self {
+        bytes_max: u64::MAX,
+        file_bytes: 64 << 10,
+        expired_ms_max: 4_000,
+        raise_format: |_| Ok(()),
+    };
+}
+
+/// A backlog file, which partitions on any core may use.
+#[derive(Debug)]
+pub struct BacklogFile {
+    /// Ascending in the order of creation.
+    pub(crate) number: u64,
+    /// The log id of its groups. Random, so that records cannot imitate a group or a table.
+    pub(crate) id: u64,
+    size_bytes: AtomicU64,
+    /// Spans, reads, and whoever writes or seals it.
+    users: AtomicUsize,
+    has_expired_runs: AtomicBool,
+    table: Mutex<Table>,
+}
+
+impl BacklogFile {
+    fn new(number: u64, id: u64, size_bytes: u64, table: Table) -> Arc<Self> {
+        Arc::new(Self {
+            number,
+            id,
+            size_bytes: AtomicU64::new(size_bytes),
+            users: AtomicUsize::new(1),
+            has_expired_runs: AtomicBool::new(false),
+            table: Mutex::new(table),
+        })
+    }
+
+    fn name(&self) -> String {
+        format!("{:020}-{:016x}.log", self.number, self.id)
+    }
+
+    /// The number and the id.
+    pub(crate) fn parse_name(name: &str) -> Option<(u64, u64)> {
+        let (number, id) = name.strip_suffix(".log")?.split_once('-')?;
+        let (number, id) = (number.parse().ok()?, u64::from_str_radix(id, 16).ok()?);
+        (name == format!("{number:020}-{id:016x}.log")).then_some((number, id))
+    }
+
+    pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The caller has a use already.
+    fn add_user(&self) {
+        self.users.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// A range of a segment whose runs are in one file. A clone is the same use of that file, not a further one.
+#[derive(Debug, Clone)]
+pub(crate) struct Span {
+    pub file: Arc<BacklogFile>,
+    pub start: u32,
+    pub end: u32,
+}
+
+/// Why a span is not needed any more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Release {
+    WrittenBack,
+    /// By retention or truncation. Its neighbours may expire soon too, which spares their write-back.
+    Expired,
+    Deleted,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct BacklogUsage {
+    pub bytes: u64,
+    pub files: u64,
+    pub spans: u64,
+}
+
+/// The backlog files of a node. Its lock is taken per file and per tick, never per batch.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    data_dir: PathBuf,
+    spans: AtomicUsize,
+    /// Files up to this number are written back whatever the load.
+    due_through: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    last_number: u64,
+    bytes: u64,
+    files: u64,
+    /// What startup found and no log has claimed, in the order of position.
+    found: HashMap<MarkerId, Vec<Span>>,
+    /// The folders of the logs that were opened while spans were unclaimed.
+    opened: HashSet<PathBuf>,
+    /// Full files without a run table on disk. The list is a user of each.
+    unsealed: Vec<Arc<BacklogFile>>,
+    unused: Vec<Arc<BacklogFile>>,
+    /// Files with expired runs, and since when.
+    expiring: VecDeque<(Arc<BacklogFile>, Option<TimestampMs>)>,
+}
+
+impl Backlog {
+    fn new(data_dir: &Path) -> Self {
+        Self {
+            data_dir: data_dir.to_owned(),
+            spans: AtomicUsize::new(0),
+            due_through: AtomicU64::new(0),
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.data_dir.join(BACKLOG_DIR)
+    }
+
+    pub fn path(&self, file: &BacklogFile) -> PathBuf {
+        self.dir().join(file.name())
+    }
+
+    pub fn usage(&self) -> BacklogUsage {
+        let state = self.state();
+        BacklogUsage {
+            bytes: state.bytes,
+            files: state.files,
+            spans: self.spans.load(Ordering::Relaxed) as u64,
+        }
+    }
+
+    /// Counts a new file, whose one user is the caller. `None` at the limit.
+    fn begin_file(&self, setup: &BacklogSetup) -> Option<Arc<BacklogFile>> {
+        let mut state = self.state();
+        let bytes = state.bytes.saturating_add(setup.file_bytes);
+        if bytes > setup.bytes_max || self.spans.load(Ordering::Relaxed) >= SPANS_MAX {
+            return None;
+        }
+        state.last_number = state.last_number.checked_add(1)?;
+        state.bytes = bytes;
+        state.files += 1;
+        let (number, id) = (state.last_number, rand::random());
+        Some(BacklogFile::new(number, id, setup.file_bytes, Table::new()))
+    }
+
+    /// Takes over the caller's use of a file that gets no more groups, until it is sealed.
+    pub fn finish_file(&self, file: Arc<BacklogFile>) {
+        self.state().unsealed.push(file);
+    }
+
+    /// The caller has a use of the file.
+    pub fn new_span(&self, file: &Arc<BacklogFile>, start: u32, end: u32) -> Span {
+        file.add_user();
+        self.spans.fetch_add(1, Ordering::Relaxed);
+        let file = Arc::clone(file);
+        Span { file, start, end }
+    }
+
+    pub fn release(&self, spans: impl IntoIterator<Item = Span>, why: Release) {
+        for Span { file, .. } in spans {
+            self.spans.fetch_sub(1, Ordering::Relaxed);
+            self.note_unneeded(&file, why);
+            self.remove_user(&file);
+        }
+    }
+
+    /// Of spans that a log took over up to `kept_bytes` of their segment, releases the rest.
+    pub fn release_beyond(&self, spans: Vec<Span>, kept_bytes: u32) {
+        for span in spans {
+            if span.start >= kept_bytes {
+                self.release([span], Release::Expired);
+            } else if span.end > kept_bytes {
+                self.note_unneeded(&span.file, Release::Expired);
+            }
+        }
+    }
+
+    /// Some runs of the file belong to no span.
+    pub fn note_unneeded(&self, file: &Arc<BacklogFile>, why: Release) {
+        match why {
+            Release::WrittenBack => {}
+            Release::Deleted => drop(self.due_through.fetch_max(file.number, Ordering::Relaxed)),
+            Release::Expired if file.has_expired_runs.swap(true, Ordering::Relaxed) => {}
+            Release::Expired => self.state().expiring.push_back((Arc::clone(file), None)),
+        }
+    }
+
+    fn remove_user(&self, file: &Arc<BacklogFile>) {
+        if file.users.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.state().unused.push(Arc::clone(file));
+        }
+    }
+
+    pub fn due_through(&self) -> u64 {
+        self.due_through.load(Ordering::Relaxed)
+    }
+
+    /// Makes the files due that have held expired runs for too long.
+    fn tick(&self, now: TimestampMs, expired_ms_max: i64) {
+        let expiring = &mut self.state().expiring;
+        for (_, since) in expiring.iter_mut().rev().take_while(|it| it.1.is_none()) {
+            *since = Some(now);
+        }
+        while let Some((file, Some(since))) = expiring.front_mut()
+            && since.clamp_and_age_ms(now) >= expired_ms_max
+        {
+            if file.users.load(Ordering::Relaxed) > 0 {
+                self.due_through.fetch_max(file.number, Ordering::Relaxed);
+            }
+            expiring.pop_front();
+        }
+    }
+
+    /// The spans that startup found for a marker. They stay the backlog's until they are claimed.
+    pub fn found(&self, id: MarkerId) -> Vec<Span> {
+        self.state().found.get(&id).cloned().unwrap_or_default()
+    }
+
+    pub fn claim(&self, id: MarkerId) -> Vec<Span> {
+        self.state().found.remove(&id).unwrap_or_default()
+    }
+
+    /// The log in this folder has claimed what it needs.
+    pub fn note_opened(&self, dir: &Path) {
+        let mut state = self.state();
+        if !state.found.is_empty() {
+            state.opened.insert(dir.to_owned());
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! A core's side of the backlog: it creates, seals and removes files, and knows when the disk has time for write-back.
+
+use std::cell::{Cell, OnceCell};
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::reading::OpenFiles;
+use super::table::Table;
+use super::{Backlog, BacklogFile, BacklogSetup};
+use crate::base::TimestampMs;
+use crate::base::compact::SortCompact;
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::io::local::Semaphore;
+use crate::storage::log::RESERVE_PART;
+
+/// A file is begun only where so many reserves stay free. At two, the whole backlog is written back.
+const FREE_RESERVES_MIN: u64 = 3;
+
+/// Write-back waits for so many ticks without overload, in which the core moved less than so many bytes each.
+const QUIET_TICKS_MIN: u32 = 3;
+const QUIET_BYTES_MAX: u64 = 64 << 20;
+
+pub(crate) struct CoreBacklog<D: Disk> {
+    pub(super) disk: D,
+    node: OnceCell<Arc<Backlog>>,
+    /// `None` until the commit log runs.
+    setup: Cell<Option<(BacklogSetup, u64)>>,
+    has_folder: Cell<bool>,
+    upkeep: Semaphore,
+    upkeep_failed: Cell<bool>,
+    pub(super) open_files: OpenFiles<D::File>,
+    /// Whether a log of this core may have a marker.
+    pub has_markers: Cell<bool>,
+    quiet_ticks: Cell<u32>,
+    moved_bytes: Cell<u64>,
+    /// Since startup: bytes of runs, those that fetches found there, and those that were written back.
+    pub deferred_bytes: Cell<u64>,
+    pub fetched_bytes: Cell<u64>,
+    pub written_back_bytes: Cell<u64>,
+}
+
+impl<D: Disk> CoreBacklog<D> {
+    pub fn new(disk: D) -> Rc<Self> {
+        Rc::new(Self {
+            disk,
+            node: OnceCell::new(),
+            setup: Cell::new(None),
+            has_folder: Cell::new(false),
+            upkeep: Semaphore::new(1),
+            upkeep_failed: Cell::new(false),
+            open_files: OpenFiles::default(),
+            has_markers: Cell::new(false),
+            quiet_ticks: Cell::new(0),
+            moved_bytes: Cell::new(0),
+            deferred_bytes: Cell::new(0),
+            fetched_bytes: Cell::new(0),
+            written_back_bytes: Cell::new(0),
+        })
+    }
+
+    /// Due before the first log is opened.
+    pub fn attach(&self, node: Arc<Backlog>) {
+        self.node.get_or_init(|| node);
+    }
+
+    pub fn node(&self) -> Option<&Backlog> {
+        self.node.get().map(|node| &**node)
+    }
+
+    /// Allows new files, which keep clear of the disk's reserve.
+    pub fn start(&self, setup: BacklogSetup, reserve_bytes: u64) {
+        self.setup.set(Some((setup, reserve_bytes)));
+    }
+
+    pub fn file_bytes(&self) -> u64 {
+        self.setup.get().map_or(0, |(setup, _)| setup.file_bytes)
+    }
+
+    /// A durable, preallocated file, which the caller [finishes](Backlog::finish_file). `None` at a limit.
+    pub async fn create_file(&self) -> io::Result<Option<(Arc<BacklogFile>, D::File)>> {
+        let (Some(node), Some((setup, reserve_bytes))) = (self.node(), self.setup.get()) else {
+            return Ok(None);
+        };
+        let space = self.disk.space(&node.data_dir).await?;
+        let reserve_bytes = reserve_bytes.min(space.total_bytes / RESERVE_PART);
+        if space.free_bytes < FREE_RESERVES_MIN * reserve_bytes + setup.file_bytes {
+            return Ok(None);
+        }
+        let Some(file) = node.begin_file(&setup) else {
+            return Ok(None);
+        };
+        let created = async {
+            if !self.has_folder.get() {
+                let data_dir = node.data_dir.clone();
+                let raise = move || (setup.raise_format)(&data_dir);
+                self.disk.compute(raise).await?;
+                self.disk.create_dir_all(&node.dir()).await?;
+                self.disk.sync_dir(&node.data_dir).await?;
+                self.has_folder.set(true);
+            }
+            let handle = self.disk.open(&node.path(&file), OpenMode::Create).await?;
+            match handle.preallocate(setup.file_bytes).await {
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+                allocated => allocated?,
+            }
+            self.disk.sync_dir(&node.dir()).await?;
+            Ok(handle)
+        };
+        match created.await {
+            Ok(handle) => Ok(Some((file, handle))),
+            Err(error) => {
+                node.remove_user(&file);
+                Err(error)
+            }
+        }
+    }
+
+    /// `written_bytes` is what the core's logs have written to segments since startup.
+    pub fn tick(&self, now: TimestampMs, is_overloaded: bool, written_bytes: u64) {
+        let (Some(node), Some((setup, _))) = (self.node(), self.setup.get()) else {
+            return;
+        };
+        node.tick(now, setup.expired_ms_max);
+        self.open_files.close_idle();
+        let moved_bytes = written_bytes + self.fetched_bytes.get();
+        let is_busy = moved_bytes - self.moved_bytes.replace(moved_bytes) > QUIET_BYTES_MAX;
+        self.quiet_ticks
+            .update(|ticks| match is_overloaded || is_busy {
+                true => 0,
+                false => ticks.saturating_add(1),
+            });
+    }
+
+    /// Whether the disk had time to spare at the last ticks.
+    pub fn is_quiet(&self) -> bool {
+        self.quiet_ticks.get() >= QUIET_TICKS_MIN
+    }
+
+    pub fn needs_upkeep(&self) -> bool {
+        self.node().is_some_and(|node| {
+            let state = node.state();
+            !state.unsealed.is_empty() || !state.unused.is_empty()
+        }) && self.upkeep.free() > 0
+    }
+
+    /// Seals the node's full files and removes its unused ones. What fails is left for the next call.
+    pub async fn keep_up(&self) {
+        let Some(node) = self.node() else { return };
+        let _turn = self.upkeep.acquire(1).await;
+        let mut result = Ok(());
+        let unsealed = std::mem::take(&mut node.state().unsealed);
+        for file in unsealed {
+            match self.seal(node, &file).await {
+                Ok(()) => node.remove_user(&file),
+                Err(error) => {
+                    node.finish_file(file);
+                    result = Err(error);
+                }
+            }
+        }
+        let mut unused = std::mem::take(&mut node.state().unused);
+        unused.sort_compact_by_key(|file| file.number);
+        for file in unused {
+            self.open_files.close(file.number);
+            // Not flushed: a file that comes back has the right bytes or no marker.
+            let removed = self.disk.remove_files(vec![node.path(&file)]).await;
+            let mut state = node.state();
+            if removed.is_ok() {
+                state.files -= 1;
+                state.bytes -= file.size_bytes.load(Ordering::Relaxed);
+            } else {
+                state.unused.push(file);
+                result = removed;
+            }
+        }
+        if let (false, Err(error)) = (self.upkeep_failed.replace(result.is_err()), result) {
+            tracing::warn!(%error, "cannot seal or remove a backlog file; trying again every second");
+        }
+    }
+
+    /// Appends the run table and frees the rest of the file, unless nothing uses it.
+    async fn seal(&self, node: &Backlog, file: &BacklogFile) -> io::Result<()> {
+        let (position, (blocks, sealed)) = match &*file.table() {
+            Table::Memory(table) if file.users.load(Ordering::Acquire) > 1 => {
+                (u64::from(table.groups_end), table.encode(file.id))
+            }
+            _ => return Ok(()),
+        };
+        let handle = self.disk.open(&node.path(file), OpenMode::Existing).await?;
+        let mut buffer = handle.allocate(blocks.len());
+        buffer.copy_from_slice(&blocks);
+        handle.write_at(Rc::new(buffer), position).await?;
+        let size_bytes = position + blocks.len() as u64;
+        handle.truncate(size_bytes).await?;
+        handle.sync_data().await?;
+        *file.table() = sealed;
+        let mut state = node.state();
+        state.bytes += size_bytes;
+        state.bytes -= file.size_bytes.swap(size_bytes, Ordering::Relaxed);
+        Ok(())
+    }
+}

@@ -1,0 +1,203 @@
+//! Finds the runs of a span, through a core's cache of open backlog files and their run tables.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::segment::{FindRuns, Piece, SharedFile};
+use super::table::{RunTable, Table};
+use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::io::local::Semaphore;
+use crate::storage::commit::log::LocalResult;
+
+/// Per core. A run table takes 100 KiB with runs of 16 KiB, and 1 MiB at most with the smallest.
+const OPEN_FILES_MAX: usize = 16;
+
+struct OpenBacklogFile<F: DiskFile> {
+    number: u64,
+    file: Rc<SharedFile<F>>,
+    /// Of a sealed file, once it was needed.
+    table: RefCell<Option<RunTable>>,
+    is_used: Cell<bool>,
+}
+
+pub(super) struct OpenFiles<F: DiskFile> {
+    /// The least recently used first.
+    files: RefCell<VecDeque<Rc<OpenBacklogFile<F>>>>,
+    /// The partitions of one fetch need the same file at the same time.
+    loading: Semaphore,
+}
+
+impl<F: DiskFile> Default for OpenFiles<F> {
+    fn default() -> Self {
+        Self {
+            files: RefCell::default(),
+            loading: Semaphore::new(1),
+        }
+    }
+}
+
+impl<F: DiskFile> OpenFiles<F> {
+    fn get(&self, number: u64) -> Option<Rc<OpenBacklogFile<F>>> {
+        let mut files = self.files.borrow_mut();
+        let at = files.iter().rposition(|it| it.number == number)?;
+        let open = files.remove(at)?;
+        open.is_used.set(true);
+        files.push_back(Rc::clone(&open));
+        Some(open)
+    }
+
+    fn insert(&self, number: u64, file: F) -> Rc<OpenBacklogFile<F>> {
+        let open = Rc::new(OpenBacklogFile {
+            number,
+            file: Rc::new(SharedFile::new(file)),
+            table: RefCell::new(None),
+            is_used: Cell::new(true),
+        });
+        let mut files = self.files.borrow_mut();
+        if files.len() == OPEN_FILES_MAX {
+            files.pop_front();
+        }
+        files.push_back(Rc::clone(&open));
+        open
+    }
+
+    /// Closes those that were not used since the last call: another core may have removed them.
+    pub fn close_idle(&self) {
+        self.files.borrow_mut().retain(|it| it.is_used.take());
+    }
+
+    pub fn close(&self, number: u64) {
+        self.files.borrow_mut().retain(|it| it.number != number);
+    }
+}
+
+impl<F: DiskFile> OpenBacklogFile<F> {
+    /// Asks the run table; `None` if it has to be loaded first.
+    fn with_table<T>(&self, file: &BacklogFile, ask: impl FnOnce(&RunTable) -> T) -> Option<T> {
+        if let Some(table) = &*self.table.borrow() {
+            return Some(ask(table));
+        }
+        match &*file.table() {
+            Table::Memory(table) => Some(ask(table)),
+            Table::Disk { .. } => None,
+        }
+    }
+}
+
+/// Keeps the files of spans that may be written back while they are read.
+struct Reading<D: Disk> {
+    core: Rc<CoreBacklog<D>>,
+    spans: Vec<Span>,
+}
+
+impl<D: Disk> Drop for Reading<D> {
+    fn drop(&mut self) {
+        if let Some(node) = self.core.node() {
+            self.spans.iter().for_each(|it| node.remove_user(&it.file));
+        }
+    }
+}
+
+impl<D: Disk> FindRuns<D::File> for CoreBacklog<D> {
+    fn pieces(
+        self: Rc<Self>,
+        id: MarkerId,
+        spans: Vec<Span>,
+        range: Range<u64>,
+    ) -> LocalResult<Vec<Piece<D::File>>> {
+        spans.iter().for_each(|it| it.file.add_user());
+        let reading = Reading { core: self, spans };
+        Box::pin(async move {
+            let Reading { core, spans } = &reading;
+            let (mut at, mut pieces) = (range.start, Vec::new());
+            for span in spans {
+                let (start, end) = (at.max(span.start.into()), range.end.min(span.end.into()));
+                if start >= end {
+                    continue;
+                }
+                pieces.extend(Piece::in_segment(at..start));
+                let part = start as u32..end as u32;
+                let (file, places) = core.locate(id, &span.file, part).await?;
+                pieces.extend(places.into_iter().map(|(position, len)| Piece {
+                    backlog_file: Some(Rc::clone(&file)),
+                    position,
+                    len,
+                }));
+                at = end;
+            }
+            pieces.extend(Piece::in_segment(at..range.end));
+            Ok(pieces)
+        })
+    }
+}
+
+type Located<F> = (Rc<SharedFile<F>>, Vec<(u64, u64)>);
+
+impl<D: Disk> CoreBacklog<D> {
+    async fn locate(
+        &self,
+        id: MarkerId,
+        file: &Arc<BacklogFile>,
+        range: Range<u32>,
+    ) -> io::Result<Located<D::File>> {
+        let node = self.node().ok_or(io::ErrorKind::NotFound)?;
+        let mut open = self.open_files.get(file.number);
+        loop {
+            let ask = |table: &RunTable| table.locate(id, range.clone());
+            if let Some(open) = &open
+                && let Some(places) = open.with_table(file, ask)
+            {
+                let places = places.ok_or_else(|| {
+                    let reason = format!(
+                        "{} is damaged: it lacks the segment's bytes {range:?}",
+                        node.path(file).display()
+                    );
+                    io::Error::new(io::ErrorKind::InvalidData, reason)
+                })?;
+                return Ok((Rc::clone(&open.file), places));
+            }
+            open = Some(self.load(node, file).await?);
+        }
+    }
+
+    async fn load(
+        &self,
+        node: &Backlog,
+        file: &Arc<BacklogFile>,
+    ) -> io::Result<Rc<OpenBacklogFile<D::File>>> {
+        let _turn = self.open_files.loading.acquire(1).await;
+        let open = match self.open_files.get(file.number) {
+            Some(open) => open,
+            None => {
+                let handle = self.disk.open(&node.path(file), OpenMode::Existing).await?;
+                self.open_files.insert(file.number, handle)
+            }
+        };
+        let (position, len) = match *file.table() {
+            Table::Disk { position, len } if open.table.borrow().is_none() => (position, len),
+            _ => return Ok(open),
+        };
+        if let Some(table) = RunTable::read(&open.file.file, position, len).await? {
+            open.table.replace(Some(table));
+            return Ok(open);
+        }
+        tracing::warn!(file = %node.path(file).display(), "the run table of a backlog file is damaged; rebuilding it");
+        let (mut table, damage) = RunTable::scan(&open.file.file, file.id).await?;
+        // A shorter table would hide the lost runs from the next startup.
+        let is_whole = damage.is_none() && table.groups_end == position;
+        table.groups_end = position;
+        open.table.replace(Some(table.clone()));
+        let known = &mut *file.table();
+        if is_whole && matches!(known, Table::Disk { .. }) {
+            *known = Table::Memory(table);
+            file.add_user();
+            node.finish_file(Arc::clone(file));
+        }
+        Ok(open)
+    }
+}

@@ -1,0 +1,243 @@
+//! A segment with runs in the backlog: its marker, its spans, and its file as readers see it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::ops::{Deref, Range};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::{Backlog, BacklogFile, MarkerId, Span};
+use crate::base::Offset;
+use crate::io::disk::{DiskFile, Extent};
+use crate::io::local::begin;
+use crate::storage::commit::log::LocalResult;
+
+/// Small reads need so many in flight to come near a disk's sequential rate.
+const READS_AT_A_TIME: usize = 48;
+
+pub(crate) fn marker_name(base: Offset, id: MarkerId) -> String {
+    format!("{:020}.{:016x}.backlog", base.0, id.0)
+}
+
+pub(crate) fn parse_marker_name(name: &str) -> Option<(Offset, MarkerId)> {
+    let (base, id) = name.strip_suffix(".backlog")?.split_once('.')?;
+    let base = Offset(base.parse().ok()?);
+    let id = MarkerId(u64::from_str_radix(id, 16).ok()?);
+    (name == marker_name(base, id)).then_some((base, id))
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Marker {
+    #[default]
+    Absent,
+    /// It is durable, so runs may be logged.
+    Present(MarkerId),
+    /// It may still exist. No run is logged, and no other marker is created.
+    Leaving(MarkerId),
+}
+
+impl Marker {
+    pub fn id(self) -> Option<MarkerId> {
+        match self {
+            Self::Absent => None,
+            Self::Present(id) | Self::Leaving(id) => Some(id),
+        }
+    }
+}
+
+/// What the backlog has of one segment.
+#[derive(Debug, Default)]
+pub(crate) struct SegmentBacklog {
+    pub marker: Cell<Marker>,
+    /// Disjoint, in the order of position.
+    pub spans: RefCell<Vec<Span>>,
+}
+
+impl SegmentBacklog {
+    /// Of a segment's file, as startup finds it. Only the last one of a log may be shorter than its runs; in the others,
+    /// runs beyond `size_bytes` were truncated.
+    pub fn found(id: MarkerId, mut spans: Vec<Span>, size_bytes: u64, is_last: bool) -> Self {
+        if !is_last {
+            let size_bytes = u32::try_from(size_bytes).unwrap_or(u32::MAX);
+            spans.retain_mut(|span| {
+                span.end = span.end.min(size_bytes);
+                span.start < span.end
+            });
+        }
+        Self {
+            marker: Cell::new(Marker::Present(id)),
+            spans: RefCell::new(spans),
+        }
+    }
+
+    pub fn has_marker(&self) -> bool {
+        self.marker.get() != Marker::Absent
+    }
+
+    /// Where the last span ends; 0 without one.
+    pub fn end(&self) -> u32 {
+        self.spans.borrow().last().map_or(0, |last| last.end)
+    }
+
+    pub fn add_run(&self, node: &Backlog, file: &Arc<BacklogFile>, run: Range<u32>) {
+        let mut spans = self.spans.borrow_mut();
+        match spans.last_mut() {
+            Some(last) if last.end == run.start && Arc::ptr_eq(&last.file, file) => {
+                last.end = run.end;
+            }
+            _ => spans.push(node.new_span(file, run.start, run.end)),
+        }
+    }
+
+    fn spans_in(&self, range: &Range<u64>) -> Vec<Span> {
+        let spans = self.spans.borrow();
+        let first = spans.partition_point(|span| u64::from(span.end) <= range.start);
+        let spans = spans[first..].iter();
+        spans
+            .take_while(|span| u64::from(span.start) < range.end)
+            .cloned()
+            .collect()
+    }
+}
+
+/// A file and its handle for other cores.
+pub(crate) struct SharedFile<F: DiskFile> {
+    pub file: F,
+    shared: RefCell<Option<F::Shared>>,
+}
+
+impl<F: DiskFile> SharedFile<F> {
+    pub fn new(file: F) -> Self {
+        Self {
+            file,
+            shared: RefCell::new(None),
+        }
+    }
+
+    /// The handle that a reader on any core opens the file by; made once.
+    fn share(&self) -> io::Result<F::Shared> {
+        let mut shared = self.shared.borrow_mut();
+        if let Some(shared) = &*shared {
+            return Ok(shared.clone());
+        }
+        Ok(shared.insert(self.file.share()?).clone())
+    }
+}
+
+/// Consecutive bytes of a segment in one file.
+pub(crate) struct Piece<F: DiskFile> {
+    /// `None` is the segment's own.
+    pub backlog_file: Option<Rc<SharedFile<F>>>,
+    pub position: u64,
+    pub len: u64,
+}
+
+impl<F: DiskFile> Piece<F> {
+    pub fn in_segment(range: Range<u64>) -> Option<Self> {
+        (!range.is_empty()).then(|| Self {
+            backlog_file: None,
+            position: range.start,
+            len: range.end - range.start,
+        })
+    }
+}
+
+/// A core's backlog, without the type of its disk.
+pub(crate) trait FindRuns<F: DiskFile> {
+    /// The pieces of a range, of which `spans` have a part. The spans may be released as soon as the call returns.
+    fn pieces(
+        self: Rc<Self>,
+        id: MarkerId,
+        spans: Vec<Span>,
+        range: Range<u64>,
+    ) -> LocalResult<Vec<Piece<F>>>;
+}
+
+/// The result of a read from one file, or from several.
+pub(crate) enum ReadBytes<F: DiskFile> {
+    Whole(F::Bytes),
+    Joined(Vec<u8>),
+}
+
+impl<F: DiskFile> Deref for ReadBytes<F> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Whole(bytes) => bytes,
+            Self::Joined(bytes) => bytes,
+        }
+    }
+}
+
+/// An open segment. Its reads see the runs in the backlog; those of [`file`](Self::file) see holes.
+pub(crate) struct OpenFile<F: DiskFile> {
+    own: SharedFile<F>,
+    backlog: Rc<SegmentBacklog>,
+    runs: Rc<dyn FindRuns<F>>,
+}
+
+impl<F: DiskFile> OpenFile<F> {
+    pub fn new(file: F, backlog: Rc<SegmentBacklog>, runs: Rc<dyn FindRuns<F>>) -> Self {
+        let own = SharedFile::new(file);
+        Self { own, backlog, runs }
+    }
+
+    /// The segment's own file, for writes.
+    pub fn file(&self) -> &F {
+        &self.own.file
+    }
+
+    /// `None` if the backlog has nothing of the range.
+    async fn pieces(&self, range: Range<u64>) -> io::Result<Option<Vec<Piece<F>>>> {
+        let spans = self.backlog.spans_in(&range);
+        match self.backlog.marker.get().id() {
+            Some(id) if !spans.is_empty() => {
+                let pieces = Rc::clone(&self.runs).pieces(id, spans, range);
+                pieces.await.map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// As [`DiskFile::read_at`].
+    pub async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBytes<F>> {
+        let range = position..position.saturating_add(len as u64);
+        let Some(pieces) = self.pieces(range).await? else {
+            let bytes = self.file().read_at(position, len).await?;
+            return Ok(ReadBytes::Whole(bytes));
+        };
+        let mut joined = Vec::with_capacity(len);
+        let (mut unread, mut reads) = (pieces.iter(), VecDeque::new());
+        for piece in &pieces {
+            for next in unread.by_ref().take(READS_AT_A_TIME - reads.len()) {
+                let file = &next.backlog_file.as_deref().unwrap_or(&self.own).file;
+                reads.push_back(begin(file.read_at(next.position, next.len as usize)).await);
+            }
+            let Some(read) = reads.pop_front() else { break };
+            let bytes = read.await?;
+            joined.extend_from_slice(&bytes);
+            if bytes.len() < piece.len as usize {
+                break;
+            }
+        }
+        Ok(ReadBytes::Joined(joined))
+    }
+
+    /// Where a range lies, and how many of its bytes are in the backlog.
+    pub async fn extents(&self, range: Range<u64>) -> io::Result<(Vec<Extent<F::Shared>>, u64)> {
+        let pieces = self.pieces(range.clone()).await?;
+        let pieces = pieces.unwrap_or_else(|| Piece::in_segment(range).into_iter().collect());
+        let (mut extents, mut backlog_bytes) = (Vec::with_capacity(pieces.len()), 0);
+        for piece in pieces {
+            backlog_bytes += piece.backlog_file.as_ref().map_or(0, |_| piece.len);
+            extents.push(Extent::File {
+                file: piece.backlog_file.as_deref().unwrap_or(&self.own).share()?,
+                position: piece.position,
+                len: piece.len,
+            });
+        }
+        Ok((extents, backlog_bytes))
+    }
+}

@@ -1,0 +1,179 @@
+//! The files of the backlog lane: one is written and the next is ready, while the disk is overloaded.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::{CommitLog, CommitMember, Lane, LoggedRun};
+use crate::io::disk::{Disk, local_task};
+use crate::storage::backlog::table::Table;
+use crate::storage::backlog::{BacklogFile, CoreBacklog};
+use crate::storage::commit::pressure::Pressure;
+
+pub(super) struct BacklogFiles<D: Disk> {
+    core: Option<Rc<CoreBacklog<D>>>,
+    pub pressure: Pressure,
+    /// Stands in for the pressure in simulations, whose loads are small.
+    is_forced: bool,
+    pub file_bytes: u64,
+    /// In the current file, with those in flight.
+    pub runs: usize,
+    current: Option<(Arc<BacklogFile>, Rc<D::File>)>,
+    next: Option<(Arc<BacklogFile>, Rc<D::File>)>,
+    is_creating: bool,
+    /// The last file could not be had; the next attempt waits for a tick.
+    is_refused: bool,
+    creation_failed: bool,
+}
+
+impl<D: Disk> BacklogFiles<D> {
+    pub fn new() -> Self {
+        Self {
+            core: None,
+            pressure: Pressure::new(Instant::now()),
+            is_forced: false,
+            file_bytes: 0,
+            runs: 0,
+            current: None,
+            next: None,
+            is_creating: false,
+            is_refused: false,
+            creation_failed: false,
+        }
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.pressure.is_overloaded() || self.is_forced
+    }
+
+    /// The file and the log id for a group with so many runs.
+    pub fn target(&mut self, runs: usize) -> Option<(Rc<D::File>, u64)> {
+        self.runs += runs;
+        let (file, handle) = self.current.as_ref()?;
+        Some((Rc::clone(handle), file.id))
+    }
+}
+
+impl<D: Disk> CommitLog<D> {
+    /// Opens the backlog lane, unless the backlog's files are too small for it.
+    pub(crate) fn use_backlog(&self, core: Rc<CoreBacklog<D>>) {
+        let files = &mut self.state.borrow_mut().backlog;
+        files.file_bytes = core.file_bytes();
+        files.core = Some(core).filter(|_| files.file_bytes >= self.group_bytes_max as u64);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn force_overload(&self, is_forced: bool) {
+        self.state.borrow_mut().backlog.is_forced = is_forced;
+    }
+
+    /// Whether the disk is the bottleneck.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.state.borrow().backlog.is_overloaded()
+    }
+
+    /// Whether the backlog lane takes runs. Under overload, asking has a file created where none is ready.
+    pub(crate) fn takes_runs(self: &Rc<Self>) -> bool {
+        let mut state = self.state.borrow_mut();
+        if !state.backlog.is_overloaded() || state.is_stopping {
+            return false;
+        }
+        let files = &mut state.backlog;
+        let has_file = files.current.is_some();
+        if files.next.is_none()
+            && !(files.is_creating || files.is_refused)
+            && let Some(core) = files.core.clone()
+        {
+            files.is_creating = true;
+            drop(state);
+            (self.spawn)(local_task(self.clone().create_backlog_file(core)));
+        }
+        has_file
+    }
+
+    async fn create_backlog_file(self: Rc<Self>, core: Rc<CoreBacklog<D>>) {
+        let created = core.create_file().await;
+        let files = &mut self.state.borrow_mut().backlog;
+        files.is_creating = false;
+        let failed_before = std::mem::replace(&mut files.creation_failed, created.is_err());
+        match created {
+            Ok(Some((file, handle))) => {
+                let slot = match files.current {
+                    None => &mut files.current,
+                    Some(_) => &mut files.next,
+                };
+                *slot = Some((file, Rc::new(handle)));
+            }
+            Err(error) if !failed_before => {
+                tracing::warn!(%error, "cannot create a backlog file; records are written to their segments instead");
+                files.is_refused = true;
+            }
+            Ok(None) | Err(_) => files.is_refused = true,
+        }
+    }
+
+    /// Without a next file, the members that wait go to the commit lane.
+    pub(super) fn change_full_backlog_file(&self) {
+        if !self.has_room(&self.state.borrow(), Lane::Backlog) {
+            self.finish_backlog_file();
+            self.start_backlog_upkeep();
+        }
+    }
+
+    /// Nothing of the lane is in flight.
+    fn finish_backlog_file(&self) {
+        let mut state = self.state.borrow_mut();
+        let lane = state.lane_mut(Lane::Backlog);
+        (lane.position, lane.last_sequence, lane.flushed_sequence) = (0, 0, 0);
+        let files = &mut state.backlog;
+        files.runs = 0;
+        let finished = std::mem::replace(&mut files.current, files.next.take());
+        let node = files.core.as_ref().and_then(|core| core.node());
+        if let (Some((file, _)), Some(node)) = (finished, node) {
+            node.finish_file(file);
+        }
+    }
+
+    fn start_backlog_upkeep(&self) {
+        let core = self.state.borrow().backlog.core.clone();
+        if let Some(core) = core.filter(|core| core.needs_upkeep()) {
+            (self.spawn)(local_task(async move { core.keep_up().await }));
+        }
+    }
+
+    /// Gives up the lane's files when the overload is over or the log stops, and those up to `due_through`, so that they
+    /// can be removed once they are written back.
+    pub(crate) fn tick_backlog(&self, due_through: u64) {
+        let mut state = self.state.borrow_mut();
+        state.backlog.pressure.advance(Instant::now());
+        state.backlog.is_refused = false;
+        let is_needed = state.backlog.is_overloaded() && !state.is_stopping;
+        // After a failure a file may have groups beyond its table.
+        while state.lane(Lane::Backlog).is_idle()
+            && !state.has_failed
+            && (state.backlog.current.as_ref())
+                .is_some_and(|(file, _)| !is_needed || file.number <= due_through)
+        {
+            drop(state);
+            self.finish_backlog_file();
+            state = self.state.borrow_mut();
+        }
+    }
+
+    /// Enters the runs of a flushed group, which ends at `end`, in the file's table, and tells their members.
+    pub(super) fn commit_runs(&self, runs: Vec<(Rc<dyn CommitMember>, LoggedRun)>, end: u64) {
+        if runs.is_empty() {
+            return;
+        }
+        let Some((file, _)) = self.state.borrow().backlog.current.clone() else {
+            return;
+        };
+        if let Table::Memory(table) = &mut *file.table() {
+            table.groups_end = end as u32;
+            runs.iter().for_each(|(_, it)| table.add(it.marker, it.run));
+        }
+        for (member, run) in runs {
+            member.run_committed(&file, run);
+        }
+    }
+}

@@ -1,0 +1,456 @@
+//! Forms, writes and acknowledges the groups of a lane.
+//!
+//! ```text
+//!   light load   | group 1 | group 2 | group 3 |      the next group is what arrived during the last fsync
+//!   heavy load   | group 1   | group 4   |            a further one starts once a quarter of a group waits
+//!                    | group 2   | group 5   |
+//!                        | group 3   |
+//! ```
+//! Each group in flight has a task. Groups are acknowledged in order, and a header counts as flushed only the groups
+//! without a gap below them, so replay takes what follows a gap for a torn tail. A lane changes its file only with nothing
+//! in flight, so no gap spans files.
+
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::time::Instant;
+
+use futures_lite::future::yield_now;
+
+use super::{
+    Answers, BLOCK, Buffer, CommitLog, CommitMember, FileInUse, Group, GroupWriter, Lane, State,
+    add,
+};
+use crate::io::disk::{Disk, DiskFile, local_task};
+use crate::storage::backlog::table::RUNS_MAX;
+use crate::storage::error::is_full;
+
+/// So many times all that can run runs before a group is formed, where nothing arrived during the last flush. Its
+/// clients are answered and send their next batches within some ten microseconds: without a turn, the first few of
+/// them have a group of their own, and the others wait for its flush.
+const GATHERING_TURNS: usize = 2;
+
+/// Groups of one lane that are written at a time.
+const IN_FLIGHT_MAX: usize = 4;
+
+/// A further group starts when this part of the largest one waits. Smaller ones would only add fsyncs.
+const FURTHER_GROUP_PART: usize = 4;
+
+#[derive(Default)]
+pub(super) struct LaneState {
+    /// Members that have something to log, each at most once.
+    pub waiting: VecDeque<Rc<dyn CommitMember>>,
+    /// What they got since the last group was formed.
+    pub arrived_bytes: usize,
+    pub has_arrivals: bool,
+    /// Where the next group goes in the lane's file.
+    pub position: u64,
+    pub last_sequence: u64,
+    pub flushed_sequence: u64,
+    /// Oldest first.
+    in_flight: VecDeque<InFlight>,
+    /// How many groups were acknowledged, which makes a ticket an index of `in_flight`.
+    acknowledged: u64,
+    /// One task at a time gathers the next group.
+    is_forming: bool,
+}
+
+impl LaneState {
+    pub fn is_idle(&self) -> bool {
+        !self.is_forming && self.in_flight.is_empty()
+    }
+
+    /// Those that wait, and those of the groups in flight.
+    fn members(&self) -> impl Iterator<Item = &Rc<dyn CommitMember>> {
+        let answers = self.in_flight.iter().map(|group| &group.answers);
+        answers.flat_map(Answers::members).chain(&self.waiting)
+    }
+}
+
+struct InFlight {
+    /// The lane's last sequence when it was formed, and the end of its blocks.
+    sequence: u64,
+    end: u64,
+    answers: Answers,
+    is_written: bool,
+}
+
+/// A group as it is to be written.
+struct FormedGroup<D: Disk> {
+    ticket: u64,
+    /// `None` where the answers are to what was in earlier groups.
+    blocks: Option<Blocks<D>>,
+}
+
+struct Blocks<D: Disk> {
+    file: Rc<D::File>,
+    position: u64,
+    buffer: Rc<Buffer<D>>,
+    len: usize,
+    entry_count: u32,
+}
+
+impl<D: Disk> CommitLog<D> {
+    /// Starts a task for the next group of the lane, if that is due.
+    pub(super) fn wake(self: &Rc<Self>, lane: Lane) {
+        {
+            let mut state = self.state.borrow_mut();
+            if state.has_failed {
+                state.controls.clear();
+                return;
+            }
+            if !state.has_work(lane) || !self.begin_forming(&mut state, lane) {
+                return;
+            }
+            state.writers += 1;
+        }
+        self.idle.close();
+        (self.spawn)(local_task(self.clone().run(lane)));
+    }
+
+    /// Makes the caller the task that forms the next group, unless there is one or that group has to wait.
+    fn begin_forming(&self, state: &mut State<D>, lane: Lane) -> bool {
+        let own = state.lane(lane);
+        let is_due = !own.is_forming
+            && (own.in_flight.is_empty()
+                || (own.in_flight.len() < IN_FLIGHT_MAX
+                    && own.arrived_bytes >= self.group_bytes_max / FURTHER_GROUP_PART
+                    && self.has_room(state, lane)));
+        state.lane_mut(lane).is_forming |= is_due;
+        is_due
+    }
+
+    async fn run(self: Rc<Self>, lane: Lane) {
+        // Who woke it may have more for the first group.
+        yield_now().await;
+        if let Err(error) = self.write_groups(lane).await {
+            self.fail(&error);
+        }
+        let mut state = self.state.borrow_mut();
+        state.writers -= 1;
+        if state.writers == 0 {
+            self.idle.open();
+        }
+    }
+
+    fn fail(&self, error: &io::Error) {
+        let members: Vec<_> = {
+            let state = &mut *self.state.borrow_mut();
+            state.has_failed = true;
+            state.controls.clear();
+            // They stay in their files: without them a release would take those for free.
+            let in_files = state.files.iter().flat_map(|file| &file.members);
+            let in_lanes = state.lanes.iter().flat_map(LaneState::members);
+            let members = in_files.chain(in_lanes).cloned().collect();
+            for lane in &mut state.lanes {
+                lane.waiting.clear();
+                lane.in_flight.clear();
+            }
+            members
+        };
+        tracing::error!(%error, "the commit log failed");
+        self.freed.notify_all();
+        for member in members {
+            member.commit_failed(error);
+        }
+    }
+
+    async fn write_groups(self: &Rc<Self>, lane: Lane) -> io::Result<()> {
+        let mut is_awaited = false;
+        loop {
+            // What arrived during the last flush is written at once: the core works on the next batches meanwhile.
+            let gathers = {
+                let state = self.state.borrow();
+                let own = state.lane(lane);
+                is_awaited || (own.in_flight.is_empty() && !own.has_arrivals)
+            };
+            if gathers {
+                for _ in 0..GATHERING_TURNS {
+                    self.disk.settle().await;
+                }
+            }
+            let group = self.next_group(lane).await;
+            self.state.borrow_mut().lane_mut(lane).is_forming = false;
+            let Some(group) = group else { return Ok(()) };
+            self.wake(lane);
+            is_awaited = false;
+            if let Some(blocks) = group.blocks {
+                is_awaited = self.write_when_there_is_space(&blocks).await?;
+                self.buffers.borrow_mut().push(blocks.buffer);
+            }
+            if !self.acknowledge(lane, group.ticket) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Tells the members of the groups that are now flushed without a gap. Returns whether the caller forms the next one.
+    fn acknowledge(&self, lane: Lane, ticket: u64) -> bool {
+        let mut state = self.state.borrow_mut();
+        let own = state.lane_mut(lane);
+        let at = (ticket - own.acknowledged) as usize;
+        let Some(group) = own.in_flight.get_mut(at) else {
+            return false; // the log has failed
+        };
+        group.is_written = true;
+        // Members that submit themselves again start no further task.
+        let was_forming = std::mem::replace(&mut own.is_forming, true);
+        while let Some(group) = (state.lane_mut(lane).in_flight).pop_front_if(|it| it.is_written) {
+            let own = state.lane_mut(lane);
+            own.acknowledged += 1;
+            own.flushed_sequence = group.sequence;
+            drop(state);
+            self.commit_runs(group.answers.runs, group.end);
+            for (member, ack) in group.answers.acks {
+                member.committed(ack);
+            }
+            for done in group.answers.controls {
+                // Whoever asked may have gone.
+                let _ = done.send(());
+            }
+            state = self.state.borrow_mut();
+        }
+        state.lane_mut(lane).is_forming = was_forming;
+        self.begin_forming(&mut state, lane)
+    }
+
+    /// The next group, as soon as a file has room for it; nothing where there is none.
+    async fn next_group(self: &Rc<Self>, lane: Lane) -> Option<FormedGroup<D>> {
+        loop {
+            {
+                let state = self.state.borrow();
+                if state.has_failed || !state.has_work(lane) {
+                    return None;
+                }
+            }
+            match lane {
+                Lane::Commit if !self.make_room().await => return None,
+                Lane::Commit => {}
+                Lane::Backlog => self.change_full_backlog_file(),
+            }
+            // Nothing where every member that waited went another way.
+            if let Some(group) = self.form_group(lane) {
+                return Some(group);
+            }
+        }
+    }
+
+    fn form_group(&self, lane: Lane) -> Option<FormedGroup<D>> {
+        let spare = self.buffers.borrow_mut().pop();
+        let mut buffer = spare
+            .filter(|it| Rc::strong_count(it) == 1)
+            .unwrap_or_else(|| Rc::new(self.files[0].allocate_reused(self.group_bytes_max)));
+        let mut state = self.state.borrow_mut();
+        let mut group = Group {
+            entries: GroupWriter::new(&mut Rc::get_mut(&mut buffer)?[..]),
+            lane,
+            file_number: state.files.back().map_or(1, |file| file.number),
+            position: state.lane(lane).position,
+            answers: Answers::default(),
+            newcomers: Vec::new(),
+        };
+        while lane == Lane::Commit
+            && let Some((entry, done)) = state.controls.pop_front()
+        {
+            if !group.push(&entry) {
+                state.controls.push_front((entry, done));
+                break;
+            }
+            group.answers.controls.push(done);
+        }
+        while let Some(member) = state.lane_mut(lane).waiting.pop_front() {
+            // A member may submit itself again meanwhile.
+            drop(state);
+            let has_more = Rc::clone(&member).fill(&mut group);
+            state = self.state.borrow_mut();
+            if has_more {
+                state.lane_mut(lane).waiting.push_front(member);
+                break;
+            }
+        }
+        let Group {
+            entries,
+            file_number,
+            position,
+            answers,
+            mut newcomers,
+            ..
+        } = group;
+        let entry_count = entries.entry_count();
+        let target = match lane {
+            Lane::Commit => Some((Rc::clone(&self.files[self.physical(file_number)]), self.id)),
+            Lane::Backlog => state.backlog.target(answers.runs.len()),
+        };
+        let own = state.lane_mut(lane);
+        own.has_arrivals = false;
+        own.arrived_bytes = match own.waiting.is_empty() {
+            true => 0,
+            false => self.group_bytes_max,
+        };
+        let blocks = match target.filter(|_| entry_count > 0) {
+            Some((file, log_id)) => {
+                own.last_sequence += 1;
+                let len = entries.finish(log_id, own.last_sequence, own.flushed_sequence);
+                own.position += len as u64;
+                Some(Blocks {
+                    file,
+                    position,
+                    buffer,
+                    len,
+                    entry_count,
+                })
+            }
+            None => {
+                self.buffers.borrow_mut().push(buffer);
+                if answers.acks.is_empty() {
+                    return None;
+                }
+                None
+            }
+        };
+        let (ticket, sequence) = (
+            own.acknowledged + own.in_flight.len() as u64,
+            own.last_sequence,
+        );
+        own.in_flight.push_back(InFlight {
+            sequence,
+            end: own.position,
+            answers,
+            is_written: false,
+        });
+        if let (Lane::Commit, Some(_), Some(file)) = (lane, &blocks, state.files.back_mut()) {
+            file.members.append(&mut newcomers);
+            file.last_sequence = sequence;
+        }
+        Some(FormedGroup { ticket, blocks })
+    }
+
+    /// Moves on to a free file where the present one may not hold a group, and waits for one. False
+    /// where none will come: the log is being closed.
+    async fn make_room(self: &Rc<Self>) -> bool {
+        loop {
+            let freed = self.freed.notified();
+            let members: Vec<_> = {
+                let mut state = self.state.borrow_mut();
+                if state.has_failed {
+                    return false;
+                }
+                if self.has_room(&state, Lane::Commit) {
+                    return true;
+                }
+                if state.files.len() < self.files.len() {
+                    let number = state.files.back().map_or(1, |file| file.number + 1);
+                    state.files.push_back(FileInUse {
+                        number,
+                        last_sequence: 0,
+                        members: Vec::new(),
+                    });
+                    state.lane_mut(Lane::Commit).position = BLOCK;
+                    drop(state);
+                    self.start_releasing();
+                    return true;
+                }
+                if state.is_stopping {
+                    let members = std::mem::take(&mut state.lane_mut(Lane::Commit).waiting);
+                    state.controls.clear();
+                    drop(state);
+                    // A release may wait for what they wanted to log once more.
+                    for member in members {
+                        member.no_room();
+                    }
+                    return false;
+                }
+                state.lane(Lane::Commit).waiting.iter().cloned().collect()
+            };
+            for member in members {
+                member.no_room();
+            }
+            self.start_releasing();
+            freed.await;
+        }
+    }
+
+    pub(super) fn has_room(&self, state: &State<D>, lane: Lane) -> bool {
+        let end = state.lane(lane).position + self.group_bytes_max as u64;
+        match lane {
+            Lane::Commit => end <= self.file_bytes,
+            Lane::Backlog => end <= state.backlog.file_bytes && state.backlog.runs < RUNS_MAX,
+        }
+    }
+
+    pub(super) fn tell_those_who_wait(&self) {
+        if !self.is_out_of_space() {
+            return;
+        }
+        let (waiting, controls) = {
+            let mut state = self.state.borrow_mut();
+            let waiting = state.lanes.iter().flat_map(|lane| &lane.waiting);
+            let waiting: Vec<_> = waiting.cloned().collect();
+            (waiting, std::mem::take(&mut state.controls))
+        };
+        drop(controls);
+        for member in waiting {
+            member.out_of_space();
+        }
+    }
+
+    fn physical(&self, number: u64) -> usize {
+        (number % self.files.len() as u64) as usize
+    }
+
+    /// Repeats a write that found no space at each [`retry`](Self::retry), from the first one until the log stops. That is
+    /// safe because nothing in these blocks was acknowledged. Returns whether readers waited for the write.
+    async fn write_when_there_is_space(&self, blocks: &Blocks<D>) -> io::Result<bool> {
+        let mut was_stuck = false;
+        loop {
+            self.between_groups.close();
+            let written = self.write(blocks).await;
+            let is_awaited = self.between_groups.waiters() > 0;
+            self.between_groups.open();
+            let members: Vec<_> = {
+                let state = &mut *self.state.borrow_mut();
+                state.stuck_writes -= usize::from(was_stuck);
+                let is_stuck = written.as_ref().is_err_and(is_full)
+                    && state.is_retried
+                    && !(state.is_stopping || state.has_failed);
+                if !is_stuck {
+                    return written.map(|()| is_awaited);
+                }
+                if !was_stuck && state.stuck_writes == 0 {
+                    tracing::warn!(
+                        "no space to overwrite the commit log, whose blocks a copy or snapshot may share; appends are refused until there is"
+                    );
+                }
+                state.stuck_writes += 1;
+                // Deletions and checkpoints make space, so they must not wait for this group.
+                for group in state.lanes.iter_mut().flat_map(|lane| &mut lane.in_flight) {
+                    group.answers.controls.clear();
+                }
+                let members = state.lanes.iter().flat_map(LaneState::members);
+                members.cloned().collect()
+            };
+            was_stuck = true;
+            let retried = self.freed.notified();
+            self.tell_those_who_wait();
+            for member in members {
+                member.out_of_space();
+                member.no_room();
+            }
+            retried.await;
+        }
+    }
+
+    /// Resolves when the group is on stable media.
+    async fn write(&self, blocks: &Blocks<D>) -> io::Result<()> {
+        let (buffer, len) = (Rc::clone(&blocks.buffer), blocks.len);
+        let took = blocks.file.write_durably_at(buffer, len, blocks.position);
+        let took = took.await?;
+        add(&self.counters.write_time, took);
+        add(&self.counters.groups, 1);
+        add(&self.counters.entries, u64::from(blocks.entry_count));
+        add(&self.counters.bytes, len as u64);
+        let pressure = &mut self.state.borrow_mut().backlog.pressure;
+        pressure.note_group(Instant::now(), len, took);
+        Ok(())
+    }
+}

@@ -1,0 +1,309 @@
+//! A log that defers: its batches become durable as runs in the [backlog](crate::storage::backlog), and count as written
+//! without a write to their segment.
+//!
+//! A run takes all that is pending and in no earlier run, even what the commit lane has. So it depends only on earlier
+//! runs and on durable bytes. In the other direction, the commit lane gets nothing while runs are in flight: after a
+//! crash its entries would follow a gap.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::member::place;
+use super::segment::Segment;
+use super::{LogIdentity, LogInner, LogState, Mark};
+use crate::base::Offset;
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::storage::backlog::segment::{Marker, marker_name};
+use crate::storage::backlog::table::Run;
+use crate::storage::backlog::{BacklogFile, MarkerId, Release};
+use crate::storage::commit::log::{Lane, LoggedRun};
+use crate::storage::commit::{CommitLog, Group};
+use crate::storage::derived::DerivedState;
+
+/// Runs are deferred from this part of a segment write on, by default 8 KiB, and until they are half of that. Smaller ones
+/// would be slow to read.
+const RUN_PART: usize = 16;
+
+/// A log that defers writes directly only from so many times `direct_bytes_min` on: both routes write once, and a run
+/// needs no fsync of its own.
+const DIRECT_FACTOR: usize = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Deferring {
+    /// A moving average of the bytes that wait together.
+    run_bytes: u32,
+    has_large_runs: bool,
+    /// Whether the backlog lane knows that there is something.
+    pub is_waiting: bool,
+    pub in_flight: u16,
+    wants_marker: bool,
+    /// The offset and the position at which the last run ends.
+    logged: (Offset, u64),
+    /// Pending batches below it are in flushed runs.
+    flushed: Offset,
+}
+
+impl<F: DiskFile> LogState<F> {
+    /// To be called for each batch that could be logged, when it counts as unlogged.
+    pub(super) fn note_run_bytes(&mut self) {
+        let bytes_min = self
+            .config
+            .stage_bytes_min
+            .min(self.config.direct_bytes_min)
+            / RUN_PART;
+        let bytes = self.commit.unlogged_bytes.min(4 * bytes_min);
+        let own = &mut self.commit.deferring;
+        let average = (7 * own.run_bytes as usize + bytes) / 8;
+        own.run_bytes = average as u32;
+        own.has_large_runs = average >= bytes_min >> u8::from(own.has_large_runs);
+    }
+
+    /// Where the next run would begin: its offset, and its position in the segment being written.
+    fn next_run(&self) -> (Offset, u64) {
+        let logged = self.commit.deferring.logged;
+        match logged.0 > self.written.offset {
+            true => logged,
+            false => (self.written.offset, self.written.position),
+        }
+    }
+
+    /// Whether a run that is not acknowledged yet will be added to the segment.
+    pub(super) fn expects_run(&self, segment: &Segment<F>) -> bool {
+        let own = &self.commit.deferring;
+        own.in_flight > 0
+            && segment.base >= self.flushed.segment_base
+            && self.flushed.offset < own.logged.0
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// Whether the log's runs belong in the backlog, and that takes them.
+    fn wants_runs(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> bool {
+        state.commit.deferring.has_large_runs
+            && !state.config.is_compacted
+            && state.is_strict()
+            && commit_log.takes_runs()
+    }
+
+    /// The marker under which the next batches are deferred, if they are.
+    fn deferred_as(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> Option<MarkerId> {
+        if !Self::wants_runs(state, commit_log) {
+            return None;
+        }
+        let active = state.active();
+        let Marker::Present(id) = active.backlog.marker.get() else {
+            return None;
+        };
+        let unlogged_from =
+            (active.size_bytes.get()).checked_sub(state.commit.unlogged_bytes as u64)?;
+        let logged_again_bytes = unlogged_from.saturating_sub(state.next_run().1);
+        let is_ready = state.written.segment_base == active.base
+            && state.written.offset <= state.durable
+            && logged_again_bytes <= commit_log.inline_bytes_max() as u64;
+        is_ready.then_some(id)
+    }
+
+    /// From so many unlogged bytes on, the log writes directly.
+    pub(super) fn direct_bytes_min(&self, state: &LogState<D::File>) -> usize {
+        let defers = state.commit.deferring.has_large_runs
+            && state.active().backlog.has_marker()
+            && (self.core.commit_log()).is_some_and(|it| Self::wants_runs(state, &it));
+        let factor = if defers { DIRECT_FACTOR } else { 1 };
+        state.config.direct_bytes_min.saturating_mul(factor)
+    }
+
+    /// The lane for the unlogged batches; `None` while they wait for runs in flight.
+    pub(super) fn lane(
+        &self,
+        state: &LogState<D::File>,
+        commit_log: &Rc<CommitLog<D>>,
+    ) -> Option<Lane> {
+        match Self::deferred_as(state, commit_log) {
+            Some(_) => Some(Lane::Backlog),
+            #[cfg(test)]
+            None if self.core.flaw.get() == super::Flaw::EntriesOvertakeRuns => Some(Lane::Commit),
+            None => (state.commit.deferring.in_flight == 0).then_some(Lane::Commit),
+        }
+    }
+
+    /// Returns whether the writer is to be woken, to create the marker that the log lacks for deferring.
+    pub(super) fn ask_for_marker(
+        state: &mut LogState<D::File>,
+        commit_log: &Rc<CommitLog<D>>,
+    ) -> bool {
+        let asks = !state.commit.deferring.wants_marker
+            && Self::wants_runs(state, commit_log)
+            && !state.active().backlog.has_marker();
+        state.commit.deferring.wants_marker |= asks;
+        asks
+    }
+
+    /// For the writer: the active segment, if its marker is to be created now.
+    pub(super) fn segment_to_mark(&self) -> Option<Rc<Segment<D::File>>> {
+        let state = &mut *self.state.borrow_mut();
+        if !state.commit.deferring.wants_marker || state.written.segment_base != state.active().base
+        {
+            return None;
+        }
+        state.commit.deferring.wants_marker = false;
+        let is_due = !state.drains && !state.is_closed() && !state.active().backlog.has_marker();
+        is_due.then(|| Rc::clone(state.active()))
+    }
+
+    /// The segment's file exists, and so do all before it, when the marker does. Without a marker the log goes on as before.
+    pub(super) async fn create_marker(&self, segment: &Rc<Segment<D::File>>) -> io::Result<()> {
+        self.open_for_writing(segment).await?;
+        let (disk, id) = (&self.core.disk, MarkerId(rand::random()));
+        let path = self.dir.join(marker_name(segment.base, id));
+        let created = async {
+            disk.open(&path, OpenMode::Create).await?;
+            disk.sync_dir(&self.dir).await
+        };
+        segment.backlog.marker.set(match created.await {
+            Ok(()) => Marker::Present(id),
+            // Write-back removes it at the next tick, and then there is another attempt.
+            Err(_) => Marker::Leaving(id),
+        });
+        self.core.backlog.has_markers.set(true);
+        Ok(())
+    }
+
+    /// Puts a run into a group of the backlog lane. True where there is more than fits.
+    pub(super) fn fill_run(self: &Rc<Self>, group: &mut Group<'_>) -> bool {
+        let state = &mut *self.state.borrow_mut();
+        state.commit.deferring.is_waiting = false;
+        let commit_log = self.core.commit_log().filter(|_| state.has_loggable());
+        let Some(marker) = commit_log.and_then(|it| Self::deferred_as(state, &it)) else {
+            return false;
+        };
+        let identity = LogIdentity {
+            ownership: marker.0,
+            ..self.identity
+        };
+        let (segment_base, (from, start)) = (state.written.segment_base, state.next_run());
+        let first = state.tail.partition_point(|it| it.base_offset < from);
+        let first_unlogged = state.tail.len() - state.commit.unlogged_count;
+        let (mut end, mut has_more) = ((from, start), false);
+        for (nth, batch) in (first..).zip(state.tail.range(first..)) {
+            let is_logged = batch.look(|bytes| match nth == first {
+                true => {
+                    let place = place(identity, batch.leader_epoch, segment_base, start);
+                    group.push_inline(&place, bytes)
+                }
+                false => group.extend_inline(bytes),
+            });
+            if is_logged != Some(true) {
+                has_more = is_logged.is_some();
+                break;
+            }
+            end = (batch.last_offset.next(), batch.range().end);
+            if nth >= first_unlogged {
+                state.commit.unlogged_count -= 1;
+                state.commit.unlogged_bytes -= batch.len as usize;
+            }
+        }
+        let len = end.1 - start;
+        let own = &mut state.commit.deferring;
+        if len > 0 {
+            own.logged = end;
+            own.in_flight += 1;
+            let run = Run {
+                position: start as u32,
+                len: len as u32,
+                file_position: (group.end() - len) as u32,
+            };
+            let run = LoggedRun {
+                marker,
+                run,
+                segment_base,
+                end: end.0,
+                truncations: self.truncations.get(),
+            };
+            group.acknowledge_run(self.clone(), run);
+        }
+        own.is_waiting = has_more;
+        has_more
+    }
+
+    pub(super) fn note_run_flushed(self: &Rc<Self>, file: &Arc<BacklogFile>, logged: LoggedRun) {
+        let Some(node) = self.core.backlog.node() else {
+            return;
+        };
+        let (moves, wakes_writer) = {
+            let state = &mut *self.state.borrow_mut();
+            let is_current = logged.truncations == self.truncations.get();
+            state.commit.deferring.in_flight -= u16::from(is_current);
+            // The writer may have put the batches into the segment meanwhile.
+            let is_needed = is_current && !state.is_closed() && state.flushed.offset < logged.end;
+            match state.segment(logged.segment_base).filter(|_| is_needed) {
+                Some(segment) => {
+                    let range = logged.run.position..logged.run.end();
+                    segment.backlog.add_run(node, file, range);
+                    let deferred_bytes = &self.core.backlog.deferred_bytes;
+                    deferred_bytes.update(|bytes| bytes + u64::from(logged.run.len));
+                    state.commit.deferring.flushed = logged.end;
+                    let moves = state.advance_durable(logged.end);
+                    if !state.writer_runs {
+                        self.skip_deferred(state);
+                    }
+                    let wakes_writer = state.written.segment_base != state.active().base
+                        || state.flushed.offset < state.flush_wanted
+                        || state.commit.stage_through.is_some();
+                    (moves, wakes_writer)
+                }
+                None => {
+                    node.note_unneeded(file, Release::Expired);
+                    (false, false)
+                }
+            }
+        };
+        self.progress_waiters.wake_all();
+        if moves {
+            self.durable_waiters.wake_through(logged.end.0);
+            (self.events.on_durable)(logged.end);
+        }
+        if wakes_writer {
+            self.wake_writer();
+        }
+        self.submit_unlogged(None);
+    }
+
+    /// Counts the pending batches as written that are in flushed runs. The writer has no write or flush in flight.
+    pub(super) fn skip_deferred(&self, state: &mut LogState<D::File>) {
+        let (below, was_flushed) = (
+            state.commit.deferring.flushed,
+            state.flushed == state.written,
+        );
+        let (mut mark, mut skipped_bytes) = (state.written, 0);
+        while let Some(batch) = state.first_pending()
+            && batch.last_offset < below
+        {
+            batch.chunk.mark_written(batch.range().end);
+            skipped_bytes += batch.len as usize;
+            mark = Mark {
+                offset: batch.last_offset.next(),
+                segment_base: batch.chunk.segment_base,
+                position: batch.range().end,
+            };
+            state.pending_count -= 1;
+        }
+        let Some(segment) = state
+            .segment(mark.segment_base)
+            .filter(|_| skipped_bytes > 0)
+        else {
+            return;
+        };
+        segment.written_bytes.set(mark.position);
+        segment.staged_bytes.set(mark.position);
+        state.tail_block = None;
+        state.pending_bytes -= skipped_bytes;
+        state.advance_written(mark);
+        if was_flushed {
+            state.advance_flushed(mark);
+        }
+        self.core.note_unwritten(0, skipped_bytes);
+        self.core.tail.evict();
+        self.progress_waiters.wake_all();
+    }
+}

@@ -1,0 +1,312 @@
+//! Records whose only copy is in the backlog, on a node with forced overload.
+
+use futures_lite::future::yield_now;
+
+use super::node::{BACKLOG_FILE_BYTES, Held, Node, batch_of};
+use super::*;
+use crate::io::sim_disk::SimDisk;
+use crate::io::sim_executor::SimExecutor;
+use crate::storage::backlog::BacklogUsage;
+
+const BACKLOG: &str = "/data/backlog";
+
+/// One life on one core.
+fn live<T>(disk: &SimDisk, partitions: usize, life: impl AsyncFnOnce(&Node) -> T) -> T {
+    let executor = SimExecutor::new(1);
+    let spawn = executor.spawn();
+    let lived = executor.run(async {
+        let node = Node::start(disk, &spawn, 1, partitions, Flaw::None, |_, _| {});
+        life(&node.await.unwrap()).await
+    });
+    lived.expect("the run stalled")
+}
+
+fn start_error(disk: &SimDisk) -> String {
+    let executor = SimExecutor::new(1);
+    let spawn = executor.spawn();
+    let started = executor.run(Node::start(disk, &spawn, 1, 2, Flaw::None, |_, _| {}));
+    started.unwrap().err().expect("the node started")
+}
+
+/// Each partition gets so many batches that fit a run, under overload.
+async fn load(node: &Node, batches: usize) {
+    node.force_overload(true);
+    for _ in 0..batches {
+        for held in &node.partitions {
+            held.set_segment_bytes(100_000);
+            held.append().unwrap();
+        }
+        for held in &node.partitions {
+            let log = held.log();
+            log.wait_durable(log.log_end_offset()).await.unwrap();
+        }
+    }
+}
+
+async fn pass_seconds(node: &Node, seconds: usize) {
+    for _ in 0..seconds {
+        node.tick();
+        for _ in 0..20_000 {
+            yield_now().await;
+        }
+    }
+}
+
+async fn check(node: &Node) {
+    for held in &node.partitions {
+        held.check().await.unwrap();
+        held.check_trace().unwrap();
+    }
+}
+
+fn usage(node: &Node) -> BacklogUsage {
+    node.storage(0).backlog.node().unwrap().usage()
+}
+
+fn ends(node: &Node) -> Vec<Offset> {
+    let logs = node.partitions.iter().map(Held::log);
+    logs.map(|log| log.log_end_offset()).collect()
+}
+
+async fn files(disk: &SimDisk, dir: &str, suffix: &str) -> Vec<(PathBuf, u64)> {
+    let files = disk.list_files(Path::new(dir)).await.unwrap().into_iter();
+    let files = files.filter(|(name, _)| name.ends_with(suffix));
+    files
+        .map(|(name, size)| (Path::new(dir).join(name), size))
+        .collect()
+}
+
+/// Whether the segment files alone are the partition's batches, as Kafka's tools need them.
+async fn is_complete(disk: &SimDisk, dir: &str, partition: usize, end: Offset) -> bool {
+    let (mut stored, mut expected, mut next) = (Vec::new(), Vec::new(), Offset::ZERO);
+    for (path, _) in files(disk, dir, ".log").await {
+        stored.extend(disk.read_file(&path).await.unwrap());
+    }
+    while next < end {
+        let batch = batch_of(partition, next);
+        expected.extend_from_slice(&batch.bytes);
+        next = batch.last_offset.next();
+    }
+    stored == expected && files(disk, dir, ".backlog").await.is_empty()
+}
+
+/// Two partitions with a backlog, stopped cleanly.
+fn stopped_with_backlog() -> (SimDisk, Vec<Offset>) {
+    let disk = SimDisk::new(1);
+    let ends = live(&disk, 2, async |node| {
+        load(node, 300).await;
+        node.close().await.unwrap();
+        assert!(usage(node).files > 5);
+        ends(node)
+    });
+    (disk.crash(1), ends)
+}
+
+#[test]
+fn under_overload_records_are_written_once_and_afterwards_reach_their_segments() {
+    let disk = SimDisk::new(1);
+    live(&disk, 2, async |node| {
+        load(node, 300).await;
+        let storage = node.storage(0);
+        let size_bytes: u64 = node.partitions.iter().map(|it| it.log().size_bytes()).sum();
+        // The others are too large for a group here, or came while a marker was created.
+        assert!(storage.backlog.deferred_bytes.get() > size_bytes / 2);
+        pass_seconds(node, 5).await;
+        assert_eq!(storage.backlog.written_back_bytes.get(), 0);
+        check(node).await;
+
+        node.force_overload(false);
+        pass_seconds(node, 6).await;
+        assert_eq!(usage(node), BacklogUsage::default());
+        assert_eq!(files(&disk, BACKLOG, "").await, []);
+        check(node).await;
+        node.close().await.unwrap();
+        for (partition, end) in ends(node).into_iter().enumerate() {
+            assert!(is_complete(&disk, &format!("/data/t-{partition}"), partition, end).await);
+        }
+    });
+}
+
+#[test]
+fn neither_a_stop_nor_a_startup_writes_the_backlog_back() {
+    let (disk, expected) = stopped_with_backlog();
+    let files_before = live(&disk, 2, async |node| {
+        assert_eq!(ends(node), expected);
+        for held in &node.partitions {
+            assert!(held.log().recovery_report().scanned_bytes < 20_000);
+        }
+        check(node).await;
+        load(node, 50).await;
+        usage(node).files
+    });
+    live(&disk.crash(2), 2, async |node| {
+        assert!(ends(node) > expected);
+        assert_eq!(usage(node).files, files_before);
+        assert_eq!(node.storage(0).backlog.written_back_bytes.get(), 0);
+        check(node).await;
+    });
+}
+
+#[test]
+fn the_backlog_stays_within_its_limit() {
+    for files_max in [0, 3] {
+        let disk = SimDisk::new(1);
+        live(&disk, 2, async |node| {
+            node.limit_backlog(files_max * BACKLOG_FILE_BYTES);
+            load(node, 300).await;
+            pass_seconds(node, 1).await;
+            assert!(usage(node).bytes <= files_max * BACKLOG_FILE_BYTES);
+            assert_eq!(usage(node).files > 0, files_max > 0);
+            check(node).await;
+        });
+    }
+}
+
+#[test]
+fn a_deleted_partition_leaves_the_backlog_at_once_whatever_the_load() {
+    let disk = SimDisk::new(1);
+    live(&disk, 2, async |node| {
+        load(node, 300).await;
+        let before = files(&disk, BACKLOG, "").await;
+        node.delete(&node.partitions[0]).await;
+        pass_seconds(node, 3).await;
+        let after = files(&disk, BACKLOG, "").await;
+        // The next file was still empty.
+        let old = after.iter().filter(|it| before.contains(it));
+        assert!(old.count() <= 1 && usage(node).spans == 0, "{after:?}");
+        node.partitions[1].check().await.unwrap();
+    });
+}
+
+async fn expire_all(node: &Node, held: &Held) {
+    let log = held.log();
+    let retention = Retention {
+        ms: None,
+        bytes: Some(0),
+    };
+    let below = log.expired_below(retention, log.durable_offset(), TimestampMs(2_000));
+    log.advance_log_start(below.await.unwrap());
+    node.checkpoint(0).await.unwrap();
+    log.remove_old_segments(Offset(i64::MAX)).await.unwrap();
+}
+
+#[test]
+fn retention_frees_files_without_write_back_and_a_neighbour_pins_them_only_for_a_while() {
+    for neighbour_expires in [true, false] {
+        let disk = SimDisk::new(1);
+        live(&disk, 2, async |node| {
+            load(node, 300).await;
+            let before = usage(node).files;
+            expire_all(node, &node.partitions[0]).await;
+            pass_seconds(node, 2).await;
+            assert_eq!(usage(node).files, before);
+            if neighbour_expires {
+                expire_all(node, &node.partitions[1]).await;
+            }
+            pass_seconds(node, 8).await;
+            assert!(usage(node).files <= 2 && usage(node).spans == 0);
+            let written_back = node.storage(0).backlog.written_back_bytes.get();
+            assert_eq!(written_back == 0, neighbour_expires);
+            node.partitions[1].check().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_disk_that_fills_up_has_the_backlog_written_back_and_gets_no_new_file() {
+    let disk = SimDisk::new(1);
+    live(&disk, 2, async |node| {
+        load(node, 300).await;
+        node.reserve(1 << 20);
+        disk.report_free_bytes(3 << 19);
+        assert!(!node.storage(0).check_space(Path::new("/data"), 0).await);
+        pass_seconds(node, 2).await;
+        load(node, 50).await;
+        pass_seconds(node, 2).await;
+        assert_eq!(usage(node), BacklogUsage::default());
+        check(node).await;
+    });
+}
+
+#[test]
+fn a_damaged_run_table_is_rebuilt_from_the_groups() {
+    // The spans at the end of the file, which startup reads, and the runs at the start of its last block.
+    for from_end in [10, 4_080] {
+        let (disk, expected) = stopped_with_backlog();
+        let damaged = SimExecutor::new(0).run(files(&disk, BACKLOG, ""));
+        let (path, size_bytes) = &damaged.unwrap()[2];
+        let read = || {
+            SimExecutor::new(0)
+                .run(disk.read_file(path))
+                .unwrap()
+                .unwrap()
+        };
+        let whole = read();
+        let position = (size_bytes - from_end) as usize;
+        disk.damage(path, position, &[!whole[position]]).unwrap();
+        live(&disk, 2, async |node| {
+            node.force_overload(true);
+            assert_eq!(ends(node), expected);
+            check(node).await;
+            pass_seconds(node, 1).await;
+        });
+        assert!(read() == whole);
+    }
+}
+
+#[test]
+fn a_lost_group_that_was_flushed_is_not_taken_for_a_torn_tail() {
+    let (disk, _) = stopped_with_backlog();
+    let damaged = SimExecutor::new(0).run(files(&disk, BACKLOG, ""));
+    let (path, size_bytes) = &damaged.unwrap()[2];
+    disk.damage(path, 100, b"damage").unwrap();
+    disk.damage(path, *size_bytes as usize - 10, b"damage")
+        .unwrap();
+    let error = start_error(&disk);
+    let name = path.display().to_string();
+    assert!(
+        error.contains(&name) && error.contains("is damaged at byte 0"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_partition_whose_backlog_is_missing_does_not_open() {
+    let (disk, _) = stopped_with_backlog();
+    let removed = SimExecutor::new(0).run(disk.remove_dir_all(Path::new(BACKLOG)));
+    removed.unwrap().unwrap();
+    for _ in 0..2 {
+        let error = start_error(&disk);
+        assert!(error.contains("00000000000000000000.log"), "{error}");
+    }
+}
+
+#[test]
+fn a_folder_that_was_put_aside_is_completed_at_startup() {
+    let (disk, ends) = stopped_with_backlog();
+    let stray = "/data/t-1-stray";
+    let renamed = SimExecutor::new(0).run(disk.rename(Path::new("/data/t-1"), Path::new(stray)));
+    renamed.unwrap().unwrap();
+    live(&disk, 1, async |node| {
+        assert!(is_complete(&disk, stray, 1, ends[1]).await);
+        check(node).await;
+    });
+}
+
+#[test]
+fn a_log_that_becomes_compacted_is_written_back_whatever_the_load() {
+    let disk = SimDisk::new(1);
+    live(&disk, 2, async |node| {
+        load(node, 300).await;
+        let [compacted, other] = [0, 1].map(|nth| node.partitions[nth].log());
+        compacted.set_config(LogConfig {
+            is_compacted: true,
+            ..compacted.config()
+        });
+        pass_seconds(node, 3).await;
+        let segments = compacted.segments();
+        assert!(segments.iter().all(|it| it.is_active || !it.has_marker));
+        assert!(other.segments()[0].has_marker);
+        check(node).await;
+    });
+}

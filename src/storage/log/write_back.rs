@@ -1,0 +1,225 @@
+//! Brings a log's runs from the backlog into its segments, and removes the markers that are left without runs.
+
+use std::io;
+use std::rc::Rc;
+
+use super::compaction::BackgroundTask;
+use super::segment::Segment;
+use super::{Condition, Log, LogInner};
+use crate::base::Offset;
+use crate::io::disk::{Disk, DiskFile};
+use crate::io::local::Gate;
+use crate::storage::backlog::segment::{Marker, marker_name};
+use crate::storage::backlog::write_back::Target;
+use crate::storage::backlog::{Release, Span};
+use crate::storage::derived::DerivedState;
+use crate::storage::error::is_full;
+
+/// What one step takes at most. A stop, a move or a deletion waits for it.
+const STEP_BYTES_MAX: u32 = 8 << 20;
+
+/// After a move, a log may continue in a file that the other core created a little earlier.
+const SPANS_OUT_OF_ORDER_MAX: usize = 16;
+
+/// How far a pass over a log has come: a segment's base and a position. What failed is behind it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Cursor(Offset, u32);
+
+/// What a step does.
+struct Step<F: DiskFile> {
+    segment: Rc<Segment<F>>,
+    /// Consecutive in the segment's list; the last one may be cut short. None, if only a marker is to be removed.
+    spans: Vec<Span>,
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    pub(crate) fn has_markers(&self) -> bool {
+        let state = self.inner.state.borrow();
+        state.segments.iter().any(|it| it.backlog.has_marker())
+    }
+
+    /// The number of the backlog file that the next step begins with, if that is at most `through`. It is 0 for a step
+    /// that is always due.
+    pub(crate) fn next_write_back(&self, cursor: Cursor, through: u64) -> Option<u64> {
+        let step = self.inner.next_step(cursor, through)?;
+        let is_compacted = self.inner.state.borrow().config.is_compacted;
+        let first = step.spans.first().filter(|_| !is_compacted);
+        Some(first.map_or(0, |span| span.file.number))
+    }
+
+    /// Takes that step. The returned cursor is behind it even if it failed.
+    pub(crate) async fn write_back(
+        &self,
+        cursor: Cursor,
+        through: u64,
+    ) -> (Cursor, io::Result<()>) {
+        let _turn = self.inner.maintenance.acquire(1).await;
+        self.inner
+            .take_step(cursor, through)
+            .await
+            .unwrap_or((cursor, Ok(())))
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    fn next_step(&self, cursor: Cursor, through: u64) -> Option<Step<D::File>> {
+        let state = self.state.borrow();
+        if !matches!(state.condition, Condition::Open | Condition::Full) {
+            return None;
+        }
+        // Compaction waits for the segments.
+        let through = if state.config.is_compacted {
+            u64::MAX
+        } else {
+            through
+        };
+        let is_overloaded = self.core.commit_log().is_some_and(|it| it.is_overloaded());
+        let first = state.segments.partition_point(|it| it.base < cursor.0);
+        let marked = state.segments.range(first..);
+        marked
+            .filter(|it| it.backlog.has_marker())
+            .find_map(|segment| {
+                let is_ahead = |position| Cursor(segment.base, position) >= cursor;
+                let all = segment.backlog.spans.borrow();
+                let written_bytes = segment.written_bytes.get() as u32;
+                let (mut spans, mut room) = (Vec::new(), STEP_BYTES_MAX);
+                let ahead = &all[all.partition_point(|span| !is_ahead(span.start))..];
+                let mut first = ahead.iter().take(SPANS_OUT_OF_ORDER_MAX);
+                let first = first.position(|span| span.file.number <= through);
+                for span in &ahead[first.unwrap_or(0)..] {
+                    let end = span.end.min(written_bytes);
+                    let end = end.min(span.start.saturating_add(room));
+                    if span.file.number > through || end <= span.start {
+                        break;
+                    }
+                    room -= end - span.start;
+                    spans.push(Span {
+                        end,
+                        ..span.clone()
+                    });
+                }
+                let stays = is_overloaded
+                    && !state.drains
+                    && segment.base == state.active().base
+                    && matches!(segment.backlog.marker.get(), Marker::Present(_));
+                let is_unused =
+                    all.is_empty() && is_ahead(0) && !stays && !state.expects_run(segment);
+                let segment = Rc::clone(segment);
+                (is_unused || !spans.is_empty()).then_some(Step { segment, spans })
+            })
+    }
+
+    /// The caller holds `maintenance`. `None` if nothing is due.
+    async fn take_step(&self, cursor: Cursor, through: u64) -> Option<(Cursor, io::Result<()>)> {
+        let Step { segment, spans } = self.next_step(cursor, through)?;
+        let _task = BackgroundTask::begin(self);
+        let end = spans.last().map_or(u32::MAX, |last| last.end);
+        let result = self.write_spans(&segment, &spans).await;
+        if result.as_ref().is_err_and(|error| !is_full(error)) {
+            self.suspect(segment.base);
+        }
+        Some((Cursor(segment.base, end), result))
+    }
+
+    async fn write_spans(&self, segment: &Segment<D::File>, spans: &[Span]) -> io::Result<()> {
+        if let Some(last) = spans.last() {
+            self.copy_spans(segment, spans).await?;
+            let all = &mut *segment.backlog.spans.borrow_mut();
+            let first = all.partition_point(|span| span.start < spans[0].start);
+            let written = &mut all[first..first + spans.len()];
+            for (span, written) in written.iter_mut().zip(spans) {
+                span.start = written.end;
+            }
+            debug_assert!(written.last().is_some_and(|it| it.start == last.end));
+        }
+        let is_empty = |span: &mut Span| span.start == span.end;
+        let done: Vec<_> = (segment.backlog.spans.borrow_mut())
+            .extract_if(.., is_empty)
+            .collect();
+        // First, because startup scans a segment whose marker has no runs.
+        let removed = self.remove_unused_marker(segment).await;
+        if let Some(node) = self.core.backlog.node() {
+            node.release(done, Release::WrittenBack);
+        }
+        removed
+    }
+
+    async fn copy_spans(&self, segment: &Segment<D::File>, spans: &[Span]) -> io::Result<()> {
+        let core = &self.core;
+        if segment.last_append.get().is_none() && segment.has_untimed.get() != Some(false) {
+            let modified = self.last_append(segment).await?;
+            segment.last_append.update(|known| known.or(Some(modified)));
+        }
+        let open = self.open_for_reading(segment).await;
+        let open = open.map_err(io::Error::other)?;
+        let target = Target {
+            disk: &core.disk,
+            path: &self.segment_path(segment),
+            open: &open,
+            written_bytes: segment.written_bytes.get(),
+            last_block: &self.last_block,
+            pool: core.tail.pool(),
+            gate: (core.commit_log()).map_or_else(Gate::opened, |it| it.between_groups()),
+        };
+        for adjacent in spans.chunk_by(|one, next| one.end == next.start) {
+            let range = adjacent[0].start.into()..adjacent[adjacent.len() - 1].end.into();
+            let written_back_bytes = &core.backlog.written_back_bytes;
+            let end = target.copy(range.clone()).await?;
+            written_back_bytes.update(|bytes| bytes + (range.end - range.start));
+            segment.allocated_bytes.update(|bytes| bytes.max(end));
+        }
+        #[cfg(test)]
+        if core.flaw.get() == super::Flaw::WriteBackWithoutFlush {
+            return Ok(());
+        }
+        // The kernel may have dropped the writer's blocks too, and reports that only once.
+        let flushed = open.file().sync_data().await;
+        flushed.inspect_err(|error| self.fail(error))?;
+        self.save_last_append(segment).await;
+        Ok(())
+    }
+
+    /// Durably, if the segment has no runs and expects none.
+    pub(super) async fn remove_unused_marker(&self, segment: &Segment<D::File>) -> io::Result<()> {
+        let backlog = &segment.backlog;
+        let is_unused = backlog.end() == 0 && !self.state.borrow().expects_run(segment);
+        let Some(id) = backlog.marker.get().id().filter(|_| is_unused) else {
+            return Ok(());
+        };
+        backlog.marker.set(Marker::Leaving(id));
+        let path = self.dir.join(marker_name(segment.base, id));
+        self.core.disk.remove_files(vec![path]).await?;
+        self.core.disk.sync_dir(&self.dir).await?;
+        backlog.marker.set(Marker::Absent);
+        Ok(())
+    }
+
+    /// Writes back the segments in a range of bases, as far as that goes. The log is drained, and the caller holds
+    /// `maintenance`.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub(super) async fn write_back_segments(
+        self: &Rc<Self>,
+        from: Offset,
+        through: Offset,
+    ) -> io::Result<()> {
+        let (mut cursor, mut result) = (Cursor(from, 0), Ok(()));
+        let _draining = super::moving::Draining::begin(self);
+        while (self.next_step(cursor, u64::MAX)).is_some_and(|it| it.segment.base <= through)
+            && let Some((next, step)) = self.take_step(cursor, u64::MAX).await
+        {
+            (cursor, result) = (next, result.and(step));
+        }
+        result
+    }
+
+    /// For segments whose deletion is durable.
+    pub(super) fn release_runs(&self, segments: &[Rc<Segment<D::File>>], why: Release) {
+        if let Some(node) = self.core.backlog.node() {
+            for segment in segments {
+                node.release(segment.backlog.spans.take(), why);
+            }
+        }
+    }
+}

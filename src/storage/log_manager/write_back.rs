@@ -1,0 +1,141 @@
+//! Decides when a core writes its backlog back, and does so oldest file first, so that files become free one by one.
+//!
+//! | when | which files |
+//! |---|---|
+//! | the disk has time, or is short of space | all |
+//! | always | those up to the last one with records of a deleted partition, or with records that expired some time ago |
+
+use std::cell::Cell;
+use std::io;
+use std::rc::Rc;
+
+use super::{LogManager, ManagedLog};
+use crate::base::TimestampMs;
+use crate::io::disk::{Disk, local_task};
+use crate::io::local::join_all;
+use crate::storage::error::is_full;
+use crate::storage::log::Cursor;
+
+/// Logs that are written back at the same time.
+const LOGS_AT_A_TIME: usize = 2;
+
+/// A log writes and fsyncs once for its runs in so many files of each core.
+const FILES_AT_A_TIME: u64 = 4;
+
+/// A pass ends after so many rounds, so that the next one takes in the logs that got markers meanwhile.
+const ROUNDS_MAX: usize = 256;
+
+/// After a crash, startup scans the runs behind the last checkpoint. One is due after so many files.
+const FILES_PER_CHECKPOINT: u64 = 4;
+
+#[derive(Default)]
+pub(super) struct WriteBack {
+    runs: Cell<bool>,
+    has_failed: Cell<bool>,
+    checkpoint_runs: Cell<bool>,
+    /// The core's deferred bytes at the last checkpoint for their sake.
+    checkpointed_bytes: Cell<u64>,
+}
+
+impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
+    pub(super) fn tick_backlog(self: &Rc<Self>, now: TimestampMs) {
+        let (storage, own) = (&self.storage, &self.write_back);
+        let (Some(commit_log), backlog) = (storage.commit_log(), &storage.backlog) else {
+            return;
+        };
+        backlog.tick(
+            now,
+            commit_log.is_overloaded(),
+            storage.segment_writes().bytes,
+        );
+        commit_log.tick_backlog(self.due_through());
+        if backlog.needs_upkeep() {
+            let backlog = Rc::clone(backlog);
+            (storage.spawn)(local_task(async move { backlog.keep_up().await }));
+        }
+        let unchecked_bytes = backlog.deferred_bytes.get() - own.checkpointed_bytes.get();
+        if unchecked_bytes > FILES_PER_CHECKPOINT * backlog.file_bytes()
+            && !own.checkpoint_runs.replace(true)
+        {
+            own.checkpointed_bytes.set(backlog.deferred_bytes.get());
+            let this = Rc::clone(self);
+            (storage.spawn)(local_task(async move {
+                // The periodic checkpoint reports failures.
+                let _ = this.write_checkpoint().await;
+                this.write_back.checkpoint_runs.set(false);
+            }));
+        }
+        if backlog.has_markers.get() && !own.runs.replace(true) {
+            (storage.spawn)(local_task(Rc::clone(self).run_write_back()));
+        }
+    }
+
+    /// The number of the last file that is to be written back now.
+    fn due_through(&self) -> u64 {
+        let backlog = &self.storage.backlog;
+        match backlog.is_quiet() || self.storage.is_short_of_space() {
+            true => u64::MAX,
+            false => backlog.node().map_or(0, |node| node.due_through()),
+        }
+    }
+
+    async fn run_write_back(self: Rc<Self>) {
+        let result = self.write_back_due().await;
+        let own = &self.write_back;
+        if let (false, Err(error)) = (own.has_failed.replace(result.is_err()), result) {
+            tracing::warn!(%error, "cannot write records back from the backlog; they stay there, and it is tried again every second");
+        }
+        own.runs.set(false);
+    }
+
+    /// One pass over the logs. What fails is passed over, so that it keeps only its own files.
+    async fn write_back_due(&self) -> io::Result<()> {
+        let backlog = &self.storage.backlog;
+        let logs = self.online().into_iter().map(|(_, it)| it.log().clone());
+        let logs = logs.filter(|log| log.has_markers());
+        let mut logs: Vec<_> = logs.map(|log| (log, Cursor::default())).collect();
+        backlog.has_markers.set(!logs.is_empty());
+        let mut result = Ok(());
+        for _ in 0..ROUNDS_MAX {
+            let due = self.due_through();
+            let next = logs
+                .iter()
+                .filter_map(|(log, at)| log.next_write_back(*at, due));
+            let Some(oldest) = next.min() else {
+                break;
+            };
+            // On a full disk, each file has to make room for the next.
+            let further = match self.storage.is_short_of_space() || oldest == 0 {
+                true => 0,
+                false => FILES_AT_A_TIME * u64::from(self.setup.shard_count) - 1,
+            };
+            let through = oldest.saturating_add(further);
+            let mut steps = logs.iter_mut().filter_map(|(log, cursor)| {
+                // The load may come back during a round.
+                let through = through.min(self.due_through());
+                log.next_write_back(*cursor, through)?;
+                Some(async move {
+                    let result;
+                    (*cursor, result) = log.write_back(*cursor, through).await;
+                    result
+                })
+            });
+            loop {
+                let some = steps.by_ref().take(LOGS_AT_A_TIME);
+                let results = join_all(some).await;
+                if results.is_empty() {
+                    break;
+                }
+                for step in results {
+                    match step {
+                        Err(error) if is_full(&error) => return Err(error),
+                        step => result = result.and(step),
+                    }
+                }
+            }
+            backlog.keep_up().await;
+            (self.setup.yield_point)().await;
+        }
+        result
+    }
+}
