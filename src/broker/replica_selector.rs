@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::Broker;
 use super::errors::ResponseError;
 use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
 use crate::partition::replica::ReadInfo;
 use crate::protocol::fetch::FetchRequest;
 use crate::shard::follower_reads::SelectReplica;
@@ -61,5 +60,5 @@ pub(super) async fn select(
         .into_iter()
         .zip(selected)
         .filter_map(|(position, it)| Some((position, it?)))
-        .collect_compact()
+        .collect()
 }
