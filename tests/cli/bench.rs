@@ -2,7 +2,11 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use ringmain::client::partitioner::partition_of_key;
 use serde_json::Value;
 
 use crate::support::{Broker, RINGMAIN, temp_dir, unique_topic};
@@ -113,6 +117,52 @@ fn skewed_keys_fill_the_first_partitions_most() {
 }
 
 #[test]
+fn every_connection_writes_to_all_partitions() {
+    let broker = Broker::start();
+    let at = broker.bootstrap();
+    let topic = unique_topic("all-partitions");
+    let words = ["produce", "--bootstrap", &at, "--topic", &topic];
+    // Only a connection that has all eight partitions can make such a request.
+    let shape = ["--connections", "4", "--batches-per-request", "8"];
+    let load = ["--records", "80", "--batch-bytes", "1"];
+    bench(&[&words[..], &shape, &load].concat());
+    assert_eq!(end_offsets(&at, &topic), [10; 8]);
+}
+
+#[test]
+fn keyed_records_go_to_the_partitions_of_their_keys_in_uneven_batches() {
+    let broker = Broker::start();
+    let at = broker.bootstrap();
+    let topic = unique_topic("keyed");
+    let words = ["produce", "--bootstrap", &at, "--topic", &topic];
+    let shape = ["--keys", "200", "--partitions", "10", "--connections", "2"];
+    let load = ["--records", "1000", "--batch-bytes", "32KiB"];
+    let report = bench(&[&words[..], &shape, &load].concat());
+    let records = report["records"].as_u64().expect("a count");
+    assert_eq!(end_offsets(&at, &topic).iter().sum::<u64>(), records);
+    assert_eq!(report["keys"], 200);
+    assert!(
+        report["batches_per_request"].as_u64() >= Some(8),
+        "{report}"
+    );
+    let consumer: BaseConsumer = ClientConfig::new()
+        .set("bootstrap.servers", &at)
+        .set("group.id", "keyed")
+        .set("check.crcs", "true")
+        .create()
+        .expect("a consumer");
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_range(&topic, 0, 9);
+    partitions.set_all_offsets(Offset::Beginning).unwrap();
+    consumer.assign(&partitions).unwrap();
+    for _ in 0..records {
+        let record = consumer.poll(Duration::from_secs(60)).unwrap().unwrap();
+        let partition = partition_of_key(record.key().expect("a key"), 10);
+        assert_eq!(record.partition() as usize, partition);
+    }
+}
+
+#[test]
 fn loads_that_make_no_sense_are_refused() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -120,6 +170,11 @@ fn loads_that_make_no_sense_are_refused() {
     for (words, reason) in [
         (&["end-to-end", "--acks", "0"][..], "--acks 0"),
         (&["end-to-end", "--rate", "0"], "--rate 0"),
+        (&["produce", "--keys", "0"], "--keys"),
+        (
+            &["produce", "--keys", "9", "--batches-per-request", "2"],
+            "--keys",
+        ),
         (
             &["produce", "--skew", "1", "--batches-per-request", "2"],
             "--skew",

@@ -139,6 +139,16 @@ fn any_number_of_connections_covers_all_leaders_once() {
 }
 
 #[test]
+fn a_keyed_request_is_split_among_the_leaders_and_retried_in_part() {
+    let (mock, at) = cluster();
+    mock.request_errors(Produce, &[NOT_LEADER]);
+    let words = "produce --keys 1000 --batch-bytes 64KiB --records 300 --connections 2";
+    let report = Bench::start(&at, words).report();
+    assert_eq!(report["records"], stored(&at));
+    assert!(report["retries"].as_u64() > Some(0), "{report}");
+}
+
+#[test]
 fn a_retried_batch_counts_once_with_the_latency_of_all_attempts() {
     // Small requests are coalesced, and large ones are written directly.
     for size in ["100", "100KiB"] {

@@ -1,6 +1,6 @@
 //! `ringmain bench`: what this machine's disk and network can do, and what a broker makes of it.
 //!
-//! Reading order: [`produce`] with [`sender`], [`skew`] and [`request`] (encoded once, sent often), [`consume`]
+//! Reading order: [`produce`] with [`workload`], [`sender`], [`skew`] and [`request`] (encoded once, sent often), [`consume`]
 //! with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`]
 //! and [`net`] (the machine's limits, which [`save`] stores), [`all`], then what they share: [`load`] (duration and progress),
 //! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
@@ -32,6 +32,7 @@ mod save;
 mod sender;
 mod skew;
 mod target;
+mod workload;
 
 #[cfg(test)]
 mod tests;

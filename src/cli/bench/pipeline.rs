@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
-use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use rustix::event::PollFlags;
 
@@ -11,6 +10,7 @@ use super::request::{
     PRODUCE_VERSIONS, ProduceAnswer, ProduceRequest, ProduceShape, read_produce_response,
 };
 use super::router::Connection;
+use super::workload::Workload;
 use crate::client::{Client, ClientError};
 
 /// The largest response to Produce that we take, in bytes.
@@ -19,37 +19,28 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// A request up to this size is copied behind others that are due, in bytes.
 const SENT_TOGETHER_BYTES_MAX: usize = 16 << 10;
 
-/// The requests that a producer repeats.
-#[derive(Debug)]
-pub(super) struct Workload {
-    pub topic: String,
-    pub acks: i16,
-    pub batch: Bytes,
-    /// The partitions of each request.
-    pub requests: Vec<Vec<i32>>,
-}
-
 /// One transmission of a request, or of some of its batches.
 #[derive(Debug)]
 pub(super) struct Attempt {
     /// Where the sender tracks the request.
     pub slot: usize,
-    pub batches: Batches,
-}
-
-#[derive(Debug)]
-pub(super) enum Batches {
-    /// A whole request, by its position in the workload.
-    Request(usize),
-    /// Part of a request whose partitions have different leaders or outcomes.
-    Partitions(Vec<i32>),
+    /// Its position in the workload.
+    pub request: usize,
+    /// Only these partitions, of a request whose partitions have different leaders or outcomes.
+    pub part: Option<Vec<i32>>,
 }
 
 impl Attempt {
     pub fn partitions<'a>(&'a self, workload: &'a Workload) -> &'a [i32] {
-        match &self.batches {
-            Batches::Request(request) => &workload.requests[*request],
-            Batches::Partitions(partitions) => partitions,
+        let all = &workload.requests[self.request].partitions;
+        self.part.as_ref().unwrap_or(all)
+    }
+
+    /// An attempt at some of this one's batches.
+    pub fn only(&self, partitions: Vec<i32>) -> Self {
+        Self {
+            part: Some(partitions),
+            ..*self
         }
     }
 }
@@ -264,13 +255,14 @@ impl Encoder {
             topic: &workload.topic,
             client_id: &self.client_id,
         };
-        let encode = || ProduceRequest::new(&shape, attempt.partitions(workload), &workload.batch);
-        let request = match attempt.batches {
-            Batches::Request(request) => {
+        let batch_of = |partition| workload.requests[attempt.request].batch(partition);
+        let encode = || ProduceRequest::new(&shape, attempt.partitions(workload), batch_of);
+        let request = match attempt.part {
+            None => {
                 self.whole.resize_with(workload.requests.len(), || None);
-                self.whole[request].get_or_insert_with(encode)
+                self.whole[attempt.request].get_or_insert_with(encode)
             }
-            Batches::Partitions(_) => self.partial.insert(encode()),
+            Some(_) => self.partial.insert(encode()),
         };
         request.set_correlation_id(id);
         request

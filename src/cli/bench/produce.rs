@@ -1,31 +1,26 @@
-//! `bench produce`: sends one record batch, encoded before the run, again and again.
+//! `bench produce`: sends record batches, encoded before the run, again and again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use kafka_protocol::messages::ApiKey;
-use rand::rngs::Xoshiro256PlusPlus;
-use rand::{Rng, SeedableRng};
 
 use super::TargetArgs;
 use super::load::{Goal, drive};
-use super::pipeline::Workload;
 use super::report::Report;
 use super::router::Router;
 use super::sender::{Pace, Sender, Timing};
 use super::skew::Turns;
 use super::target::Target;
-use crate::base::TimestampMs;
+use super::workload::{Records, Request, Workload};
 use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::cli::options::{CompressionArg, parse_acks};
 use crate::cli::units::{parse_bytes, show_bytes};
 use crate::client::topics::LATEST;
 use crate::client::{Cluster, TopicInfo};
-use crate::protocol::builder::BatchBuilder;
 
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
@@ -35,6 +30,7 @@ Examples:
   ringmain bench produce --rate 5000 --batch-bytes 16KiB --seconds 60
   ringmain bench produce --batch-bytes 1 --in-flight 1 --records 10000   # one record at a time
   ringmain bench produce --partitions 100 --skew 1               # hot partitions
+  ringmain bench produce --partitions 100 --keys 100000          # many small batches a request
   ringmain bench produce --acks 0 --compression lz4 --json")]
 pub struct ProduceArgs {
     #[command(flatten)]
@@ -78,9 +74,13 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "RECORDS")]
     pub(super) rate: Option<f64>,
     /// Zipf exponent of the load across partitions: partition N gets 1/(N+1)^SKEW of partition 0's
-    /// load. 0 is uniform; 1 models hot keys.
+    /// load. 0 is uniform; 1 models hot keys. With --keys, it applies to the keys instead.
     #[arg(long, default_value_t = 0.0, value_parser = parse_skew)]
     skew: f64,
+    /// Give each record one of this many keys, whose hash picks its partition. A request then has
+    /// --batch-bytes of records in all, in one batch for each partition that gets any.
+    #[arg(long, value_name = "COUNT", conflicts_with = "batches_per_request", value_parser = clap::value_parser!(i32).range(1..=1_000_000))]
+    keys: Option<i32>,
 }
 
 fn parse_skew(text: &str) -> Result<f64, String> {
@@ -145,46 +145,62 @@ impl Prepared {
     /// For the progress line.
     pub fn bytes_expected(&self) -> Option<u64> {
         let requests = self.goal.requests?;
-        Some(requests.saturating_mul(self.shape.request_bytes()))
+        Some(requests.saturating_mul(self.shape.bytes))
     }
 }
 
-/// What each request carries.
+/// What a request carries; with keys, the rounded means.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequestShape {
-    batch_bytes: u64,
-    batch_records: u64,
+    records: u64,
+    bytes: u64,
     batches: u64,
 }
 
 impl RequestShape {
-    fn request_bytes(&self) -> u64 {
-        self.batch_bytes * self.batches
+    fn of(requests: &[Request], records: u64) -> Self {
+        let mean = |sum| rounded_quotient(sum, requests.len() as u64);
+        Self {
+            records,
+            bytes: mean(requests.iter().map(|it| it.bytes).sum()),
+            batches: mean(requests.iter().map(|it| it.partitions.len() as u64).sum()),
+        }
     }
 
-    fn request_records(&self) -> u64 {
-        self.batch_records * self.batches
+    fn per_batch(&self, per_request: u64) -> u64 {
+        rounded_quotient(per_request, self.batches)
     }
 }
 
-/// Builds the batch, makes the topic if it is missing, and connects.
+fn rounded_quotient(dividend: u64, divisor: u64) -> u64 {
+    (dividend + divisor / 2) / divisor
+}
+
+/// Makes the topic if it is missing, builds the requests, and connects.
 pub(super) fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
-    let (batch, batch_records) = build_batch(args).map_err(Failure::usage)?;
-    let shape = RequestShape {
-        batch_bytes: batch.len() as u64,
-        batch_records,
-        batches: args.batches_per_request.into(),
-    };
+    let compression = args.compression.compression();
+    let records = Records::new(args.record_size, args.batch_bytes, args.keys, compression)
+        .map_err(Failure::usage)?;
     if args.skew > 0.0 && args.batches_per_request > 1 {
         return Err(Failure::usage(
             "--skew goes with one batch a request; leave out --batches-per-request",
         ));
     }
-    let goal = goal(args, &shape)?;
-    let pace = args.pace(&shape).map_err(Failure::usage)?;
+    let request_records = records.count() * u64::from(args.batches_per_request);
+    let time = args.seconds.map(|it| seconds(it, "seconds")).transpose()?;
+    let warm_up = seconds(args.warm_up_seconds, "warm-up-seconds")?;
+    let pace = args.pace(request_records).map_err(Failure::usage)?;
     let (target, cluster) = Target::connect(&args.target)?;
     let topic = ensure_topic(&target, cluster, args.partitions)?;
-    let senders = connect(args, &target, &topic, &batch, &shape, pace).map_err(Failure::run)?;
+    let requests = args.requests(&records, &topic).map_err(Failure::run)?;
+    let shape = RequestShape::of(&requests, request_records);
+    let goal = Goal {
+        bytes: None,
+        requests: args.request_count(&shape),
+        time,
+        warm_up,
+    };
+    let senders = connect(args, &target, &topic, requests, &shape, pace).map_err(Failure::run)?;
     Ok(Prepared {
         target,
         topic,
@@ -200,8 +216,8 @@ impl ProduceArgs {
         format!(
             "records of {} in batches of {}, {} a request, {} connections x {} in flight, acks {}, {:?}",
             show_bytes(self.record_size),
-            show_bytes(shape.batch_bytes),
-            self.batches_per_request,
+            show_bytes(shape.per_batch(shape.bytes)),
+            shape.batches,
             self.target.connections,
             self.in_flight,
             self.acks,
@@ -212,8 +228,10 @@ impl ProduceArgs {
     /// The same for programs.
     pub(super) fn describe(&self, shape: &RequestShape, report: &mut Report) {
         report.set("record_size_bytes", self.record_size);
-        report.set("batch_bytes", shape.batch_bytes);
-        report.set("batch_records", shape.batch_records);
+        report.set("batch_bytes", shape.per_batch(shape.bytes));
+        report.set("batch_records", shape.per_batch(shape.records));
+        report.set("batches_per_request", shape.batches);
+        report.set("keys", self.keys);
         report.set("acks", self.acks);
         report.set("connections", self.target.connections);
         report.set("in_flight", self.in_flight);
@@ -222,134 +240,72 @@ impl ProduceArgs {
     }
 
     /// Time from one request to the next, of all connections together.
-    fn pace(&self, shape: &RequestShape) -> Result<Option<Duration>, String> {
+    fn pace(&self, request_records: u64) -> Result<Option<Duration>, String> {
         let Some(rate) = self.rate else {
             return Ok(None);
         };
-        Duration::try_from_secs_f64(shape.request_records() as f64 / rate)
+        Duration::try_from_secs_f64(request_records as f64 / rate)
             .ok()
             .filter(|interval| !interval.is_zero())
             .map(Some)
             .ok_or_else(|| format!("--rate {rate}: give a number of records above 0"))
     }
-}
 
-fn goal(args: &ProduceArgs, shape: &RequestShape) -> Result<Goal, Failure> {
-    let open_ended = args.bytes.is_none() && args.seconds.is_none() && args.records.is_none();
-    let bytes = if open_ended {
-        Some(2 << 30)
-    } else {
-        args.bytes
-    };
-    let by_bytes = bytes.map(|bytes| bytes.div_ceil(shape.request_bytes()));
-    let by_records = args
-        .records
-        .map(|records| records.div_ceil(shape.request_records()));
-    let time = args
-        .seconds
-        .map(|value| seconds(value, "seconds"))
-        .transpose()?;
-    Ok(Goal {
-        bytes: None,
-        requests: by_bytes.into_iter().chain(by_records).min(),
-        time,
-        warm_up: seconds(args.warm_up_seconds, "warm-up-seconds")?,
-    })
-}
-
-/// The one batch, and how many records are in it.
-fn build_batch(args: &ProduceArgs) -> Result<(Bytes, u64), String> {
-    const BATCH_BYTES_MAX: u64 = 100 << 20;
-    let largest = args.batch_bytes.max(args.record_size);
-    if largest > BATCH_BYTES_MAX {
-        return Err(format!(
-            "batches of {} are beyond what brokers take; use at most {} for --batch-bytes and --record-size",
-            show_bytes(largest),
-            show_bytes(BATCH_BYTES_MAX)
-        ));
+    fn requests(&self, records: &Records, topic: &TopicInfo) -> Result<Vec<Request>, String> {
+        let Some(keys) = self.keys else {
+            return records.unkeyed_requests(topic, self.batches_per_request.into());
+        };
+        let keys = Turns::by_zipf(&Vec::from_iter(0..keys), self.skew)?;
+        Ok(records.keyed_requests(topic.partitions.len(), keys))
     }
-    let now = TimestampMs::now();
-    let mut builder = BatchBuilder::new(now);
-    let mut random = Xoshiro256PlusPlus::seed_from_u64(0);
-    let mut value = record_value(args.record_size as usize, &mut random);
-    let header_bytes = builder.size_bytes();
-    loop {
-        builder.push(now, None, Some(&value), &[]);
-        let record_bytes = (builder.size_bytes() - header_bytes) / builder.record_count() as usize;
-        if (builder.size_bytes() + record_bytes + 4) as u64 > args.batch_bytes {
-            break;
-        }
-        value = record_value(args.record_size as usize, &mut random);
+
+    /// After how many requests the run ends, if not only by its time.
+    fn request_count(&self, shape: &RequestShape) -> Option<u64> {
+        let open_ended = self.seconds.is_none() && self.records.is_none();
+        let bytes = self.bytes.or(open_ended.then_some(2 << 30));
+        let by_bytes = bytes.map(|bytes| bytes.div_ceil(shape.bytes));
+        let by_records = self.records.map(|records| records.div_ceil(shape.records));
+        by_bytes.into_iter().chain(by_records).min()
     }
-    let count = builder.record_count() as u64;
-    Ok((builder.build(args.compression.compression()), count))
 }
 
-/// Text of which compression takes away about half: random digits between repeated words.
-fn record_value(len: usize, random: &mut Xoshiro256PlusPlus) -> Vec<u8> {
-    let mut value = Vec::with_capacity(len + 32);
-    while value.len() < len {
-        let reading = random.next_u64();
-        value.extend_from_slice(format!("{{\"reading\":\"{reading:016x}\"}}").as_bytes());
-    }
-    value.truncate(len);
-    value
-}
-
-/// Connects all producers, each to the leaders of its share of the partitions.
+/// Connects all producers, each to all leaders.
 fn connect(
     args: &ProduceArgs,
     target: &Arc<Target>,
     topic: &TopicInfo,
-    batch: &Bytes,
-    request: &RequestShape,
+    requests: Vec<Request>,
+    shape: &RequestShape,
     pace: Option<Duration>,
 ) -> Result<Vec<Sender>, String> {
-    let batches = usize::from(args.batches_per_request);
     let connections = usize::from(args.target.connections);
-    let shares = share_partitions(topic, connections);
-    let mut senders = Vec::with_capacity(connections);
-    for (position, mut partitions) in shares.into_iter().enumerate() {
-        if args.skew > 0.0 {
-            // Each connection has the same popular partitions.
-            partitions = topic.partitions.iter().map(|it| it.index).collect();
-        }
-        if partitions.len() < batches {
-            return Err(format!(
-                "a connection has {} partitions for requests of {batches} batches; use fewer --connections, or a topic of more --partitions",
-                partitions.len()
-            ));
-        }
-        let turns = match args.skew {
-            0.0 => Turns::in_order(partitions.len()),
-            exponent => Turns::by_zipf(&partitions, exponent)?,
+    let partitions: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    let count = requests.len();
+    let workload = Arc::new(Workload {
+        topic: topic.name.clone(),
+        acks: args.acks,
+        requests,
+    });
+    let sender = |position: usize| {
+        let turns = match args.keys.is_none() && args.skew > 0.0 {
+            true => Turns::by_zipf(&partitions, args.skew)?,
+            // Each starts elsewhere, so that they do not all write to one partition at a time.
+            false => Turns::in_order(position * count / connections, count),
         };
-        let requests = (0..partitions.len()).map(|turn| {
-            let first = turn * batches;
-            (first..first + batches)
-                .map(|index| partitions[index % partitions.len()])
-                .collect()
-        });
-        senders.push(Sender {
+        Ok(Sender {
             router: Router::connect(target, topic, &partitions)?,
-            workload: Workload {
-                topic: topic.name.clone(),
-                acks: args.acks,
-                batch: batch.clone(),
-                requests: requests.collect(),
-            },
+            workload: Arc::clone(&workload),
             turns,
             in_flight_max: usize::from(args.in_flight),
-            request_records: request.request_records(),
-            request_bytes: request.request_bytes(),
+            request_records: shape.records,
             pace: pace.map(|interval| Pace {
                 interval: interval * args.target.connections.into(),
                 offset: interval * position as u32,
             }),
             flights: None,
-        });
-    }
-    Ok(senders)
+        })
+    };
+    (0..connections).map(sender).collect()
 }
 
 /// The topic's partitions; creates the topic and waits until it has leaders.
@@ -376,7 +332,7 @@ pub(super) fn share_disjointly(topic: &TopicInfo, consumers: usize) -> BTreeSet<
         .collect_compact()
 }
 
-/// Each worker's partitions, of a topic that has all its leaders: disjoint while they last, and of
+/// Each consumer's partitions, of a topic that has all its leaders: disjoint while they last, and of
 /// a single leader if there are enough workers.
 pub(super) fn share_partitions(topic: &TopicInfo, connections: usize) -> Vec<Vec<i32>> {
     let mut by_leader: BTreeMap<&str, Vec<i32>> = BTreeMap::new();

@@ -44,7 +44,7 @@ pub struct ProduceShape<'a> {
     pub client_id: &'a str,
 }
 
-/// One request: small pieces of its own, with the shared batch between them.
+/// One request: small pieces of its own, with the shared batches between them.
 ///
 /// ```text
 /// frame  | header, topic, partition 3, length | batch | partition 4, length | batch | tags |
@@ -53,15 +53,20 @@ pub struct ProduceShape<'a> {
 #[derive(Debug)]
 pub struct ProduceRequest {
     own: Vec<u8>,
-    /// Ends of the own pieces; the batch follows each but the last.
+    /// Ends of the own pieces; a batch follows each but the last.
     ends: Vec<usize>,
-    batch: Bytes,
+    batches: Vec<Bytes>,
     total_bytes: usize,
 }
 
 impl ProduceRequest {
-    /// Encodes everything but the batch, which goes to each of the partitions.
-    pub fn new(shape: &ProduceShape<'_>, partitions: &[i32], batch: &Bytes) -> Self {
+    /// Encodes everything but the batches, of which `batch_of` gives each partition's.
+    pub fn new(
+        shape: &ProduceShape<'_>,
+        partitions: &[i32],
+        batch_of: impl Fn(i32) -> Bytes,
+    ) -> Self {
+        let batches: Vec<Bytes> = partitions.iter().copied().map(batch_of).collect();
         let flexible = shape.version >= 9;
         let mut own = BytesMut::new();
         let mut ends = Vec::with_capacity(partitions.len() + 1);
@@ -79,7 +84,7 @@ impl ProduceRequest {
         own.put_count(1, flexible);
         own.put_string(shape.topic, flexible);
         own.put_count(partitions.len(), flexible);
-        for (position, partition) in partitions.iter().enumerate() {
+        for (position, (partition, batch)) in partitions.iter().zip(&batches).enumerate() {
             if position > 0 {
                 own.put_no_tags(flexible);
             }
@@ -91,13 +96,13 @@ impl ProduceRequest {
         own.put_no_tags(flexible); // of the topic
         own.put_no_tags(flexible); // of the request
         ends.push(own.len());
-        let batch_bytes = batch.len() * partitions.len();
+        let batch_bytes = batches.iter().map(Bytes::len).sum();
         patch_length(&mut own, batch_bytes);
         Self {
             total_bytes: own.len() + batch_bytes,
             own: own.to_vec(),
             ends,
-            batch: batch.clone(),
+            batches,
         }
     }
 
@@ -111,14 +116,13 @@ impl ProduceRequest {
 
     /// Writes from `sent` bytes on, in one call where the system takes all; gives the new `sent`.
     pub fn write_from(&self, sent: usize, out: &mut impl Write) -> io::Result<usize> {
-        const PIECES_MAX: usize = 64;
+        const PIECES_MAX: usize = 256;
         let mut slices = [IoSlice::new(&[]); PIECES_MAX];
         let mut count = 0;
         let mut skip = sent;
         let mut start = 0;
         for (position, end) in self.ends.iter().enumerate() {
-            let is_last = position + 1 == self.ends.len();
-            let batch: &[u8] = if is_last { &[] } else { &self.batch };
+            let batch = self.batches.get(position).map_or(&[][..], |it| it);
             for piece in [&self.own[start..*end], batch] {
                 if skip >= piece.len() {
                     skip -= piece.len();

@@ -1,7 +1,7 @@
 //! One producer thread: sends to the leaders of its partitions, and retries batches that fail.
 //!
 //! It keeps as many requests unanswered as it may, writes with vectored calls straight from the
-//! one copy of the batch (which stays in the core's cache), and looks at responses only when it
+//! one copy of the batches, and looks at responses only when it
 //! cannot send. Small requests that are due together go with one call, as a broker's answers do.
 
 use std::collections::BTreeMap;
@@ -12,10 +12,11 @@ use hdrhistogram::Histogram;
 
 use super::flights::{Departure, Flights};
 use super::load::Load;
-use super::pipeline::{Attempt, Batches, Pipeline, Workload};
+use super::pipeline::{Attempt, Pipeline};
 use super::request::{ProduceAnswer, batch_error};
 use super::router::Router;
 use super::skew::Turns;
+use super::workload::Workload;
 use crate::base::time::nanoseconds;
 use crate::client::ClientError;
 use crate::io::bench_disk::new_histogram;
@@ -35,11 +36,10 @@ pub struct Pace {
 #[derive(Debug)]
 pub struct Sender {
     pub router: Router<Pipeline>,
-    pub workload: Workload,
+    pub workload: Arc<Workload>,
     pub turns: Turns,
     pub in_flight_max: usize,
     pub request_records: u64,
-    pub request_bytes: u64,
     pub pace: Option<Pace>,
     /// Who is told where each batch lies, if consumers wait for them.
     pub flights: Option<Arc<Flights>>,
@@ -82,6 +82,7 @@ impl Timing {
 #[derive(Debug, Clone)]
 struct InFlight {
     departure: Departure,
+    bytes: u64,
     /// Attempts that are outstanding or wait for a route.
     attempts: usize,
     failed_at: Option<Instant>,
@@ -109,6 +110,7 @@ impl Sender {
                 due: begun,
                 counts: false,
             },
+            bytes: 0,
             attempts: 0,
             failed_at: None,
         };
@@ -187,13 +189,18 @@ impl Run<'_> {
             }
             self.started += 1;
             self.free_slots.pop();
+            let request = self.sender.turns.take();
             self.slots[slot] = InFlight {
                 departure: Departure { due, counts },
+                bytes: self.sender.workload.requests[request].bytes,
                 attempts: 1,
                 failed_at: None,
             };
-            let batches = Batches::Request(self.sender.turns.take());
-            self.dispatch(Attempt { slot, batches });
+            self.dispatch(Attempt {
+                slot,
+                request,
+                part: None,
+            });
         }
         None
     }
@@ -220,10 +227,9 @@ impl Run<'_> {
                 .or_default()
                 .push(partition);
         }
-        let slot = attempt.slot;
-        self.slots[slot].attempts += by_route.len() - 1;
-        for batches in by_route.into_values().map(Batches::Partitions) {
-            self.dispatch(Attempt { slot, batches });
+        self.slots[attempt.slot].attempts += by_route.len() - 1;
+        for partitions in by_route.into_values() {
+            self.dispatch(attempt.only(partitions));
         }
     }
 
@@ -255,20 +261,24 @@ impl Run<'_> {
                 .next_response()
                 .map_err(|error| error.to_string())?
         {
-            self.handle_response(attempt.slot, response)?;
+            self.handle_response(&attempt, response)?;
         }
         Ok(())
     }
 
     /// Tells the consumers the offsets of the accepted batches, and retries the others.
-    fn handle_response(&mut self, slot: usize, response: ProduceAnswer) -> Result<(), String> {
+    fn handle_response(
+        &mut self,
+        attempt: &Attempt,
+        response: ProduceAnswer,
+    ) -> Result<(), String> {
         if let Some(refusal) = response.refusal {
             return Err(format!(
                 "cannot write to `{}`: {refusal}",
                 self.sender.workload.topic
             ));
         }
-        let departure = self.slots[slot].departure;
+        let departure = self.slots[attempt.slot].departure;
         let mut failed = Vec::new();
         for batch in response.partitions {
             if batch.error_code != 0 {
@@ -283,10 +293,9 @@ impl Run<'_> {
             }
         }
         if failed.is_empty() {
-            self.finish(slot);
+            self.finish(attempt.slot);
         } else {
-            let batches = Batches::Partitions(failed);
-            self.retry(Attempt { slot, batches });
+            self.retry(attempt.only(failed));
         }
         Ok(())
     }
@@ -302,8 +311,7 @@ impl Run<'_> {
         if request.departure.counts {
             let latency = nanoseconds(request.departure.due.elapsed());
             self.timing.latency.saturating_record(latency);
-            self.load
-                .add(self.sender.request_records, self.sender.request_bytes);
+            self.load.add(self.sender.request_records, request.bytes);
         }
     }
 

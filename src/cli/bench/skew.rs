@@ -20,11 +20,14 @@ pub enum Turns {
 }
 
 impl Turns {
-    pub fn in_order(requests: usize) -> Self {
-        Self::InOrder { next: 0, requests }
+    pub fn in_order(first: usize, requests: usize) -> Self {
+        Self::InOrder {
+            next: first,
+            requests,
+        }
     }
 
-    /// By Zipf's law: the request for partition `p` gets a share proportional to `1 / (p + 1)^exponent`.
+    /// By Zipf's law: partition or key `p` gets a share proportional to `1 / (p + 1)^exponent`.
     pub fn by_zipf(partitions: &[i32], exponent: f64) -> Result<Self, String> {
         let weights = partitions
             .iter()
@@ -63,7 +66,7 @@ mod tests {
 
     #[test]
     fn without_skew_all_have_the_same_share() {
-        assert_eq!(shares(Turns::in_order(4), 4), [0.25; 4]);
+        assert_eq!(shares(Turns::in_order(1, 4), 4), [0.25; 4]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use proptest::prelude::*;
 use super::fetching::{Cursor, put_fetch_request, read_fetch_response};
 use super::meter::{listening_inodes, parse_stat};
 use super::request::{ProduceRequest, ProduceShape, read_produce_response};
+use super::workload::Records;
 use crate::base::TimestampMs;
 use crate::cli::units::{parse_bytes, show_bytes};
 use crate::client::{PartitionInfo, TopicInfo};
@@ -67,7 +68,6 @@ impl std::io::Write for Trickle {
 
 #[test]
 fn produce_requests_of_every_version_are_what_the_broker_reads() {
-    let batch = batch(3);
     for version in 3..=12 {
         let shape = ProduceShape {
             client_id: "ringmain-bench",
@@ -76,7 +76,7 @@ fn produce_requests_of_every_version_are_what_the_broker_reads() {
             timeout_ms: 1_500,
             topic: "a-topic",
         };
-        let mut request = ProduceRequest::new(&shape, &[4, 7], &batch);
+        let mut request = ProduceRequest::new(&shape, &[4, 7], batch);
         request.set_correlation_id(99);
         let mut out = Trickle {
             taken: Vec::new(),
@@ -103,7 +103,7 @@ fn produce_requests_of_every_version_are_what_the_broker_reads() {
             .collect();
         assert_eq!(
             partitions,
-            [(4, &batch[..]), (7, &batch[..])],
+            [(4, &batch(4)[..]), (7, &batch(7)[..])],
             "version {version}"
         );
     }
@@ -266,18 +266,40 @@ proptest! {
     }
 }
 
-#[test]
-fn partitions_are_shared_out_without_overlap_while_they_last() {
+/// Six partitions on one broker and two on another.
+fn topic_of_two_leaders() -> TopicInfo {
     let partition = |index: i32| PartitionInfo {
         index,
         leader: Some(if index < 6 { "a:1" } else { "b:1" }.to_owned()),
         ..PartitionInfo::default()
     };
-    let topic = TopicInfo {
+    TopicInfo {
         name: "a-topic".to_owned(),
         partitions: (0..8).map(partition).collect(),
         ..TopicInfo::default()
-    };
+    }
+}
+
+#[test]
+fn requests_cover_all_partitions_equally_and_stay_with_a_leader_where_they_can() {
+    let records = Records::new(10, 1, None, Compression::None).unwrap();
+    let requests = |batches| records.unkeyed_requests(&topic_of_two_leaders(), batches);
+    for batches in 1..=8 {
+        let mut counts = [0; 8];
+        for request in requests(batches).unwrap() {
+            let partitions = &request.partitions;
+            partitions.iter().for_each(|it| counts[*it as usize] += 1);
+            let has_one_leader = partitions.iter().all(|it| (*it < 6) == (partitions[0] < 6));
+            assert!(has_one_leader || batches > 2, "{partitions:?}");
+        }
+        assert_eq!(counts, [batches; 8]);
+    }
+    assert!(requests(9).unwrap_err().contains("--partitions"));
+}
+
+#[test]
+fn partitions_are_shared_out_without_overlap_while_they_last() {
+    let topic = topic_of_two_leaders();
     let share = |connections| super::produce::share_partitions(&topic, connections);
     assert_eq!(share(1), [[0, 1, 2, 3, 4, 5, 6, 7]]);
     assert_eq!(share(2), [&[0, 1, 2, 3, 4, 5][..], &[6, 7]]);
