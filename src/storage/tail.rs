@@ -117,8 +117,8 @@ impl Chunk {
         memory.share(range)
     }
 
-    /// The same, without a copy: whole blocks that can be written from there.
-    fn blocks(&self, range: Range<u64>) -> Option<Bytes> {
+    /// The same without a copy. It keeps the whole chunk in memory, also after its eviction.
+    pub(crate) fn share(&self, range: Range<u64>) -> Option<Bytes> {
         let memory = self.memory.borrow();
         memory.as_ref()?.share(self.in_memory(&range))
     }
@@ -343,7 +343,7 @@ impl TailCache {
             }
             let whole_end = end - end % BLOCK;
             if whole_end > at {
-                pieces.push(chunk.blocks(at..whole_end)?);
+                pieces.push(chunk.share(at..whole_end)?);
                 at = whole_end;
             }
             chunk.look(at..end, |bytes| block.extend_from_slice(bytes))?;

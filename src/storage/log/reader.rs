@@ -7,6 +7,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::scan::{Found, Scanner};
 use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
@@ -68,7 +70,12 @@ struct ReadLimits {
     minimum_one_batch: bool,
     /// See [`Log::read_records`].
     skips_empty: bool,
+    take: TakeBytes,
 }
+
+/// How bytes leave the tail cache. Followers share its chunks; consumers get copies of small parts, because slow
+/// ones would pin many chunks.
+type TakeBytes = fn(&Chunk, Range<u64>) -> Option<Bytes>;
 
 /// What was read, or the offset at which to try next.
 type ReadStep<D> = ControlFlow<ReadOutcome<Shared<D>>, Offset>;
@@ -93,6 +100,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             visible_end,
             minimum_one_batch,
             skips_empty: false,
+            take: Chunk::share,
         };
         self.read_within(offset, limits).await
     }
@@ -112,6 +120,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             visible_end,
             minimum_one_batch,
             skips_empty: true,
+            take: Chunk::bytes,
         };
         self.read_within(offset, limits).await
     }
@@ -124,7 +133,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let state = inner.state.borrow();
             state.check_readable(offset).ok()?;
             let first = state.tail.partition_point(|it| it.last_offset < offset);
-            let cached = collect::<()>(state.tail.range(first..), offset, 0, state.log_end, true);
+            let batches = state.tail.range(first..);
+            let cached = collect::<()>(batches, offset, 0, state.log_end, true, Chunk::share);
             if let Some(Extent::Memory(bytes)) = cached.as_ref().and_then(|it| it.extents.first()) {
                 return BatchHeader::parse(bytes).ok();
             }
@@ -198,6 +208,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 max_bytes,
                 visible_end,
                 minimum_one_batch,
+                limits.take,
             ) {
                 return Ok(Break(outcome));
             }
@@ -252,7 +263,9 @@ fn collect<'a, S>(
     max_bytes: u64,
     visible_end: Offset,
     minimum_one_batch: bool,
+    take: TakeBytes,
 ) -> Option<ReadOutcome<S>> {
+    let memory = |(chunk, range): (&Chunk, Range<u64>)| take(chunk, range).map(Extent::Memory);
     let mut outcome = ReadOutcome::default();
     // What is found of one chunk.
     let mut stretch: Option<(&Chunk, Range<u64>)> = None;
@@ -288,10 +301,6 @@ fn collect<'a, S>(
     Some(outcome)
 }
 
-fn memory<S>((chunk, range): (&Chunk, Range<u64>)) -> Option<Extent<S>> {
-    chunk.bytes(range).map(Extent::Memory)
-}
-
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     async fn read_file(
         &self,
@@ -304,6 +313,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             visible_end,
             minimum_one_batch,
             skips_empty,
+            ..
         } = limits;
         self.load_index(segment).await?;
         let open = self.open_for_reading(segment).await?;
