@@ -27,6 +27,9 @@ pub(crate) const QUEUED_BATCH_BYTES_PER_CORE_MAX: usize = 256 << 20;
 /// instead of being referenced: below it a copy costs less than the bookkeeping.
 pub const COPIED_PIECE_BYTES_MAX: usize = 16 * 1024;
 
+/// The same for responses to followers, whose batches are sent from the tail cache.
+pub(crate) const COPIED_PEER_PIECE_BYTES_MAX: usize = 2 * 1024;
+
 /// One direct read of a segment on its way to a socket, in bytes: large enough for the device's
 /// full rate with one read ahead, small enough to bound what a connection holds.
 pub const FILE_READ_BYTES: usize = 512 * 1024;
@@ -34,9 +37,23 @@ pub const FILE_READ_BYTES: usize = 512 * 1024;
 /// The same where replies of the core have too much memory already.
 pub const FILE_READ_BYTES_SPARING: usize = 64 * 1024;
 
+/// Direct reads that one response has started and not sent: reads of 20 KiB need this depth for the device's rate.
+pub(crate) const READS_PER_REPLY_MAX: usize = 48;
+
+/// Their memory, in bytes, until it is written to the socket; and the same where replies of the core have too
+/// much memory already.
+pub(crate) const READ_AHEAD_BYTES_MAX: usize = 3 * FILE_READ_BYTES;
+pub(crate) const READ_AHEAD_BYTES_SPARING: usize = 2 * FILE_READ_BYTES_SPARING;
+
+/// Direct reads in flight for all clients of a core, so that writes find room in its ring. Further ones wait.
+pub(crate) const REPLY_READS_PER_CORE_MAX: usize = 96;
+
 /// A stretch of a segment of at least so many bytes is spliced to the socket; below it a direct read
 /// and a copy cost less than the pipe's system calls.
 pub const SPLICED_BYTES_MIN: u64 = 64 << 10;
+
+/// The same for one of several scattered ranges, where the kernel's readahead would be wasted.
+pub(crate) const SPLICED_SCATTERED_BYTES_MIN: u64 = 256 << 10;
 
 /// What a pipe between file and socket holds, in bytes: the most that an ordinary user may ask for
 /// (`fs.pipe-max-size`), since each filling costs a round through the ring.
@@ -58,8 +75,12 @@ pub const IDLE_PIPES_PER_EXECUTOR_MAX: usize = 4;
 pub const SPLICED_AT_ONCE_BYTES_MAX: usize = 256 << 10;
 
 /// The page cache keeps so many bytes behind a reader of spliced data, which the socket may still
-/// hold; what lies before is dropped.
+/// hold; what lies before is dropped unless another reader needs it.
 pub const CACHED_BEHIND_READER_BYTES: u64 = 4 << 20;
+
+/// Pages kept for other readers take at most the process's memory divided by this. Beyond it, they read from the
+/// device again.
+pub(crate) const SHARED_PAGES_MEMORY_DIVISOR: u64 = 4;
 
 /// Frames up to this size, in bytes, are cut out of a connection's shared read buffer; larger ones
 /// get a buffer of their own, which becomes the log's memory without a copy.

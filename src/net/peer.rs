@@ -22,7 +22,6 @@ use super::peer_login::{self, LoginStream, PeerLoginError};
 use super::reply::{self, Reply, SentBytes};
 use super::tls::TlsSession;
 use super::transport::Transport;
-use super::unsent::ConnectionUnsent;
 use crate::base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
 use crate::config::Endpoint;
 use crate::io::disk::{DiskFile, Extent};
@@ -194,9 +193,7 @@ pub(crate) async fn send_with_batches<F: DiskFile>(
 ) -> Result<SentBytes, PeerError> {
     let head = encode(message, pieces.iter().map(Extent::len).sum())?;
     pieces.insert(0, Extent::Memory(head));
-    // Not charged to the core: slow consumers must not slow replication.
-    let charge = ConnectionUnsent::new(Rc::default()).charge();
-    Ok(reply::send_over::<F>(transport, Reply { pieces }, &charge).await?)
+    Ok(reply::send_to_peer::<F>(transport, Reply { pieces }).await?)
 }
 
 pub(crate) fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {

@@ -1,19 +1,27 @@
-//! A response on its way out: small pieces from memory, large ones by reference, spliced from their
-//! file where the kernel can do it.
+//! A response on its way out. Long file ranges are spliced where the kernel can do it. Memory, and the file ranges
+//! that are read ahead into memory, go in gathered writes.
 
+use std::collections::HashMap;
 use std::io;
-use std::ops::Range;
+use std::ops::Deref;
+use std::os::fd::{AsFd, AsRawFd};
+use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::transport::Transport;
-use super::unsent::ReplyCharge;
+use super::unsent::{ConnectionUnsent, ReplyCharge};
 use crate::base::limits::{
-    COPIED_PIECE_BYTES_MAX, FILE_READ_BYTES, FILE_READ_BYTES_SPARING, SPLICED_BYTES_MIN,
+    COPIED_PEER_PIECE_BYTES_MAX, COPIED_PIECE_BYTES_MAX, SPLICED_BYTES_MIN,
+    SPLICED_SCATTERED_BYTES_MIN,
 };
 use crate::io::disk::{DiskFile, Extent};
-use crate::io::pace;
 use crate::io::splice::{SpliceSource, Splicer};
+use read_ahead::ReadAhead;
+
+mod read_ahead;
+#[cfg(test)]
+mod tests;
 
 #[allow(deprecated)]
 pub use super::compat::send;
@@ -67,143 +75,195 @@ pub(crate) async fn send_over<F: DiskFile>(
     reply: Reply<F::Shared>,
     charge: &ReplyCharge,
 ) -> io::Result<SentBytes> {
-    let splice_target = transport.splice_target();
-    let mut gathered = Gathered::default();
-    let mut sent_bytes = SentBytes::default();
-    let mut splicer = Splicer::default();
-    for piece in &reply.pieces {
-        if let Extent::File { position, len, .. } = piece
-            && splice_target.is_some()
-            && let Some(source) = spliced_from::<F>(piece)
-        {
-            splicer.plan(&source, *position, *len);
-        }
-    }
-    for piece in reply.pieces {
-        sent_bytes.all += piece.len();
-        let is_spliced = spliced_from::<F>(&piece).is_some();
-        match piece {
-            Extent::Memory(bytes) => gathered.push(transport, bytes).await?,
-            Extent::File {
-                file,
-                position,
-                len,
-            } => {
-                gathered.flush(transport).await?;
-                let sent = match splice_target {
-                    Some(socket) if is_spliced => splicer.send(socket, len).await?,
-                    _ => 0,
-                };
-                sent_bytes.spliced += sent;
-                sent_bytes.read += len - sent;
-                if sent < len {
-                    let file = F::from_shared(&file)?;
-                    let rest = position + sent..position + len;
-                    send_file::<F>(transport, &file, rest, charge).await?;
-                }
+    send_pieces::<F>(transport, reply.pieces, charge, COPIED_PIECE_BYTES_MAX).await
+}
+
+/// As [`send_over`], to a follower.
+pub(super) async fn send_to_peer<F: DiskFile>(
+    transport: &Transport,
+    reply: Reply<F::Shared>,
+) -> io::Result<SentBytes> {
+    // Not charged to the core: slow consumers must not slow replication.
+    let charge = ConnectionUnsent::new(Rc::default()).charge();
+    send_pieces::<F>(
+        transport,
+        reply.pieces,
+        &charge,
+        COPIED_PEER_PIECE_BYTES_MAX,
+    )
+    .await
+}
+
+async fn send_pieces<F: DiskFile>(
+    transport: &Transport,
+    mut pieces: Vec<Extent<F::Shared>>,
+    charge: &ReplyCharge,
+    copied_bytes_max: usize,
+) -> io::Result<SentBytes> {
+    let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
+    let mut sent_bytes = SentBytes {
+        all: pieces.iter().map(Extent::len).sum(),
+        spliced: 0,
+        read: in_files.map(Extent::len).sum(),
+    };
+    let mut next = 0;
+    if sent_bytes.read > 0
+        && let Some(socket) = transport.splice_target()
+    {
+        let spliced = choose_spliced::<F>(&pieces);
+        let mut splicer = Splicer::default();
+        for (at, source) in &spliced {
+            if let Extent::File { position, len, .. } = pieces[*at] {
+                splicer.plan(source, position, len);
             }
         }
+        for (at, _) in spliced {
+            write_pieces::<F>(transport, &pieces[next..at], charge, copied_bytes_max).await?;
+            if let Extent::File { position, len, .. } = &mut pieces[at] {
+                let sent = splicer.send(socket, *len).await?;
+                sent_bytes.spliced += sent;
+                sent_bytes.read -= sent;
+                // What got no pipe is written with the pieces that follow.
+                *position += sent;
+                *len -= sent;
+            }
+            next = at;
+        }
     }
-    gathered.flush(transport).await?;
+    write_pieces::<F>(transport, &pieces[next..], charge, copied_bytes_max).await?;
     Ok(sent_bytes)
 }
 
-/// What a piece is spliced from; nothing where it is sent in another way.
-fn spliced_from<F: DiskFile>(piece: &Extent<F::Shared>) -> Option<SpliceSource> {
-    match piece {
-        Extent::File { file, len, .. } if *len >= SPLICED_BYTES_MIN => F::splice_source(file),
+/// The pieces to splice, by index. A splice makes the kernel read ahead. That pays in a segment, of which a response
+/// has one range, and is wasted among the scattered runs of a file that partitions share.
+fn choose_spliced<F: DiskFile>(pieces: &[Extent<F::Shared>]) -> Vec<(usize, SpliceSource)> {
+    let is_long = |at: usize| pieces[at].len() >= SPLICED_SCATTERED_BYTES_MIN;
+    let is_file = |at: usize| matches!(pieces.get(at), Some(Extent::File { .. }));
+    let is_isolated = |at: usize| !is_file(at + 1) && !at.checked_sub(1).is_some_and(is_file);
+    let candidate = |(at, piece): (usize, &Extent<F::Shared>)| match piece {
+        Extent::File { file, len, .. }
+            if is_long(at) || (*len >= SPLICED_BYTES_MIN && is_isolated(at)) =>
+        {
+            Some((at, F::splice_source(file)?))
+        }
         Extent::File { .. } | Extent::Memory(_) => None,
+    };
+    let mut chosen: Vec<_> = pieces.iter().enumerate().filter_map(candidate).collect();
+    let mut ranges_by_file = HashMap::new();
+    for (_, source) in &chosen {
+        *ranges_by_file
+            .entry(source.as_fd().as_raw_fd())
+            .or_insert(0_usize) += 1;
     }
+    chosen.retain(|(at, source)| is_long(*at) || ranges_by_file[&source.as_fd().as_raw_fd()] == 1);
+    chosen
 }
 
-/// Streams a part of a file with direct reads, one buffer ahead of the socket. Where replies have too much memory
-/// already, it takes little: thousands of slow readers may do this at a time.
-async fn send_file<F: DiskFile>(
+/// Sends pieces with gathered writes, reading the file ranges among them ahead of the socket.
+async fn write_pieces<F: DiskFile>(
     transport: &Transport,
-    file: &F,
-    part: Range<u64>,
+    pieces: &[Extent<F::Shared>],
     charge: &ReplyCharge,
+    copied_bytes_max: usize,
 ) -> io::Result<()> {
-    let chunk_bytes = match charge.is_core_over() {
-        false => FILE_READ_BYTES,
-        true => FILE_READ_BYTES_SPARING,
-    };
-    charge.settle((part.end - part.start).min(2 * chunk_bytes as u64) as usize);
-    let mut position = part.start;
-    let mut next = Some(read_chunk(file, position..part.end, chunk_bytes).await?);
-    while let Some(chunk) = next.take() {
-        position += chunk.len() as u64;
-        if position < part.end {
-            let pieces = [&chunk[..]];
-            let write = transport.write_all_gathered(&pieces);
-            let read_ahead = read_chunk(file, position..part.end, chunk_bytes);
-            let (read, sent) = futures_lite::future::zip(read_ahead, write).await;
-            sent?;
-            next = Some(read?);
-        } else {
-            transport.write_all_gathered(&[&chunk]).await?;
+    let mut reads = ReadAhead::<F>::new(pieces, charge);
+    let mut gathered = Gathered::default();
+    reads.start_reads().await?;
+    for piece in pieces {
+        let mut left = piece.len();
+        while left > 0 {
+            match piece {
+                Extent::Memory(bytes) => {
+                    left = 0;
+                    match bytes.len() <= copied_bytes_max {
+                        true => gathered.copy(bytes),
+                        false => gathered.push(Slice::Memory(bytes)),
+                    }
+                }
+                Extent::File { .. } => {
+                    let bytes = reads.next().await?;
+                    left -= bytes.len() as u64;
+                    gathered.push(Slice::Read(bytes));
+                }
+            }
+            if gathered.is_full() || reads.needs_release() {
+                gathered.flush(transport).await?;
+                reads.release_taken();
+                reads.start_reads().await?;
+            }
         }
     }
-    charge.settle(0);
-    Ok(())
+    gathered.flush(transport).await
 }
 
-async fn read_chunk<F: DiskFile>(
-    file: &F,
-    part: Range<u64>,
-    bytes_max: usize,
-) -> io::Result<F::Bytes> {
-    let len = (part.end - part.start).min(bytes_max as u64);
-    pace::before_read(len as usize).await;
-    let chunk = file.read_at(part.start, len as usize).await?;
-    if chunk.is_empty() {
-        return Err(io::Error::new(
-            io::ErrorKind::UnexpectedEof,
-            "a segment file ends before the position that its partition made visible",
-        ));
+/// One buffer of a gathered write. `B` is what a read brings.
+enum Slice<'a, B> {
+    Memory(&'a [u8]),
+    Copied(BytesMut),
+    Read(B),
+}
+
+impl<B: Deref<Target = [u8]>> Slice<'_, B> {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Memory(bytes) => bytes,
+            Self::Copied(bytes) => bytes,
+            Self::Read(bytes) => bytes,
+        }
     }
-    Ok(chunk)
 }
 
-/// Memory pieces that wait to be sent together. Small ones are copied into one buffer, which costs
-/// less than a slice of a gathered write each.
-#[derive(Default)]
-struct Gathered {
-    pieces: Vec<Bytes>,
-    small: bytes::BytesMut,
+/// Bytes that wait to be sent together.
+struct Gathered<'a, B> {
+    slices: Vec<Slice<'a, B>>,
+    /// Follows `slices`.
+    copied: BytesMut,
     bytes: usize,
 }
 
-impl Gathered {
-    const BYTES_MAX: usize = 1 << 20;
-    const PIECES_MAX: usize = 32;
+impl<B> Default for Gathered<'_, B> {
+    fn default() -> Self {
+        Self {
+            slices: Vec::new(),
+            copied: BytesMut::new(),
+            bytes: 0,
+        }
+    }
+}
 
-    async fn push(&mut self, transport: &Transport, bytes: Bytes) -> io::Result<()> {
+impl<'a, B: Deref<Target = [u8]>> Gathered<'a, B> {
+    const BYTES_MAX: usize = 1 << 20;
+    /// A push adds up to two, and one system call takes 64.
+    const SLICES_MAX: usize = 62;
+
+    /// For a small piece, whose copy costs less than a slice of its own.
+    fn copy(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len();
-        if bytes.len() <= COPIED_PIECE_BYTES_MAX {
-            self.small.extend_from_slice(&bytes);
-        } else {
-            self.seal_small();
-            self.pieces.push(bytes);
-        }
-        if self.bytes >= Self::BYTES_MAX || self.pieces.len() >= Self::PIECES_MAX {
-            self.flush(transport).await?;
-        }
-        Ok(())
+        self.copied.extend_from_slice(bytes);
     }
 
-    fn seal_small(&mut self) {
-        if !self.small.is_empty() {
-            self.pieces.push(self.small.split().freeze());
+    fn push(&mut self, slice: Slice<'a, B>) {
+        self.bytes += slice.bytes().len();
+        self.seal_copied();
+        self.slices.push(slice);
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= Self::BYTES_MAX || self.slices.len() >= Self::SLICES_MAX
+    }
+
+    fn seal_copied(&mut self) {
+        if !self.copied.is_empty() {
+            self.slices.push(Slice::Copied(self.copied.split()));
         }
     }
 
     async fn flush(&mut self, transport: &Transport) -> io::Result<()> {
-        self.seal_small();
-        if !self.pieces.is_empty() {
-            let slices: Vec<&[u8]> = self.pieces.iter().map(|piece| &piece[..]).collect();
+        self.seal_copied();
+        if !self.slices.is_empty() {
+            let slices: Vec<&[u8]> = self.slices.iter().map(Slice::bytes).collect();
             transport.write_all_gathered(&slices).await?;
-            self.pieces.clear();
+            self.slices.clear();
             self.bytes = 0;
         }
         Ok(())

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use super::usage::ConnectionUsage;
 use crate::base::limits::{
-    UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
+    REPLY_READS_PER_CORE_MAX, UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END,
+    UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
-use crate::io::local::{Notified, Notify};
+use crate::io::local::{Notified, Notify, Semaphore};
 use crate::observability::request_trace::{ConnectionTrace, RequestTrace};
 
 /// The unsent replies of a core.
@@ -22,6 +23,7 @@ pub struct CoreUnsent {
     held_bytes: Cell<usize>,
     /// Rings when [`is_over`](Self::is_over) or [`is_full`](Self::is_full) changes.
     fullness_changed: Notify,
+    reads: Semaphore,
 }
 
 impl Default for CoreUnsent {
@@ -37,6 +39,7 @@ impl CoreUnsent {
             bytes_max,
             held_bytes: Cell::new(0),
             fullness_changed: Notify::new(),
+            reads: Semaphore::new(REPLY_READS_PER_CORE_MAX),
         }
     }
 
@@ -205,6 +208,11 @@ impl ReplyCharge {
     /// The core holds too much already.
     pub fn is_core_over(&self) -> bool {
         self.connection.core.is_over()
+    }
+
+    /// The core's permits for direct reads.
+    pub(super) fn read_permits(&self) -> Semaphore {
+        self.connection.core.reads.clone()
     }
 
     fn set(&self, held_bytes: usize, expected_bytes: usize) {
