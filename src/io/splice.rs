@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Several pipes take turns, so that the device works while the socket drains. Bytes pass through
-//! the page cache and are dropped from it behind the reader: catching up with a large log neither
-//! fills the memory nor evicts what others need, and the same few pages are used again and again.
+//! the page cache and are dropped from it behind the last reader of their partition (`shared_pages`): catching up
+//! with a large log neither fills the memory nor evicts what others need, and readers close together share one read.
 //!
 //! Most writes to segments are direct, past the page cache. Still, a cached page is never older than the write
 //! that made its bytes visible: the kernel drops the pages of a range when a direct write to it is
@@ -25,8 +25,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rustix::fs::Advice;
-
 use super::executor::{self, Task};
 use super::local::Semaphore;
 use super::pace;
@@ -34,10 +32,11 @@ use super::pipe::Pipe;
 use super::ring::{self, Ring};
 use super::socket::Socket;
 use crate::base::limits::{
-    CACHED_BEHIND_READER_BYTES, DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_REPLY_MAX,
-    SPLICED_AT_ONCE_BYTES_MAX,
+    DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_REPLY_MAX, SPLICED_AT_ONCE_BYTES_MAX,
 };
 
+mod eviction;
+mod shared_pages;
 #[cfg(test)]
 mod tests;
 
@@ -172,6 +171,8 @@ async fn send_part(
 ) -> io::Result<()> {
     let (mut pipe, mut filled) = filled;
     loop {
+        let range = part.position..part.position + filled as u64;
+        eviction::report_read(socket.peer(), &part.source, range);
         part.position += filled as u64;
         part.len -= filled;
         drain(socket, &pipe, filled, more || part.len > 0).await?;
@@ -182,7 +183,6 @@ async fn send_part(
     }
     // After an error the pipe is not empty and is closed instead.
     pipe.put_back();
-    drop_behind(ring, part.source, part.position);
     Ok(())
 }
 
@@ -223,22 +223,4 @@ async fn drain(socket: &Rc<Socket>, pipe: &Pipe, len: usize, more: bool) -> io::
         }
     }
     Ok(())
-}
-
-/// Lets the page cache forget what lies some way before `position`: the socket holds pages until
-/// the peer has them. What a reader of the same file shares with others, these read again.
-fn drop_behind(ring: &Rc<Ring>, source: SpliceSource, position: u64) {
-    let Some(end) = position.checked_sub(CACHED_BEHIND_READER_BYTES) else {
-        return;
-    };
-    // Some more than the last part, for pages that were in use the last time.
-    let start = end.saturating_sub(4 * CACHED_BEHIND_READER_BYTES);
-    let ring = Rc::clone(ring);
-    executor::spawn_local(async move {
-        // Advice only.
-        let _ = ring
-            .advise(source, start, end - start, Advice::DontNeed)
-            .await;
-    })
-    .detach();
 }

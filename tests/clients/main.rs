@@ -11,3 +11,4 @@ mod hosts;
 mod librdkafka;
 mod moves;
 mod rebalance;
+mod shared_reads;

@@ -1,0 +1,95 @@
+//! The process's thread that drops spliced pages from the page cache, when [`SharedPages`] says so.
+//!
+//! Readers of one partition are on any core, so one thread follows them all. Cores report to it without waiting, and
+//! wake it only when it was idle.
+
+use std::net::SocketAddr;
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::Path;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, LazyLock, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{Advice, fadvise};
+use rustix::process::getpid;
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
+
+use super::SpliceSource;
+use super::shared_pages::SharedPages;
+use crate::base::limits::SHARED_PAGES_MEMORY_DIVISOR;
+use crate::io::cgroup::CgroupLimits;
+
+/// How often reports are taken and pages dropped.
+const PERIOD: Duration = Duration::from_millis(20);
+
+/// Reports that wait for the thread. A further one is lost, and its pages stay until their file is idle.
+const REPORTS_MAX: usize = 8192;
+
+/// Nothing where the thread could not be started: the kernel then reclaims the pages when it needs them.
+static THREAD: LazyLock<Option<SyncSender<Report>>> = LazyLock::new(|| {
+    let (sender, reports) = sync_channel(REPORTS_MAX);
+    let thread = thread::Builder::new().name("page-cache".into());
+    let spawned = thread.spawn(move || run(&reports));
+    spawned.is_ok().then_some(sender)
+});
+
+struct Report {
+    reader: SocketAddr,
+    source: SpliceSource,
+    range: Range<u64>,
+}
+
+/// The connection to `reader` has brought a range of a file into the page cache.
+pub(super) fn report_read(reader: SocketAddr, source: &SpliceSource, range: Range<u64>) {
+    if let Some(thread) = &*THREAD {
+        let _ = thread.try_send(Report {
+            reader,
+            source: source.clone(),
+            range,
+        });
+    }
+}
+
+fn run(reports: &Receiver<Report>) {
+    // It was started by an executor, and is not to stay on that one's core.
+    if let Ok(cores) = sched_getaffinity(Some(getpid())) {
+        let _ = sched_setaffinity(None, &cores);
+    }
+    // Weak, so that a deleted segment's space and a closed one's descriptor are freed at once.
+    let mut pages = SharedPages::<Weak<OwnedFd>>::new(memory_bytes() / SHARED_PAGES_MEMORY_DIVISOR);
+    loop {
+        let first = pages.is_empty().then(|| reports.recv().ok()).flatten();
+        let now = Instant::now();
+        for report in first
+            .into_iter()
+            .chain(reports.try_iter())
+            .take(REPORTS_MAX)
+        {
+            let descriptor = &report.source.0;
+            let link = format!("/proc/self/fd/{}", descriptor.as_raw_fd());
+            if let Ok(path) = std::fs::read_link(link) {
+                let file = Arc::downgrade(descriptor);
+                pages.record(report.reader, &path, file, report.range, now);
+            }
+        }
+        for (file, range) in pages.take_unneeded(now) {
+            if let Some(file) = file.upgrade() {
+                let (start, len) = range.map_or((0, 0), |it| (it.start, it.end - it.start));
+                // Advice only. No length is up to the file's end.
+                let _ = fadvise(&file, start, NonZeroU64::new(len), Advice::DontNeed);
+            }
+        }
+        thread::sleep(PERIOD);
+    }
+}
+
+/// The machine's memory, or the control group's limit if that is less.
+fn memory_bytes() -> u64 {
+    let info = rustix::system::sysinfo();
+    let machine = (info.totalram as u64).saturating_mul(info.mem_unit.into());
+    let limit = CgroupLimits::read(Path::new("/")).memory_bytes;
+    limit.map_or(machine, |limit| limit.min(machine))
+}

@@ -1,0 +1,176 @@
+//! Decides how long spliced pages stay in the page cache: until no other reader of their partition is behind them.
+//!
+//! ```text
+//!   partition   |  dropped  |  kept for B  |  not read yet
+//!                           B              A
+//! ```
+//!
+//! A partition is a directory, whose files are in the order of their names. A reader is a connection. Readers that
+//! start together are unknown to the first one, so what a reader reads in its first moments is kept until those end.
+//! After that, a single reader has only the pages that its socket may still hold.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ffi::OsStr;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use crate::base::limits::CACHED_BEHIND_READER_BYTES;
+
+#[cfg(test)]
+mod tests;
+
+/// The unit of the decisions. It is the largest folio, since the kernel does not drop a part of one.
+const BLOCK_BYTES: u64 = 2 << 20;
+
+/// For how long after a reader's start others are expected.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// A reader that has read nothing for this long has left, or has reached the tail cache.
+const READER_IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// How long a block waits for a reader that is far behind.
+const KEPT_MAX: Duration = Duration::from_secs(60);
+
+/// Then all of a file's pages are dropped: the kernel's readahead, and those that a socket held at the first attempt.
+const FILE_IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// `F` is a handle of a file.
+pub(super) struct SharedPages<F> {
+    bytes_max: u64,
+    /// Of all blocks.
+    bytes: u64,
+    partitions: HashMap<PathBuf, Partition<F>>,
+}
+
+struct Partition<F> {
+    readers: HashMap<SocketAddr, Reader>,
+    files: BTreeMap<Rc<OsStr>, CachedFile<F>>,
+}
+
+struct Reader {
+    file: Rc<OsStr>,
+    /// The end of its last read.
+    position: u64,
+    started_at: Instant,
+    read_at: Instant,
+}
+
+struct CachedFile<F> {
+    handle: F,
+    /// By their start.
+    blocks: BTreeMap<u64, Block>,
+    read_at: Instant,
+}
+
+struct Block {
+    /// Of what was read. The readahead behind it is left for a reader that returns.
+    end: u64,
+    /// It stays until then in any case.
+    grace_until: Instant,
+    /// And until then if a reader is behind it.
+    kept_until: Instant,
+}
+
+impl<F: Clone> SharedPages<F> {
+    /// Keeps at most `bytes_max` for other readers, and half of it for readers that may never come.
+    pub fn new(bytes_max: u64) -> Self {
+        Self {
+            bytes_max,
+            bytes: 0,
+            partitions: HashMap::new(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
+    /// `reader` has read `range` of the file at `path`.
+    pub fn record(
+        &mut self,
+        reader: SocketAddr,
+        path: &Path,
+        handle: F,
+        range: Range<u64>,
+        now: Instant,
+    ) {
+        let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
+            return;
+        };
+        let name = Rc::<OsStr>::from(name);
+        let partition = self.partitions.entry(dir.to_owned());
+        let Partition { readers, files } = partition.or_insert_with(|| Partition {
+            readers: HashMap::new(),
+            files: BTreeMap::new(),
+        });
+        let started_at = readers.get(&reader).map_or(now, |it| it.started_at);
+        let moved = Reader {
+            file: Rc::clone(&name),
+            position: range.end,
+            started_at,
+            read_at: now,
+        };
+        readers.insert(reader, moved);
+        let file = files.entry(name).or_insert_with(|| CachedFile {
+            handle: handle.clone(),
+            blocks: BTreeMap::new(),
+            read_at: now,
+        });
+        // The file may have been opened again.
+        (file.handle, file.read_at) = (handle, now);
+        let first = range.start - range.start % BLOCK_BYTES;
+        for start in (first..range.end).step_by(BLOCK_BYTES as usize) {
+            let block = file.blocks.entry(start).or_insert_with(|| {
+                self.bytes += BLOCK_BYTES;
+                Block {
+                    end: start,
+                    grace_until: now,
+                    kept_until: now,
+                }
+            });
+            block.end = block.end.max(range.end.min(start + BLOCK_BYTES));
+            // Over the limit the newest blocks go, because a reader that is behind needs the oldest first.
+            if self.bytes <= self.bytes_max {
+                block.kept_until = now + KEPT_MAX;
+            }
+            if self.bytes <= self.bytes_max / 2 {
+                block.grace_until = block.grace_until.max(started_at + GRACE);
+            }
+        }
+    }
+
+    /// Forgets and returns the ranges to drop. No range is the whole file.
+    pub fn take_unneeded(&mut self, now: Instant) -> Vec<(F, Option<Range<u64>>)> {
+        let mut unneeded = Vec::new();
+        self.partitions.retain(|_, Partition { readers, files }| {
+            readers.retain(|_, reader| now < reader.read_at + READER_IDLE_MAX);
+            let hindmost = readers.values().map(|it| (&*it.file, it.position)).min();
+            files.retain(|name, file| {
+                file.blocks.retain(|&start, block| {
+                    let is_awaited = hindmost.is_some_and(|place| place < (&**name, block.end));
+                    let in_socket = start..block.end + CACHED_BEHIND_READER_BYTES;
+                    let is_sending =
+                        |it: &Reader| in_socket.contains(&it.position) && it.file == *name;
+                    let stays = now < block.grace_until
+                        || (is_awaited && now < block.kept_until)
+                        || readers.values().any(is_sending);
+                    if !stays {
+                        self.bytes -= BLOCK_BYTES;
+                        unneeded.push((file.handle.clone(), Some(start..block.end)));
+                    }
+                    stays
+                });
+                let is_idle = file.blocks.is_empty() && now >= file.read_at + FILE_IDLE_MAX;
+                if is_idle {
+                    unneeded.push((file.handle.clone(), None));
+                }
+                !is_idle
+            });
+            !files.is_empty()
+        });
+        unneeded
+    }
+}

@@ -1,0 +1,115 @@
+use std::collections::BTreeSet;
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+const SEGMENT_MIB: u64 = 256;
+const TICK: Duration = Duration::from_millis(20);
+
+/// A consumer that reads from the start of a partition.
+#[derive(Debug, Clone, Copy)]
+struct Consumer {
+    partition: u64,
+    first_tick: u64,
+    mib_per_tick: u64,
+}
+
+fn consumer(first_second: u64, mib_per_tick: u64) -> Consumer {
+    Consumer {
+        partition: 0,
+        first_tick: first_second * 50,
+        mib_per_tick,
+    }
+}
+
+/// What a model of the page cache saw, in MiB.
+struct Seen {
+    read: u64,
+    cached_by_tick: Vec<u64>,
+}
+
+impl Seen {
+    fn cached_max(&self, from_tick: usize) -> u64 {
+        *self.cached_by_tick[from_tick..].iter().max().unwrap()
+    }
+}
+
+/// Runs until all is forgotten, and checks that no page is left then.
+fn simulate(consumers: &[Consumer], log_mib: u64, limit_mib: u64) -> Seen {
+    let mut pages = SharedPages::new(limit_mib * MIB);
+    let mut cached = BTreeSet::new();
+    let mut positions = vec![0; consumers.len()];
+    let (mut read, mut cached_by_tick) = (0, Vec::new());
+    let (mut now, mut tick) = (Instant::now(), 0);
+    while !pages.is_empty() || positions.iter().any(|it| *it < log_mib) {
+        for (port, (consumer, position)) in (0..).zip(consumers.iter().zip(&mut positions)) {
+            let end = log_mib.min(*position + consumer.mib_per_tick);
+            while tick >= consumer.first_tick && *position < end {
+                let file = (consumer.partition, *position / SEGMENT_MIB);
+                let at = *position % SEGMENT_MIB;
+                read += u64::from(cached.insert((file, at)));
+                let path = PathBuf::from(format!("/data/t-{}/{:020}.log", file.0, file.1));
+                let reader = SocketAddr::from(([127, 0, 0, 1], port));
+                pages.record(reader, &path, file, at * MIB..(at + 1) * MIB, now);
+                *position += 1;
+            }
+        }
+        for (file, range) in pages.take_unneeded(now) {
+            let range = range.unwrap_or(0..SEGMENT_MIB * MIB);
+            for at in range.start / MIB..range.end / MIB {
+                cached.remove(&(file, at));
+            }
+        }
+        cached_by_tick.push(cached.len() as u64);
+        (now, tick) = (now + TICK, tick + 1);
+    }
+    assert_eq!((cached.len(), pages.bytes), (0, 0));
+    Seen {
+        read,
+        cached_by_tick,
+    }
+}
+
+#[test]
+fn five_readers_a_second_apart_share_one_read_at_any_speed() {
+    for mib_per_tick in [1, 5, 20, 100] {
+        let consumers = [0, 1, 2, 3, 4].map(|second| consumer(second, mib_per_tick));
+        let seen = simulate(&consumers, 1024, 4096);
+        assert_eq!(seen.read, 1024, "{mib_per_tick} MiB a tick");
+    }
+}
+
+#[test]
+fn a_single_reader_keeps_only_its_sockets_pages_after_the_grace() {
+    let seen = simulate(&[consumer(0, 10)], 8192, 4096);
+    assert!(seen.cached_max(0) <= 1010);
+    assert!(seen.cached_max(100) <= 6);
+}
+
+#[test]
+fn a_reader_of_another_partition_keeps_nothing() {
+    let other = Consumer {
+        partition: 1,
+        ..consumer(0, 1)
+    };
+    let seen = simulate(&[consumer(0, 10), other], 2048, 4096);
+    assert!(seen.cached_max(100) <= 12);
+}
+
+#[test]
+fn a_late_reader_reads_again_only_what_was_dropped_before_it_came() {
+    let seen = simulate(&[consumer(0, 2), consumer(10, 2)], 4096, 4096);
+    assert!(
+        (4096 + 990..=4096 + 1000).contains(&seen.read),
+        "{}",
+        seen.read
+    );
+}
+
+#[test]
+fn kept_pages_stay_within_the_limit() {
+    let seen = simulate(&[consumer(0, 20)], 2048, 200);
+    assert!((100..=106).contains(&seen.cached_max(0)));
+    let seen = simulate(&[consumer(0, 20), consumer(0, 1)], 2048, 200);
+    assert!((200..=212).contains(&seen.cached_max(0)));
+}

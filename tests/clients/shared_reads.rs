@@ -1,0 +1,81 @@
+//! Consumers that catch up together share one read from the disk, and leave no pages behind.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::clients;
+use crate::support::batch::Batch;
+use crate::support::calls::{create_topic, produce_ok};
+use crate::support::{Broker, Settings, lacks_own_process, unique_topic, wait_for};
+
+const RECORDS: usize = 128;
+const RECORD_BYTES: usize = 500_000;
+const LOG_BYTES: u64 = (RECORDS * RECORD_BYTES) as u64;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn bytes_read_from_disk(broker: &Broker) -> u64 {
+    let text = std::fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
+    let count = text.lines().find_map(|it| it.strip_prefix("read_bytes: "));
+    count.unwrap().parse().unwrap()
+}
+
+fn cached_bytes(segments: &[PathBuf]) -> u64 {
+    let output = Command::new("fincore")
+        .args(["--bytes", "--noheadings", "--output", "RES"])
+        .args(segments)
+        .output()
+        .expect("fincore of util-linux is installed");
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    let counts = text.split_whitespace();
+    counts.map(|it| it.parse::<u64>().unwrap()).sum()
+}
+
+#[test]
+fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
+    if lacks_own_process("five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages") {
+        return;
+    }
+    let config = "ringmain.tail.cache.bytes = 0\nlog.segment.bytes = 33554432\n";
+    let mut broker = Settings::default().config(config).start();
+    let mut wire = broker.wire();
+    let topic = unique_topic("shared-reads");
+    create_topic(&mut wire, &topic, 1);
+    let batch = Batch::of(&[&"x".repeat(RECORD_BYTES)]).build();
+    for _ in 0..RECORDS {
+        produce_ok(&mut wire, &topic, 0, batch.clone());
+    }
+    broker.restart();
+    let files = std::fs::read_dir(broker.data_dir().join(format!("{topic}-0"))).unwrap();
+    let segments: Vec<PathBuf> = files
+        .map(|it| it.unwrap().path())
+        .filter(|it| it.extension().is_some_and(|it| it == "log"))
+        .collect();
+    assert_eq!(segments.len(), 2);
+    let at = broker.bootstrap();
+    for consumers in [1, 5] {
+        let before = bytes_read_from_disk(&broker);
+        std::thread::scope(|scope| {
+            for _ in 0..consumers {
+                scope.spawn(|| {
+                    let consumer = clients::consumer(&at, &topic, 1);
+                    clients::consume(&consumer, RECORDS, PATIENCE, |_| {});
+                });
+                // The distance between the consumers is the subject.
+                std::thread::sleep(Duration::from_millis(500));
+            }
+        });
+        let times_read = (bytes_read_from_disk(&broker) - before) as f64 / LOG_BYTES as f64;
+        println!("{consumers} consumers read the log {times_read:.3} times");
+        assert!(
+            (0.9..=1.2).contains(&times_read),
+            "{consumers}: {times_read}"
+        );
+        // The kernel's readahead at the end of a file goes later.
+        wait_for("the pages are dropped", || match cached_bytes(&segments) {
+            bytes if bytes <= LOG_BYTES / 16 => Ok(()),
+            bytes => Err(bytes),
+        });
+    }
+}
