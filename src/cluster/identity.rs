@@ -212,6 +212,17 @@ pub(crate) fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
     }
 }
 
+/// The way back. The caller holds the lock, and has durably removed all markers and backlog files.
+pub(crate) fn lower_format_without_backlog(directory: &Path) -> io::Result<()> {
+    match read_identity_file(&RealFiles, directory).map_err(io::Error::other)? {
+        Some((identity, BACKLOG_FORMAT_VERSION)) => {
+            write_identity(&RealFiles, directory, &identity, DATA_FORMAT_VERSION)
+                .map_err(io::Error::other)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// With the format of the directory's metadata, which a backlog does not change.
 pub(super) fn read_identity_on(
     files: &impl MetadataFiles,
@@ -351,8 +362,8 @@ mod tests {
             (good[..40].to_owned(), "cannot be read"),
             ("[]".to_owned(), "no format number"),
             (
-                good.replace("\"format\": 1", "\"format\": 3"),
-                "is of format 3",
+                good.replace("\"format\": 1", "\"format\": 4"),
+                "is of format 4",
             ),
             (good.replace("ODw\"}", "\"}"), "not a Kafka UUID"),
             (good.replace("node.id", "node"), "unknown field `node`"),

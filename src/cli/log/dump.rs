@@ -9,6 +9,7 @@ use futures_lite::future::block_on;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
+use super::backlog::{BacklogView, SegmentView, markers};
 use crate::base::{Offset, ShardId, TimestampMs};
 use crate::cli::Failure;
 use crate::cli::output::{
@@ -16,23 +17,23 @@ use crate::cli::output::{
 };
 use crate::cli::record_json::PrintedRecord;
 use crate::cli::when::show_time;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::reading_disk::ReadingDisk;
 use crate::partition::producers::read_snapshot;
 use crate::protocol::batch::{BatchHeader, Compression};
 use crate::protocol::contents::{BatchContents, RecordContents};
 use crate::storage::aborted::decode_aborted;
+use crate::storage::backlog::BACKLOG_DIR;
 use crate::storage::batch_view::BatchFault;
 use crate::storage::checkpoint::core_dir;
 use crate::storage::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
-use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::log::scan::Found;
 use crate::storage::names::{FileKind, parse_file_name};
 
 /// Print a segment (.log), index (.index, .timeindex), aborted transaction index (.txnindex) or
 /// producer snapshot (.snapshot).
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Also reads Apache Kafka's files. An active segment may end in preallocated space.
+Also reads Apache Kafka's files. An active segment may end in preallocated space. Records
+that are in the backlog of the segment's data directory are read from there.
 
 Examples:
   ringmain log dump orders-0/00000000000000000000.log
@@ -55,7 +56,7 @@ pub struct DumpArgs {
 }
 
 pub fn run(args: &DumpArgs) -> Result<(), Failure> {
-    let mut damaged = 0;
+    let (mut damaged, mut backlog) = (0, BacklogView::empty());
     for file in &args.files {
         let name = file.file_name().and_then(|name| name.to_str());
         let (base, kind) = name.and_then(parse_file_name).ok_or_else(|| {
@@ -70,7 +71,8 @@ pub fn run(args: &DumpArgs) -> Result<(), Failure> {
             print_line(&format!("{}:", file.display()))?;
         }
         if kind == FileKind::Log {
-            damaged += dump_segment(args, file)?;
+            let segment = open_segment(file, &mut backlog).map_err(unreadable)?;
+            damaged += dump_segment(args, file, &segment)?;
             continue;
         }
         let bytes = std::fs::read(file).map_err(unreadable)?;
@@ -125,8 +127,23 @@ struct SegmentDump<'a> {
     zone: TimeZone,
 }
 
+/// `backlog` is that of the last segment that needed one.
+fn open_segment(path: &Path, backlog: &mut BacklogView) -> io::Result<SegmentView> {
+    let path = path.canonicalize()?;
+    let folder = path.parent().unwrap_or(&path);
+    let data_dir = folder.parent().unwrap_or(folder);
+    if backlog.dir != data_dir.join(BACKLOG_DIR) && !markers(folder)?.is_empty() {
+        let result;
+        (*backlog, result) = BacklogView::read(data_dir);
+        if let Err(error) = result {
+            tell(&error.to_string());
+        }
+    }
+    block_on(backlog.folder(folder)?.open(&path))
+}
+
 /// Returns in how many places there is no sound batch.
-fn dump_segment(args: &DumpArgs, path: &Path) -> Result<u64, Failure> {
+fn dump_segment(args: &DumpArgs, path: &Path, segment: &SegmentView) -> Result<u64, Failure> {
     let folder = path
         .canonicalize()
         .ok()
@@ -140,21 +157,20 @@ fn dump_segment(args: &DumpArgs, path: &Path) -> Result<u64, Failure> {
         output: Output::new(),
         zone: TimeZone::system(),
     };
-    let end = block_on(dump.walk(path));
+    let end = block_on(dump.walk(path, segment));
     dump.output.flush()?;
-    end
+    let Some(what) = segment.missing_backlog() else {
+        return end;
+    };
+    tell(&format!("{}: {what}", path.display()));
+    Ok(end?.max(1))
 }
 
 impl SegmentDump<'_> {
-    async fn walk(&mut self, path: &Path) -> Result<u64, Failure> {
+    async fn walk(&mut self, path: &Path, segment: &SegmentView) -> Result<u64, Failure> {
         let unreadable =
             |error: io::Error| Failure::run(format!("cannot read {}: {error}", path.display()));
-        let file = ReadingDisk
-            .open(path, OpenMode::Existing)
-            .await
-            .map_err(unreadable)?;
-        let size_bytes = file.size().await.map_err(unreadable)?;
-        let mut scanner = Scanner::walk(&file, size_bytes);
+        let (size_bytes, mut scanner) = (segment.size_bytes, segment.walk());
         let (mut position, mut damaged) = (0, 0);
         loop {
             let found = scanner.batch_at(position, None).await.map_err(unreadable)?;
@@ -174,7 +190,8 @@ impl SegmentDump<'_> {
                 Found::Bad(fault) => fault,
             };
             self.output.flush()?;
-            if scanner.is_blank_at(position).await.map_err(unreadable)? {
+            let is_blank = scanner.is_blank_at(position).await.map_err(unreadable)?;
+            if is_blank && !segment.may_have_hole_at(position) {
                 let rest = grouped(size_bytes - position);
                 if !self.args.json {
                     print_line(&format!(
@@ -196,16 +213,21 @@ impl SegmentDump<'_> {
                 (BatchFault::Checksum { .. }, Found::Batch(batch)) => Some(batch.len() as u64),
                 _ => None,
             };
-            let left_out = match len {
-                Some(_) => "that batch is",
-                None => "the rest of the file is",
+            let next_span = segment.next_span(position);
+            let left_out = match (len, next_span) {
+                (Some(_), _) => "that batch is".to_owned(),
+                (None, Some(next)) => format!("the bytes up to {next} are"),
+                (None, None) => "the rest of the file is".to_owned(),
             };
             tell(&format!(
-                "{} has no sound batch at byte {position}: {fault}; {left_out} left out",
-                path.display()
+                "{} has no sound batch at byte {position}: {fault}; {left_out} left out{}",
+                path.display(),
+                segment.origin(position)
             ));
-            let Some(len) = len else { return Ok(damaged) };
-            position += len;
+            let Some(next) = len.map(|len| position + len).or(next_span) else {
+                return Ok(damaged);
+            };
+            position = next;
         }
     }
 

@@ -1,5 +1,6 @@
 //! Whether a broker runs on a directory, by its lock.
 
+use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -11,6 +12,15 @@ use rustix::process::{Flock, FlockOffsetType, FlockType, fcntl_getlk};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder {
     pub process: Option<u32>,
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.process {
+            Some(id) => write!(f, "a broker (process {id})"),
+            None => f.write_str("a broker"),
+        }
+    }
 }
 
 /// The broker that holds `data_dir` at this moment: one of ours by flock(2), or a Kafka broker by

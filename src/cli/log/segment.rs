@@ -4,13 +4,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::backlog::SegmentView;
 use crate::base::{Offset, TimestampMs};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::reading_disk::ReadingDisk;
 use crate::storage::index::{
     OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry, decode_offsets, decode_times,
 };
-use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::log::scan::Found;
 use crate::storage::{BatchFault, BatchView};
 
 /// Something that a person should know of a file.
@@ -41,6 +40,8 @@ pub struct Walked {
     /// The offset behind its last sound batch, or its base.
     pub end: Offset,
     pub records: u64,
+    /// Those before a run that a power cut took from the file.
+    pub records_in_commit_logs: u64,
     pub bytes: u64,
     pub tail: Tail,
     /// Places where offsets are missing.
@@ -57,19 +58,26 @@ pub struct Gap {
     pub until: Offset,
 }
 
-/// Reads every batch of the segment that begins at `base`, its checksum included, and compares both
-/// indexes with what is there. `flushed` is a position of it in bytes, and the offset that follows there.
-pub async fn walk_segment(
+/// What is known of a segment before it is read.
+pub(super) struct Expected<'a> {
+    pub base: Offset,
+    pub is_last: bool,
+    /// A position of it in bytes, and the offset that follows there.
+    pub flushed: Option<(u64, Offset)>,
+    /// How far the commit logs have the records from an offset on.
+    pub covered: &'a dyn Fn(Offset) -> Offset,
+}
+
+/// Reads every batch of a segment, its checksum included, and compares both indexes with what is there.
+pub(super) async fn walk_segment(
     path: &Path,
-    base: Offset,
-    is_last: bool,
-    mut flushed: Option<(u64, Offset)>,
+    segment: &SegmentView,
+    expected: Expected<'_>,
     findings: &mut Vec<Finding>,
     mut progress: impl FnMut(u64),
 ) -> io::Result<Walked> {
-    let file = ReadingDisk.open(path, OpenMode::Existing).await?;
-    let size_bytes = file.size().await?;
-    let mut scanner = Scanner::walk(&file, size_bytes);
+    let (base, is_last, mut flushed) = (expected.base, expected.is_last, expected.flushed);
+    let (size_bytes, mut scanner) = (segment.size_bytes, segment.walk());
     let mut indexes = Indexes::read(path, base, size_bytes, findings)?;
     if !is_last {
         indexes.demand(findings);
@@ -77,6 +85,7 @@ pub async fn walk_segment(
     let mut walked = Walked {
         end: base,
         records: 0,
+        records_in_commit_logs: 0,
         bytes: size_bytes,
         tail: Tail::Clean,
         gaps: 0,
@@ -118,6 +127,20 @@ pub async fn walk_segment(
             }
             Found::Bad(fault) => fault,
         };
+        // A run may follow bytes that were written without an fsync, because a commit log has them.
+        if is_last
+            && flushed.is_none_or(|flushed| flushed == (position, walked.end))
+            && let Some(next) = segment.next_span(position)
+            && let Found::Batch(batch) = scanner.header_at(next).await?
+            && walked.end < batch.base_offset()
+            && batch.base_offset() <= (expected.covered)(walked.end)
+        {
+            walked.records_in_commit_logs += batch.base_offset().0.abs_diff(walked.end.0);
+            (position, walked.end, flushed) = (next, batch.base_offset(), None);
+            indexes.offsets.clear();
+            indexes.times.clear();
+            continue;
+        }
         if scanner.is_blank_at(position).await? {
             walked.tail = Tail::Reserved { position };
             break;

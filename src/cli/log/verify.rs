@@ -2,7 +2,7 @@
 //! a start would find them.
 //!
 //! What a crash leaves is no damage as long as the next start can make up for it: batches that are
-//! only in a commit log, and a torn tail that was never acknowledged.
+//! only in a commit log, and a torn tail that was never acknowledged. Records in the backlog count as part of their segments.
 //!
 //! Reading order: [`folder`] (one partition), [`promise`] (what was acknowledged of it), [`report`].
 
@@ -18,6 +18,7 @@ use clap::Args;
 use futures_lite::future::block_on;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::backlog::{BacklogView, markers};
 use super::holder::holder;
 use super::segment::Finding;
 use crate::base::compact::SortCompact;
@@ -30,7 +31,7 @@ use crate::cluster::{MetadataImage, shard_of};
 use crate::io::reading_disk::ReadingDisk;
 use crate::storage::checkpoint::{self, core_dir};
 use crate::storage::commit::files::file_paths;
-use crate::storage::commit::replay;
+use crate::storage::commit::{ReplayError, replay};
 use crate::storage::core_folders;
 use crate::storage::names::{FileKind, parse_file_name, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
@@ -80,7 +81,7 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     match kind {
         Kind::Ringmain => verification.data_dir(dir),
         Kind::Kafka => verification.foreign_dir(dir),
-        Kind::Partition => verification.partition(dir, None),
+        Kind::Partition => verification.lone_partition(dir, data_dir.as_deref()),
     }
     .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
     // One may have been started meanwhile.
@@ -88,14 +89,29 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     verification.report(args.json)
 }
 
+/// Verifies the segments with backlog markers, and returns how many of their bytes are in the backlog.
+pub(super) fn marked_segments(dir: &Path) -> Result<u64, Failure> {
+    let mut verification = Verification::new(dir);
+    verification.is_only_marked = true;
+    let read = verification.data_dir(dir);
+    verification.bar.finish_and_clear();
+    read.map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
+    match verification.findings.iter().find(|it| it.is_damage) {
+        None => Ok(verification.found.bytes_in_backlog),
+        Some(damage) => Err(Failure::run(format!(
+            "{}: {}. Nothing was changed; `ringmain log verify` lists all damage",
+            damage.file.display(),
+            damage.what
+        ))),
+    }
+}
+
 fn refuse_beside_broker(data_dir: Option<&Path>) -> Result<(), Failure> {
     let Some((dir, holder)) = data_dir.and_then(|dir| Some((dir, holder(dir)?))) else {
         return Ok(());
     };
-    let process = holder.process;
-    let process = process.map_or(String::new(), |id| format!(" (process {id})"));
     Err(Failure::run(format!(
-        "a broker{process} runs on {}; stop it first, what it writes meanwhile would look like damage",
+        "{holder} runs on {}; stop it first, what it writes meanwhile would look like damage",
         dir.display()
     )))
 }
@@ -126,6 +142,9 @@ struct Verification {
     found: Findings,
     findings: Vec<Finding>,
     bar: ProgressBar,
+    backlog: BacklogView,
+    /// Reads only the segments with markers, and the last one of their partitions.
+    is_only_marked: bool,
 }
 
 impl Verification {
@@ -146,6 +165,8 @@ impl Verification {
             },
             findings: Vec::new(),
             bar,
+            backlog: BacklogView::empty(),
+            is_only_marked: false,
         }
     }
 
@@ -161,13 +182,20 @@ impl Verification {
     fn data_dir(&mut self, dir: &Path) -> io::Result<()> {
         let image = self.metadata(dir);
         let mut promises = self.promises(dir);
-        let folders = partition_folders(dir)?;
+        self.read_backlog(dir);
+        let mut folders = partition_folders(dir)?;
+        if self.is_only_marked {
+            folders.retain(|(folder, ..)| !markers(folder).is_ok_and(|it| it.is_empty()));
+        }
         self.bar.set_length(log_bytes(&folders));
         for (folder, topic, index) in folders {
             let topic_id = self.topic_of(&folder, &topic, image.as_ref());
             let promise = topic_id.and_then(|id| promises.of.remove(&(id, index)));
             let promise = promise.unwrap_or_else(|| Promise::none(promises.are_whole));
             self.partition(&folder, Some(promise))?;
+        }
+        if self.is_only_marked {
+            return Ok(());
         }
         let node = read_identity(dir).ok().flatten().map(|it| it.node_id);
         // Whoever is left has no folder.
@@ -189,6 +217,32 @@ impl Verification {
             }
         }
         Ok(())
+    }
+
+    fn lone_partition(&mut self, folder: &Path, data_dir: Option<&Path>) -> io::Result<()> {
+        if let Some(data_dir) = data_dir
+            && !markers(folder)?.is_empty()
+        {
+            self.read_backlog(data_dir);
+        }
+        self.partition(folder, None)
+    }
+
+    fn read_backlog(&mut self, data_dir: &Path) {
+        let result;
+        (self.backlog, result) = BacklogView::read(data_dir);
+        match result.as_ref().map_err(|error| &**error) {
+            Ok(()) => {}
+            Err(ReplayError::Damaged {
+                file,
+                position,
+                reason,
+            }) => {
+                let what = format!("{reason}; restore the file from a backup");
+                self.add(file, Some(*position), what, true);
+            }
+            Err(error) => self.add(&self.backlog.dir.clone(), None, error, true),
+        }
     }
 
     /// The topics that the broker knows.

@@ -9,7 +9,8 @@ use futures_lite::future::block_on;
 use super::Verification;
 use super::promise::Promise;
 use crate::base::Offset;
-use crate::cli::log::segment::{Gap, Tail, Walked, walk_segment};
+use crate::cli::log::backlog::SegmentView;
+use crate::cli::log::segment::{Expected, Gap, Tail, Walked, walk_segment};
 use crate::cli::output::counted;
 use crate::cli::output::printable;
 use crate::partition::producers::read_snapshot;
@@ -138,10 +139,14 @@ impl Verification {
         let first = segments.keys().next().copied();
         let last = segments.keys().next_back().copied();
         let mut end = first.unwrap_or(Offset::ZERO);
-        let mut tail = (folder.to_owned(), Tail::Clean);
+        let (view, mut is_end_known) = (self.backlog.folder(folder)?, true);
         for (base, path) in segments {
             let is_last = Some(*base) == last;
-            if *base != end && Some(*base) != first {
+            if self.is_only_marked && !is_last && !view.has_marker(*base) {
+                is_end_known = false;
+                continue;
+            }
+            if std::mem::replace(&mut is_end_known, true) && *base != end && Some(*base) != first {
                 let what = match *base > end {
                     true => format!(
                         "it begins at {base}, and what is there before it ends at {end}: a file is missing or cut; restore it from a backup"
@@ -154,29 +159,67 @@ impl Verification {
             }
             let bar = self.bar.clone();
             let flushed = mark.filter(|mark| mark.segment_base == *base);
-            let flushed = flushed.map(|mark| (mark.position.0, mark.flushed_offset));
-            let walk = walk_segment(path, *base, is_last, flushed, &mut self.findings, |bytes| {
+            let expected = Expected {
+                base: *base,
+                is_last,
+                flushed: flushed.map(|mark| (mark.position.0, mark.flushed_offset)),
+                covered: &|end| promise.map_or(end, |promise| promise.covered(end)),
+            };
+            let (segment, known) = (block_on(view.open(path))?, self.findings.len());
+            if let Some(what) = segment.missing_backlog() {
+                self.add(path, None, what, true);
+            }
+            let walk = walk_segment(path, &segment, expected, &mut self.findings, |bytes| {
                 bar.inc(bytes)
             });
-            let walked = block_on(walk)?;
+            let walked = match block_on(walk) {
+                // A backlog file lacks a run that its table lists.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    let what = format!("{error}; restore it from a backup");
+                    self.add(path, None, what, true);
+                    is_end_known = false;
+                    continue;
+                }
+                walked => walked?,
+            };
             if *base >= gaps_below {
                 self.gaps(path, &walked, promise.is_some());
             }
             self.found.segments += 1;
             self.found.records += walked.records;
             self.found.bytes += walked.bytes;
+            self.found.bytes_in_backlog += segment.bytes_in_backlog();
+            self.found.records_in_commit_logs += walked.records_in_commit_logs;
             end = end.max(walked.end);
-            if is_last {
-                tail = (path.clone(), walked.tail);
+            let hole = rest(walked.tail).filter(|(position, _)| segment.has_runs_from(*position));
+            if let Some((position, _)) = hole {
+                let what = format!(
+                    "no batch can be read at offset {end}, and the backlog has later ones; restore it from a backup"
+                );
+                self.add(path, Some(position), what, true);
+            } else if is_last {
+                self.end(path, walked.tail, first, end, promise);
             } else if let Some((position, reason)) = rest(walked.tail) {
                 let what = format!(
                     "{reason}, and more segments follow: its end is lost; restore it from a backup"
                 );
                 self.add(path, Some(position), what, true);
             }
+            self.name_origins(path, &segment, known);
         }
-        self.end(&tail.0, tail.1, first, end, promise);
+        if segments.is_empty() {
+            self.end(folder, Tail::Clean, first, end, promise);
+        }
         Ok(())
+    }
+
+    /// Names the backlog in a segment's damages, from finding number `from` on.
+    fn name_origins(&mut self, path: &Path, segment: &SegmentView, from: usize) {
+        let own = self.findings[from..].iter_mut();
+        for finding in own.filter(|it| it.is_damage && it.file == path) {
+            let position = finding.position.unwrap_or(segment.size_bytes);
+            finding.what.push_str(&segment.origin(position));
+        }
     }
 
     fn gaps(&mut self, path: &Path, walked: &Walked, is_damage: bool) {

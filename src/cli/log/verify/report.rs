@@ -20,6 +20,8 @@ pub(super) struct Findings {
     /// Those that only a commit log has: the next start moves them to their segments.
     pub records_in_commit_logs: u64,
     pub bytes: u64,
+    /// The part of `bytes` that is in the backlog, and may be missing from the segments' files.
+    pub bytes_in_backlog: u64,
     pub damages: Vec<PrintedFinding>,
     pub notes: Vec<PrintedFinding>,
 }
@@ -73,7 +75,7 @@ impl Findings {
             print_line(&format!("{kind}: {file}{place}: {}", finding.what))?;
         }
         print_line(&format!(
-            "{}, {}, {}{}, {}: {}",
+            "{}, {}, {}{}, {}{}: {}",
             counted(self.partitions, "partition"),
             counted(self.segments, "segment"),
             counted(self.records, "record"),
@@ -82,6 +84,10 @@ impl Findings {
                 more => format!(" and {} in commit logs", grouped(more)),
             },
             show_bytes(self.bytes),
+            match self.bytes_in_backlog {
+                0 => String::new(),
+                bytes => format!(" ({} in the backlog)", show_bytes(bytes)),
+            },
             match self.is_sound {
                 true => "all sound",
                 false => "not sound",

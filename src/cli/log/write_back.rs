@@ -1,0 +1,166 @@
+//! `log write-back`: copies the backlog into the segments, and returns the data directory to format 2.
+//!
+//! A broker can start after any step, and each is durable before the next:
+//! 1. The segments with markers are verified, because a segment without one is trusted.
+//! 2. Each is completed and fsynced, and loses its marker.
+//! 3. The backlog files are removed, then the markers that had no runs, then the `backlog` folder.
+//! 4. The format is lowered.
+//!
+//! After an unclean stop, the commit logs and checkpoints still refer to the right positions in the segments, and
+//! their format is that of a directory without a backlog.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde::Serialize;
+
+use super::backlog::markers;
+use super::holder::holder;
+use super::verify;
+use crate::base::ShardId;
+use crate::cli::Failure;
+use crate::cli::output::{counted, print_json, print_line};
+use crate::cli::units::show_bytes;
+use crate::cluster::identity::{lock_for_node, lower_format_without_backlog, read_identity};
+use crate::io::executor::{self, ExecutorSettings};
+use crate::io::real_disk::RealDisk;
+use crate::storage::backlog::startup::BacklogReader;
+use crate::storage::backlog::{BACKLOG_DIR, CoreBacklog};
+
+/// Copy the records in the backlog to their segments, so that other tools can read them.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Stop the broker cleanly first, and run this as its user. After a kill, the newest records stay in
+the commit logs until the next startup. It needs as much free space as the backlog has records, and
+can be interrupted and run again. Afterwards, releases without a backlog can open the directory.
+
+Examples:
+  ringmain log write-back ringmain-data")]
+pub struct WriteBackArgs {
+    /// Data directory
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Written {
+    written_bytes: u64,
+    removed_files: u64,
+}
+
+pub fn run(args: &WriteBackArgs) -> Result<(), Failure> {
+    let dir = &args.dir;
+    let lock = lock(dir)?;
+    let failed = |error: io::Error| {
+        Failure::run(format!(
+            "cannot write back {}: {error}. Nothing is lost; remove the cause and run this again, or start the broker",
+            dir.display()
+        ))
+    };
+    // A killed broker may have left deletions that are not durable, and their runs are about to go.
+    rustix::fs::syncfs(&lock).map_err(|error| failed(error.into()))?;
+    refuse_without_space(dir, verify::marked_segments(dir)?)?;
+    let written = complete_segments(dir).map_err(failed)?;
+    remove_remains(dir).map_err(failed)?;
+    lower_format_without_backlog(dir).map_err(failed)?;
+    if args.json {
+        return print_json(&written);
+    }
+    print_line(&format!(
+        "wrote {} to segments and removed {}; {} has no backlog",
+        show_bytes(written.written_bytes),
+        counted(written.removed_files, "backlog file"),
+        dir.display()
+    ))
+}
+
+fn lock(dir: &Path) -> Result<File, Failure> {
+    let Some(identity) = read_identity(dir).map_err(Failure::run)? else {
+        return Err(Failure::run(format!(
+            "{} has no ringmain.json; give the --data-dir of the broker",
+            dir.display()
+        )));
+    };
+    if let Some(holder) = holder(dir) {
+        return Err(Failure::run(format!(
+            "{holder} runs on {}; stop it first. A broker writes its backlog back by itself when its disk has time",
+            dir.display()
+        )));
+    }
+    lock_for_node(dir, identity.node_id).map_err(Failure::run)
+}
+
+/// No backlog file is removed before all segments are complete.
+fn refuse_without_space(dir: &Path, needed_bytes: u64) -> Result<(), Failure> {
+    let space = rustix::fs::statvfs(dir)
+        .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
+    let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+    if free_bytes >= needed_bytes {
+        return Ok(());
+    }
+    Err(Failure::run(format!(
+        "{} of records are in the backlog, and {} has {} free. Free some space, or run the broker without load until ringmain_backlog_bytes is 0: it needs room for one file only",
+        show_bytes(needed_bytes),
+        dir.display(),
+        show_bytes(free_bytes)
+    )))
+}
+
+fn complete_segments(dir: &Path) -> io::Result<Written> {
+    let settings = ExecutorSettings {
+        name: "write-back".to_owned(),
+        first_file: Some(dir.join("ringmain.json")),
+        ..ExecutorSettings::default()
+    };
+    let reader = BacklogReader::new(dir, 1);
+    let executor = executor::spawn(settings, false, move || async move {
+        let disk = RealDisk::probed_elsewhere();
+        let read = reader.read(&disk, ShardId(0)).await;
+        read.map_err(io::Error::other)?;
+        let (node, core) = (reader.backlog(), CoreBacklog::new(disk));
+        core.attach(reader.backlog());
+        let removed_files = node.usage().files;
+        let completed = core.complete_unopened().await;
+        core.keep_up().await;
+        completed?;
+        match node.usage().files {
+            0 => Ok(Written {
+                written_bytes: core.written_back_bytes.get(),
+                removed_files,
+            }),
+            left => Err(io::Error::other(format!(
+                "{} cannot be removed",
+                counted(left, "backlog file")
+            ))),
+        }
+    });
+    let joined = executor.and_then(|executor| executor.join());
+    joined.map_err(io::Error::other)?
+}
+
+/// Removes the markers that had no runs, and the backlog's folder unless it has foreign files.
+fn remove_remains(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let folder = entry?.path();
+        if !folder.is_dir() || folder.ends_with("lost+found") {
+            continue;
+        }
+        let markers = markers(&folder)?;
+        markers.iter().try_for_each(fs::remove_file)?;
+        if !markers.is_empty() {
+            File::open(&folder)?.sync_all()?;
+        }
+    }
+    let backlog = dir.join(BACKLOG_DIR);
+    if backlog.is_dir() {
+        File::open(&backlog)?.sync_all()?;
+        // An empty folder, or a mount point, disturbs no release.
+        let _ = fs::remove_dir(&backlog);
+    }
+    File::open(dir)?.sync_all()
+}
