@@ -21,6 +21,7 @@ pub(crate) struct ShardSnapshot {
     /// The core's online replicas, in no order.
     pub partitions: Vec<PartitionSnapshot>,
     pub disk_writes: DiskWrites,
+    pub backlog: BacklogSnapshot,
     pub memory: Vec<MemoryUse>,
 }
 
@@ -38,12 +39,24 @@ pub(crate) struct PartitionSnapshot {
     pub high_watermark: i64,
 }
 
-/// Writes of records, to the commit log and to segments.
+/// Writes of records, to the commit log, the backlog and segments.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskWrites {
     pub bytes: u64,
     pub flushes: u64,
     pub flush_time: Duration,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct BacklogSnapshot {
+    pub is_overloaded: bool,
+    pub deferred_bytes: u64,
+    pub fetched_bytes: u64,
+    pub written_back_bytes: u64,
+    /// Of the whole node, as are the files and the spans.
+    pub node_bytes: u64,
+    pub node_files: u64,
+    pub node_spans: u64,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -321,9 +321,25 @@ impl Cores {
         Ok(())
     }
 
+    fn encode_backlog(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let backlog = |shard: &ShardMetrics| shard.snapshots().latest().backlog;
+        let help = "1 while the disk is the core's bottleneck, so that it writes to the backlog";
+        let series = self.series(|shard| u64::from(backlog(shard).is_overloaded));
+        gauges(encoder, "disk_overloaded", help, series)?;
+        let help = "Bytes of batches written to the backlog instead of their segments";
+        let series = self.series(|shard| backlog(shard).deferred_bytes);
+        counters(encoder, "backlog_deferred_bytes", help, series)?;
+        let help = "Bytes of batches that fetches found in the backlog";
+        let series = self.series(|shard| backlog(shard).fetched_bytes);
+        counters(encoder, "backlog_fetched_bytes", help, series)?;
+        let help = "Bytes of batches copied from the backlog to their segments";
+        let series = self.series(|shard| backlog(shard).written_back_bytes);
+        counters(encoder, "backlog_written_back_bytes", help, series)
+    }
+
     fn encode_disk_writes(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let writes = |shard: &ShardMetrics| shard.snapshots().latest().disk_writes;
-        let help = "Bytes of batches written to the commit log and to segments, padding included";
+        let help = "Bytes of batches written to the commit log, the backlog and segments, padding included";
         let series = self.series(|shard| writes(shard).bytes);
         counters(encoder, "disk_written_bytes", help, series)?;
         let help = "Flushes of the commit log, and of segments after appends";
@@ -364,6 +380,7 @@ impl Collector for Cores {
             counters(&mut encoder, name, help, series)?;
         }
         self.encode_times(&mut encoder)?;
+        self.encode_backlog(&mut encoder)?;
         self.encode_disk_writes(&mut encoder)
     }
 }

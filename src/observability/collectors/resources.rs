@@ -1,4 +1,4 @@
-//! The node's disk space, and its memory by class.
+//! The node's disk space and backlog, and its memory by class.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,6 +19,16 @@ impl Collector for Resources {
             gauge(&mut encoder, "disk_free_bytes", help, space.free_bytes)?;
             let help = "Size of the file system of the data directory";
             gauge(&mut encoder, "disk_size_bytes", help, space.total_bytes)?;
+        }
+        if let Some(shard) = shards.first() {
+            let backlog = shard.snapshots().latest().backlog;
+            let help = "Size of the backlog files; ringmain.backlog.bytes is its limit";
+            gauge(&mut encoder, "backlog_bytes", help, backlog.node_bytes)?;
+            let help = "Backlog files";
+            gauge(&mut encoder, "backlog_files", help, backlog.node_files)?;
+            let help =
+                "Ranges of segments that are in a backlog file; each takes 16 bytes of memory";
+            gauge(&mut encoder, "backlog_spans", help, backlog.node_spans)?;
         }
         let mut used = BTreeMap::from([("history", node.history_bytes())]);
         let mut limits = BTreeMap::<&str, u64>::new();

@@ -4,7 +4,7 @@ use std::sync::MutexGuard;
 
 use super::Partitions;
 use crate::io::executor;
-use crate::observability::snapshot::{DiskWrites, MemoryUse, PartitionSnapshot};
+use crate::observability::snapshot::{BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot};
 use crate::observability::traffic::{Traffic, TrafficTotals};
 use crate::shard::messages::PartitionKey;
 
@@ -79,6 +79,7 @@ impl Partitions {
 
     pub(in crate::shard) fn disk_writes(&self) -> DiskWrites {
         let mut writes = self.0.storage.segment_writes();
+        writes.bytes += self.0.storage.backlog.written_back_bytes.get();
         if let Some(commit_log) = self.0.storage.commit_log() {
             let counters = commit_log.counters();
             writes.bytes += counters.bytes.get();
@@ -86,6 +87,20 @@ impl Partitions {
             writes.flush_time += counters.write_time.get();
         }
         writes
+    }
+
+    pub(in crate::shard) fn backlog(&self) -> BacklogSnapshot {
+        let (storage, backlog) = (&self.0.storage, &self.0.storage.backlog);
+        let usage = backlog.node().map(|node| node.usage()).unwrap_or_default();
+        BacklogSnapshot {
+            is_overloaded: storage.commit_log().is_some_and(|it| it.is_overloaded()),
+            deferred_bytes: backlog.deferred_bytes.get(),
+            fetched_bytes: backlog.fetched_bytes.get(),
+            written_back_bytes: backlog.written_back_bytes.get(),
+            node_bytes: usage.bytes,
+            node_files: usage.files,
+            node_spans: usage.spans,
+        }
     }
 
     pub(in crate::shard) fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
