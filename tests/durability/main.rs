@@ -8,6 +8,7 @@ mod clients;
 #[path = "../support/power/mod.rs"]
 mod power;
 
+mod backlog;
 mod crash;
 mod disk_full;
 mod folder_names;

@@ -11,13 +11,17 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::power::Random;
 use crate::power::device::{Device, Event, Loss, Recording, holds};
 use crate::power::filesystem::{Kind, Mounted, is_unavailable};
 use crate::power::workload::{KnownTopic, Model};
-use crate::support::{Broker, Settings, eventually, lacks_own_process, two_cores};
+use crate::support::backlog::{Load, RUN_BYTES, backlog_files};
+use crate::support::{
+    Broker, RINGMAIN, Settings, lacks_own_process, run_to_end, two_cores, wait_until,
+};
 
 const DEVICE_BYTES: usize = 192 << 20;
 /// Cuts of one workload; the next one goes on where the last cut left the disk.
@@ -34,6 +38,13 @@ fn number_from(variable: &str) -> Option<u64> {
         text.parse()
             .unwrap_or_else(|_| panic!("{variable} is a number")),
     )
+}
+
+fn seed() -> u64 {
+    let seed = number_from("RINGMAIN_POWER_SEED")
+        .unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64);
+    println!("power cuts: RINGMAIN_POWER_SEED={seed}");
+    seed
 }
 
 fn is_skipped(test: &str) -> bool {
@@ -109,10 +120,8 @@ fn no_acknowledged_record_is_lost_by_a_power_cut() {
     if is_skipped("no_acknowledged_record_is_lost_by_a_power_cut") {
         return;
     }
-    let seed = number_from("RINGMAIN_POWER_SEED")
-        .unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64);
+    let seed = seed();
     let cuts = number_from("RINGMAIN_POWER_CUTS").unwrap_or(6) as usize;
-    println!("power cuts: RINGMAIN_POWER_SEED={seed}");
     let mut random = Random::new(seed);
     let (mut image, mut model) = (None, Model::default());
     let mut done = 0;
@@ -139,43 +148,68 @@ fn no_acknowledged_record_is_lost_by_a_power_cut() {
 }
 
 #[test]
-fn a_power_cut_loses_nothing_that_direct_groups_acknowledged() {
-    const PARTITIONS: usize = 48;
-    const REQUESTS: usize = 6;
-    // Too little for a partition to bypass the commit log alone.
-    const RECORD_BYTES: usize = 30_000;
-    if is_skipped("a_power_cut_loses_nothing_that_direct_groups_acknowledged") {
+fn a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back() {
+    if is_skipped("a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back") {
         return;
     }
-    let mut random = Random::new(1);
-    let device = Device::attach(vec![0; DEVICE_BYTES], random.fork()).expect("FUSE");
+    let mut random = Random::new(seed());
+    let device = Device::attach(vec![0; 2 * DEVICE_BYTES], random.fork()).expect("FUSE");
     let clock = device.clock();
-    let (topic, cut) = {
+    let (topic, deferred, written_back) = {
         let mounted = Mounted::new(&device.file(), Kind::Fresh, true);
         let cores = two_cores();
         let mut broker = start(&mounted, cores.split(',').next().expect("a core"));
-        let mut wire = broker.wire();
-        let mut topic = KnownTopic::create(&mut wire, "wide", PARTITIONS as i32, || clock.now());
-        for _ in 0..REQUESTS {
-            topic.produce_to_all(&mut wire, RECORD_BYTES, || clock.now());
-        }
-        let cut = clock.now();
-        // The metric lags, so wait for its next change.
-        let logged_bytes = || broker.metric("commit_log_bytes_total");
-        let before = logged_bytes();
-        topic.produce_to_all(&mut wire, 100, || usize::MAX);
-        let patience = Duration::from_secs(30);
-        eventually("a commit group", patience, || logged_bytes() > before);
-        assert!(logged_bytes() < (REQUESTS * PARTITIONS * RECORD_BYTES) as u64);
+        let (mut wire, mut load) = (broker.wire(), Load::create(&broker));
+        let mut topic = KnownTopic::create(&mut wire, "known", 4, || clock.now());
+        load.defer(&["known-0"], || {
+            topic.produce_to_all(&mut wire, RUN_BYTES, || clock.now());
+        });
+        let deferred = clock.now();
+        wait_until("write-back", || backlog_files(broker.data_dir()).is_empty());
+        let written_back = clock.now();
         broker.kill();
-        (topic, cut)
+        (topic, deferred, written_back)
     };
     let recording = device.into_recording();
-    let image = recording.image_after_cut(cut, Loss::All, &mut random);
     let model = Model {
         topics: vec![topic],
     };
-    recover(image, model, cut, &mut random);
+    let mut acknowledged = model.acknowledgement_times();
+    acknowledged.sort_unstable();
+    let recent = acknowledged[acknowledged.len() - 1 - random.below(32) as usize];
+    let during = random.between(deferred as u64, written_back as u64) as usize;
+    for (cut, loss) in [
+        (recent, Loss::any(&mut random)),
+        (during, Loss::any(&mut random)),
+        (written_back, Loss::All),
+    ] {
+        println!("a cut before event {cut}, lost is {loss:?}");
+        let image = recording.image_after_cut(cut, loss, &mut random);
+        recover(image, model.clone(), cut, &mut random);
+    }
+
+    // The power fails again during `log write-back`.
+    let image = recording.image_after_cut(deferred, Loss::All, &mut random);
+    let device = Device::attach(image, random.fork()).expect("FUSE");
+    let clock = device.clock();
+    let (began, ended) = {
+        let mounted = Mounted::new(&device.file(), Kind::Used, true);
+        let began = clock.now();
+        for words in [["log", "verify"], ["log", "write-back"]] {
+            let mut command = Command::new(RINGMAIN);
+            command.args(words).arg(mounted.path().join("data"));
+            let ended = run_to_end(command);
+            assert_eq!(ended.code, Some(0), "{ended:?}");
+        }
+        (began, clock.now())
+    };
+    let recording = device.into_recording();
+    let during = random.between(began as u64, ended as u64) as usize;
+    for (cut, loss) in [(during, Loss::any(&mut random)), (ended, Loss::All)] {
+        println!("a cut of the command before event {cut}, lost is {loss:?}");
+        let image = recording.image_after_cut(cut, loss, &mut random);
+        recover(image, model.clone(), deferred, &mut random);
+    }
 }
 
 /// A workload's recording, and from when on a cut is worth while.

@@ -8,9 +8,10 @@ mod manifest;
 mod write;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
+use crate::support::backlog::{backlog_files, files, format};
 use crate::support::batch::HEADER_BYTES;
 use crate::support::{
     RINGMAIN, Settings, lacks_own_process, pair_of_cores, skip, temp_dir, two_cores,
@@ -76,6 +77,29 @@ fn the_first_release_left_empty_segments_and_records_only_in_the_commit_log() {
     }
 }
 
+#[test]
+fn format_3_has_runs_of_rolled_and_active_segments_in_sealed_and_unsealed_files() {
+    let home = unpack(&Path::new(FIXTURES).join("format-3-killed.tar.gz"));
+    let data = home.path().join("data");
+    assert_eq!(format(&data), 3);
+    let markers = files(&data.join("backlog-0"), "backlog").into_iter();
+    let marked: Vec<_> = markers
+        .map(|it| it.with_extension("").with_extension("log"))
+        .collect();
+    assert!(marked.len() > 1);
+    assert_eq!(marked.last(), files(&data.join("backlog-0"), "log").last());
+    let contents = backlog_files(&data).into_iter().map(fs::read);
+    let contents: Vec<_> = contents.map(Result::unwrap).collect();
+    // A sealed file ends with the length of its spans.
+    let is_sealed = |bytes: &Vec<u8>| !bytes.ends_with(&[0; 4]);
+    assert!(contents.iter().any(is_sealed));
+    assert!(
+        contents
+            .iter()
+            .any(|it| it[..4] != [0; 4] && !is_sealed(it))
+    );
+}
+
 fn open_archives(cores: &str) {
     if lacks_own_process(&skip::current_test()) {
         return;
@@ -119,15 +143,6 @@ fn unpack(archive: &Path) -> tempfile::TempDir {
         .arg("-C")
         .arg(home.path()));
     home
-}
-
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    paths
-        .filter(|path| path.extension().is_some_and(|it| it == extension))
-        .collect()
 }
 
 fn run(command: &mut Command) {

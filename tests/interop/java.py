@@ -125,6 +125,7 @@ def files_are_kafkas(broker, kafka, kcat):
     if broker.foreign:
         return
     broker.stop()
+    subprocess.run([broker.binary, "log", "write-back", broker.data], check=True, stdout=subprocess.DEVNULL)
     total = dump(kafka, folder)
     assert total == counts, f"{total} records, not {counts}"
     for suffix in [".log", ".index", ".timeindex"]:

@@ -6,6 +6,7 @@
 //! expects what Kafka does; tests that need their own process then say so and pass.
 #![allow(dead_code)] // each test binary uses its own part of this module
 
+pub mod backlog;
 pub mod batch;
 pub mod calls;
 pub mod certificates;

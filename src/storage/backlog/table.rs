@@ -225,6 +225,18 @@ impl RunTable {
     }
 }
 
+/// For `tests/fuzz`: decodes the bytes as each part of a table, and uses the result.
+#[cfg(fuzzing)]
+pub fn check_backlog_table(bytes: &[u8]) {
+    Summary::decode(bytes, 0);
+    if let Some(table) = RunTable::decode(bytes, 0) {
+        for (id, span) in table.spans() {
+            table.locate(id, span);
+        }
+        table.encode(0);
+    }
+}
+
 impl Summary {
     /// `None` if the file is not sealed, or its end is damaged.
     pub async fn read<F: DiskFile>(

@@ -8,6 +8,8 @@ use super::replay::remains::Remains;
 use crate::io::disk::Disk;
 use crate::storage::checkpoint::MergedCheckpoint;
 
+pub use crate::storage::backlog::table::check_backlog_table;
+
 /// What can be salvaged from before and after the damage in the commit logs.
 pub async fn salvage<D: Disk>(
     disk: &D,

@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::security::ADMIN;
 use super::{PATIENCE, wait_until};
 use crate::power::filesystem::Mounted;
+use crate::support::backlog::files;
 use crate::support::batch::{Received, read_batches};
 use crate::support::wire::Wire;
 use crate::support::{broker_binary, http_get, two_cores, wait};
@@ -236,16 +237,10 @@ impl Node {
     }
 
     fn files(&self, partition: &str, extension: &str) -> Vec<PathBuf> {
-        let entries = fs::read_dir(self.data_dir.join(partition))
-            .into_iter()
-            .flatten();
-        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
-        paths.retain(|path| path.extension().is_some_and(|it| it == extension));
-        paths.sort();
-        paths
+        files(&self.data_dir.join(partition), extension)
     }
 
-    /// A partition's batches on the disk, after a clean stop.
+    /// A partition's batches on the disk, after a clean stop, without those in the backlog.
     pub fn stored(&self, partition: &str) -> Vec<Received> {
         let stem = |path: &PathBuf| path.file_stem().unwrap().to_str().unwrap().to_owned();
         let mut paths = self.segments(partition);

@@ -15,12 +15,14 @@ impl Cluster {
         let topics = self[1].metadata().topics;
         assert_eq!(self.end_all(libc::SIGTERM), vec![Some(0); self.nodes.len()]);
         for node in &self.nodes {
-            let output = self
-                .command("log verify")
-                .arg(&node.data_dir)
-                .output()
-                .unwrap();
-            assert!(output.status.success(), "node {}: {output:?}", node.id);
+            let run = |line| {
+                let output = self.command(line).arg(&node.data_dir).output().unwrap();
+                assert!(output.status.success(), "node {}: {output:?}", node.id);
+            };
+            run("log verify");
+            if node.data_dir.join("backlog").exists() {
+                run("log write-back");
+            }
         }
         for topic in topics {
             let name = topic.name.unwrap().to_string();

@@ -22,6 +22,7 @@ use super::manifest::{
     Group, Manifest, Member, Partition, Row, TIMEOUT_MS, TOPIC_RESOURCE, TRANSACTIONAL, Topic,
     Transaction, encode,
 };
+use crate::support::backlog::{Load, RUN_BYTES};
 use crate::support::batch::{GZIP, LZ4, NONE, SNAPPY, ZSTD};
 use crate::support::calls::{self, name, text};
 use crate::support::groups::{self, Consumer, group_id};
@@ -58,6 +59,7 @@ pub fn everything(broker: &mut Broker) -> Manifest {
     writer.begin_transaction("open");
     writer.append(("transactions", 0), NONE, None, small("after-open"));
     writer.every_codec();
+    writer.backlog(broker);
     writer.append(("codecs", 0), NONE, None, small("last-record"));
     manifest
 }
@@ -212,6 +214,18 @@ impl Writer<'_> {
         let partition = self.manifest.partition("prefix", 0);
         partition.log_start = LOG_START;
         partition.rows.retain(|row| row.offset >= LOG_START);
+    }
+
+    /// Runs of rolled segments and of the active one, in several backlog files.
+    fn backlog(&mut self, broker: &Broker) {
+        self.create("backlog", 1, &[SMALL_SEGMENTS]);
+        Load::create(broker).defer(&["backlog-0"], || {
+            for _ in 0..8 {
+                let records = vec![(None, Some("x".repeat(RUN_BYTES)))];
+                self.append(("backlog", 0), NONE, None, records);
+            }
+        });
+        calls::delete_topic(self.wire, Load::TOPIC);
     }
 
     fn groups(&mut self) {

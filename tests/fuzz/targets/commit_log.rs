@@ -1,5 +1,6 @@
 //! Input: pieces that make up the folders of two cores. A tag selects the core and the file. The first piece of a
-//! commit log file is its header, and each further one is a group.
+//! commit log file is its header, and each further one is a group. A checkpoint's piece is also tried as the table
+//! of a backlog file.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use ringmain::storage::commit::files::{FILE_COUNT, file_path};
 use ringmain::storage::commit::format::{
     Entry, EntryKind, EntryPlace, FileHeader, GroupHeader, Reference, decode_entries, encode_group,
 };
-use ringmain::storage::commit::fuzzing::salvage;
+use ringmain::storage::commit::fuzzing::{check_backlog_table, salvage};
 use ringmain::storage::commit::{LoggedEntries, replay};
 use ringmain::storage::{KEPT_ENTRIES, read_kept};
 use ringmain_fuzz::disk::{checkpoint_file, data_dir, disk_with};
@@ -40,6 +41,7 @@ fn check(input: &[u8]) -> bool {
             if !is_raw {
                 put_crc(&mut body, 8);
             }
+            check_backlog_table(&body);
             files.insert(dir.join("checkpoint"), body);
             continue;
         }
@@ -174,7 +176,14 @@ fn seeds() -> Vec<Vec<u8>> {
         };
         piece(CHECKPOINT, &checkpoint_file(&checkpoint))
     };
+    let table = |magic: &[u8], words: &[u32]| {
+        let words: Vec<u8> = words.iter().flat_map(|it| it.to_be_bytes()).collect();
+        piece(CHECKPOINT, &[magic, &words].concat())
+    };
+    let runs = table(b"RMBR", &[1, 0, 0, 9, 2, 0, 5, 100, 5, 7, 200]);
+    let spans = table(b"RMBS", &[1, 0, 0, 0, 4096, 48, 0, 9, 0, 12]);
     vec![
+        [runs, spans, log(0), checkpoint(1, 0)].concat(),
         group(KEPT, 1, &entries),
         log(0),
         [log(0), checkpoint(1, 0)].concat(),

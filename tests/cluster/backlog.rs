@@ -1,0 +1,47 @@
+//! Replication of records that are only in a leader's backlog.
+
+use kafka_protocol::messages::BrokerId;
+use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+
+use crate::harness::{Cluster, wait_equal, wait_until};
+use crate::support::backlog::{Load, RUN_BYTES};
+use crate::support::calls::{self, LATEST};
+
+#[test]
+fn a_follower_catches_up_from_the_backlog_of_its_leader() {
+    let mut cluster = Cluster::start(&[("ringmain.tail.cache.bytes", "0")]);
+    cluster.create("t", &[2, 1, 3], &[]);
+    let mut request = calls::create_topics(Load::TOPIC, -1, &[("min.insync.replicas", "1")]);
+    let on_leader = |index| {
+        CreatableReplicaAssignment::default()
+            .with_partition_index(index)
+            .with_broker_ids(vec![BrokerId(2)])
+    };
+    request.topics[0].replication_factor = -1;
+    request.topics[0].assignments = (0..Load::PARTITIONS).map(on_leader).collect();
+    let mut wire = cluster[2].wire();
+    assert_eq!(wire.call(7, &request).topics[0].error_code, 0);
+    for index in 0..Load::PARTITIONS {
+        wait_until("a leader", || {
+            calls::list_offsets(&mut wire, Load::TOPIC, index, LATEST).error_code == 0
+        });
+    }
+
+    cluster[3].pause();
+    let mut load = Load::connect(wire, &cluster[2].data_dir);
+    let mut values = Vec::new();
+    load.defer(&["t-0"], || {
+        let value = format!("{:08}", values.len()).repeat(RUN_BYTES / 8);
+        assert_eq!(cluster[2].produce("t", 1, 10_000, &value), 0);
+        values.push(value);
+    });
+    cluster.revive();
+    wait_equal("the high watermark", values.len() as i64, || {
+        cluster.offset("t", LATEST)
+    });
+    wait_until("a fetch from the backlog", || {
+        cluster[2].metric("backlog_fetched_bytes_total") > 0.0
+    });
+    assert!(cluster.read("t") == values);
+    cluster.stop_and_compare(&[]);
+}
