@@ -155,8 +155,6 @@ enum Flaw {
     CarriedUnkept,
     /// A span is released although its segment was not flushed.
     WriteBackWithoutFlush,
-    /// The commit lane takes batches while runs before them are in flight.
-    EntriesOvertakeRuns,
 }
 
 /// A device has use for a few writes in flight beside the commit log's.

@@ -114,15 +114,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     /// The lane for the unlogged batches; `None` while they wait for runs in flight.
-    pub(super) fn lane(
-        &self,
-        state: &LogState<D::File>,
-        commit_log: &Rc<CommitLog<D>>,
-    ) -> Option<Lane> {
+    pub(super) fn lane(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> Option<Lane> {
         match Self::deferred_as(state, commit_log) {
             Some(_) => Some(Lane::Backlog),
-            #[cfg(test)]
-            None if self.core.flaw.get() == super::Flaw::EntriesOvertakeRuns => Some(Lane::Commit),
             None => (state.commit.deferring.in_flight == 0).then_some(Lane::Commit),
         }
     }

@@ -59,7 +59,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         else {
             return;
         };
-        let Some(lane) = self.lane(&state, &commit_log) else {
+        let Some(lane) = Self::lane(&state, &commit_log) else {
             return;
         };
         let commit = &mut state.commit;
@@ -148,7 +148,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if !has_more
             && state.has_loggable()
             && (self.core.commit_log())
-                .is_some_and(|it| self.lane(state, &it) == Some(Lane::Commit))
+                .is_some_and(|it| Self::lane(state, &it) == Some(Lane::Commit))
         {
             let (mut logged, mut logged_bytes) = (0, 0);
             for batch in state.last_batches_mut(state.commit.unlogged_count) {

@@ -184,6 +184,10 @@ async fn write_checkpoint(disk: &SimDisk, sequence: u64, released_group: u64) ->
 
 impl World {
     fn new(seed: u64, members: usize) -> Self {
+        Self::of_size(seed, members, LOG_BYTES)
+    }
+
+    fn of_size(seed: u64, members: usize, log_bytes: u64) -> Self {
         let disk = SimDisk::new(seed);
         let executor = SimExecutor::new(seed);
         let released: Rc<RefCell<Vec<u64>>> = Rc::default();
@@ -207,7 +211,7 @@ impl World {
                 spawn,
                 &core_dir(),
                 header(1),
-                LOG_BYTES,
+                log_bytes,
                 before_reuse,
             )
             .await
@@ -375,6 +379,46 @@ fn a_full_group_goes_on_in_the_next_one() {
     assert_eq!(*world.members[1].acks.borrow(), [1]);
     assert_eq!(world.log.counters().groups.get(), 2);
     world.check_promises(&world.disk.crash(1)).unwrap();
+}
+
+/// Files of eight groups, of which the member fills six at once.
+fn world_with_six_groups(seed: u64) -> World {
+    let world = World::of_size(seed, 1, 32 * GROUP_BYTES_MAX as u64);
+    world.members[0].append(12, GROUP_BYTES_MAX * 2 / 5);
+    world
+}
+
+#[test]
+fn four_groups_are_in_flight_and_are_acknowledged_in_order() {
+    let world = world_with_six_groups(1);
+    world.disk.hold_flushes();
+    let mut held = Vec::new();
+    let mut release_all_but = |count| {
+        held.truncate(count);
+        world.settle();
+        held.extend(world.disk.take_held_flushes());
+        held.len()
+    };
+    assert_eq!(release_all_but(0), 4);
+    release_all_but(1);
+    let acks = world.members[0].acks.borrow().clone();
+    assert!(acks.len() < 4, "{acks:?} with one of four flushes held");
+    while release_all_but(0) > 0 {}
+    assert_eq!(*world.members[0].acks.borrow(), [2, 4, 6, 8, 10, 12]);
+}
+
+#[test]
+fn groups_behind_a_gap_are_a_torn_tail() {
+    let mut torn_groups = 0;
+    for seed in 0..12 {
+        let world = world_with_six_groups(seed);
+        world.disk.crash_at(world.disk.operations() + 4 + seed % 6);
+        world.settle();
+        let disk = world.disk.kill(seed);
+        world.check_promises(&disk).unwrap();
+        torn_groups += replayed(&disk).unwrap().torn_groups;
+    }
+    assert!(torn_groups > 0);
 }
 
 #[test]

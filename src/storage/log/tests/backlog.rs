@@ -147,6 +147,36 @@ fn neither_a_stop_nor_a_startup_writes_the_backlog_back() {
     });
 }
 
+/// After a crash they would follow a gap.
+#[test]
+fn the_commit_lane_takes_nothing_of_a_log_while_its_runs_are_in_flight() {
+    let disk = SimDisk::new(1);
+    live(&disk, 1, async |node| {
+        load(node, 12).await;
+        let log = node.partitions[0].log();
+        let append = async || {
+            let batch = batch_at(log.log_end_offset(), 1, 1_000);
+            log.append(batch, TimestampMs(1_000)).unwrap();
+            for _ in 0..1_000 {
+                yield_now().await;
+            }
+            disk.take_held_flushes()
+        };
+        append().await;
+        disk.hold_flushes();
+        let run = append().await;
+        assert_eq!(log.inner.state.borrow().commit.deferring.in_flight, 1);
+        node.force_overload(false);
+        assert!(append().await.is_empty());
+        let end = log.log_end_offset();
+        drop(run);
+        while log.durable_offset() < end {
+            disk.take_held_flushes();
+            yield_now().await;
+        }
+    });
+}
+
 #[test]
 fn the_backlog_stays_within_its_limit() {
     for files_max in [0, 3] {
@@ -277,7 +307,7 @@ fn a_partition_whose_backlog_is_missing_does_not_open() {
     removed.unwrap().unwrap();
     for _ in 0..2 {
         let error = start_error(&disk);
-        assert!(error.contains("00000000000000000000.log"), "{error}");
+        assert!(error.contains(".log is damaged"), "{error}");
     }
 }
 

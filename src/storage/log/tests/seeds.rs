@@ -397,11 +397,6 @@ fn a_write_back_that_was_not_flushed_is_caught() {
 }
 
 #[test]
-fn entries_that_overtake_runs_are_caught() {
-    assert!(is_caught(Lie::None, Flaw::EntriesOvertakeRuns));
-}
-
-#[test]
 fn carried_batches_that_nothing_keeps_are_caught() {
     assert!(is_caught(Lie::None, Flaw::CarriedUnkept));
 }
