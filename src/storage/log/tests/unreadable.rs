@@ -77,11 +77,9 @@ fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
                 Err(error) => {
                     assert!(error.contains(UNREADABLE), "read {read}: {error}");
                     refused += 1;
-                    eprintln!("DBG {read} {error}");
                     return true;
                 }
             };
-            eprintln!("DBG {read} ok {} {}", node.partitions.len(), disk.reads());
             let has_failed = disk.reads() >= read;
             disk.fail_reads(0, 0);
             match PARTITIONS - node.partitions.len() {
