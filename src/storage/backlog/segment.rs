@@ -189,6 +189,11 @@ impl<F: DiskFile> OpenFile<F> {
         &self.own.file
     }
 
+    /// Without one, no byte that is written by now will ever be in a run.
+    pub fn has_marker(&self) -> bool {
+        self.backlog.has_marker()
+    }
+
     /// `None` if the backlog has nothing of the range.
     async fn pieces(&self, range: Range<u64>) -> io::Result<Option<Vec<Piece<F>>>> {
         let spans = self.backlog.spans_in(&range);
@@ -201,7 +206,7 @@ impl<F: DiskFile> OpenFile<F> {
         }
     }
 
-    /// As [`DiskFile::read_at`].
+    /// As [`DiskFile::read_at`]. With a marker, the future must be polled until it ends: others wait for what it holds.
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBytes<F>> {
         let range = position..position.saturating_add(len as u64);
         let Some(pieces) = self.pieces(range).await? else {

@@ -112,12 +112,10 @@ impl<D: Disk> CoreBacklog<D> {
                 let Some(id) = backlog.marker.get().id() else {
                     continue;
                 };
-                match self.complete(&dir, base, size_bytes, id, backlog).await {
-                    Ok(()) => node.release(node.claim(id), Release::WrittenBack),
-                    Err(error) => {
-                        needed.insert(id);
-                        result = result.and(Err(error));
-                    }
+                // The runs are not released yet: a copy of the folder has the same marker.
+                if let Err(error) = self.complete(&dir, base, size_bytes, id, backlog).await {
+                    needed.insert(id);
+                    result = result.and(Err(error));
                 }
             }
         }

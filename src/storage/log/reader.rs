@@ -29,7 +29,8 @@ const HEADERS_LOOKED_AT_MAX: usize = 64;
 /// Where whole, consecutive batches lie.
 #[derive(Debug, Clone)]
 pub struct ReadOutcome<S> {
-    /// In order; empty where nothing is visible at the offset. The first batch contains it.
+    /// In order; empty where nothing is visible at the offset. The first batch contains it. An extent may end inside a
+    /// batch, where write-back has stopped.
     pub extents: Vec<Extent<S>>,
     /// Bytes of all extents.
     pub len: u64,

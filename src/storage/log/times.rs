@@ -233,23 +233,24 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             if outcome.extents.is_empty() {
                 break;
             }
+            let mut bytes = Vec::new();
             for extent in outcome.extents {
-                let bytes = extent.bytes::<D::File>().await;
-                let bytes = bytes.map_err(|source| ReadError::Io {
+                let read = extent.bytes::<D::File>().await;
+                bytes.extend_from_slice(&read.map_err(|source| ReadError::Io {
                     file: self.inner.dir.clone(),
                     source,
-                })?;
-                let mut rest = &bytes[..];
-                while !rest.is_empty() {
-                    let batch = BatchView::whole(rest).inspect_err(|_| self.suspect(offset));
-                    let batch = batch.map_err(|fault| self.damaged(fault.to_string()))?;
-                    let found = look(&batch).await?;
-                    if found.is_some() {
-                        return Ok(found);
-                    }
-                    offset = batch.last_offset().next();
-                    rest = &rest[batch.len()..];
+                })?);
+            }
+            let mut rest = &bytes[..];
+            while !rest.is_empty() {
+                let batch = BatchView::whole(rest).inspect_err(|_| self.suspect(offset));
+                let batch = batch.map_err(|fault| self.damaged(fault.to_string()))?;
+                let found = look(&batch).await?;
+                if found.is_some() {
+                    return Ok(found);
                 }
+                offset = batch.last_offset().next();
+                rest = &rest[batch.len()..];
             }
             bytes_max = STRETCH_BYTES;
             // What is in memory is there at once.

@@ -178,6 +178,54 @@ fn the_commit_lane_takes_nothing_of_a_log_while_its_runs_are_in_flight() {
 }
 
 #[test]
+fn recovery_scans_a_segment_of_many_windows_and_backlog_files() {
+    let disk = SimDisk::new(1);
+    let expected = live(&disk, 1, async |node| {
+        node.force_overload(true);
+        let held = &node.partitions[0];
+        held.set_segment_bytes(4 << 20);
+        while held.log().size_bytes() < 3 << 19 {
+            held.append().unwrap();
+            let log = held.log();
+            log.wait_durable(log.log_end_offset()).await.unwrap();
+        }
+        assert!(usage(node).files > 10);
+        ends(node)
+    });
+    live(&disk.crash(1), 1, async |node| {
+        assert_eq!(ends(node), expected);
+        check(node).await;
+    });
+}
+
+#[test]
+fn a_search_by_time_finds_a_batch_that_lies_in_two_extents() {
+    live(&SimDisk::new(1), 1, async |node| {
+        load(node, 300).await;
+        let log = node.partitions[0].log();
+        {
+            // A step of write-back may end at any byte.
+            let state = log.inner.state.borrow();
+            let mut spans = state.segments[0].backlog.spans.borrow_mut();
+            let first = spans[0].clone();
+            spans[0].end = first.start + 1;
+            let backlog = node.storage(0).backlog.node().unwrap();
+            spans.insert(1, backlog.new_span(&first.file, first.start + 1, first.end));
+        }
+        let first_record = |batch: &BatchView<'_>, _: TimestampMs, _: Offset| {
+            Ok::<_, String>(Some((batch.max_timestamp(), batch.base_offset())))
+        };
+        let (mut offset, end) = (Offset::ZERO, log.segments()[0].end);
+        while offset < end {
+            let batch = batch_of(0, offset);
+            let found = log.search_time(batch.max_timestamp, end, Some(&first_record));
+            assert_eq!(found.await.unwrap().unwrap().offset, offset);
+            offset = batch.last_offset.next();
+        }
+    });
+}
+
+#[test]
 fn the_backlog_stays_within_its_limit() {
     for files_max in [0, 3] {
         let disk = SimDisk::new(1);
