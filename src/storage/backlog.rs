@@ -27,7 +27,7 @@ pub(crate) mod startup;
 pub(crate) mod table;
 pub(crate) mod write_back;
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -178,6 +178,8 @@ struct State {
     last_number: u64,
     bytes: u64,
     files: u64,
+    /// The numbers of the files that have users.
+    in_use: BTreeSet<u64>,
     /// What startup found and no log has claimed, in the order of position.
     found: HashMap<MarkerId, Vec<Span>>,
     /// The folders of the logs that were opened while spans were unclaimed.
@@ -231,6 +233,7 @@ impl Backlog {
         state.bytes = bytes;
         state.files += 1;
         let (number, id) = (state.last_number, rand::random());
+        state.in_use.insert(number);
         Some(BacklogFile::new(number, id, setup.file_bytes, Table::new()))
     }
 
@@ -269,17 +272,26 @@ impl Backlog {
     /// Some runs of the file belong to no span.
     pub fn note_unneeded(&self, file: &Arc<BacklogFile>, why: Release) {
         match why {
-            Release::WrittenBack => {}
             Release::Deleted => drop(self.due_through.fetch_max(file.number, Ordering::Relaxed)),
-            Release::Expired if file.has_expired_runs.swap(true, Ordering::Relaxed) => {}
-            Release::Expired => self.state().expiring.push_back((Arc::clone(file), None)),
+            // A run that was written back counts as expired: no later deletion would find its copy here.
+            _ if file.has_expired_runs.swap(true, Ordering::Relaxed) => {}
+            Release::Expired | Release::WrittenBack => {
+                self.state().expiring.push_back((Arc::clone(file), None));
+            }
         }
     }
 
     fn remove_user(&self, file: &Arc<BacklogFile>) {
         if file.users.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.state().unused.push(Arc::clone(file));
+            let mut state = self.state();
+            state.in_use.remove(&file.number);
+            state.unused.push(Arc::clone(file));
         }
+    }
+
+    /// The number of the oldest file that has users.
+    pub fn oldest_in_use(&self) -> Option<u64> {
+        self.state().in_use.first().copied()
     }
 
     pub fn due_through(&self) -> u64 {

@@ -213,6 +213,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// # Errors
     /// The checkpoint or the commit log could not be written.
     pub async fn close(&self) -> io::Result<Vec<io::Error>> {
+        self.storage.backlog.is_stopping.set(true);
         if let Some(commit_log) = self.storage.commit_log() {
             commit_log.stop().await;
         }

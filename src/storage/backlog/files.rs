@@ -22,6 +22,9 @@ const FREE_RESERVES_MIN: u64 = 3;
 const QUIET_TICKS_MIN: u32 = 3;
 const QUIET_BYTES_MAX: u64 = 64 << 20;
 
+/// Once the core stops, an upkeep removes no more files than this. The next startup finds the others unused.
+const REMOVED_AT_STOP_MAX: usize = 4;
+
 pub(crate) struct CoreBacklog<D: Disk> {
     pub(super) disk: D,
     node: OnceCell<Arc<Backlog>>,
@@ -30,6 +33,7 @@ pub(crate) struct CoreBacklog<D: Disk> {
     has_folder: Cell<bool>,
     upkeep: Semaphore,
     upkeep_failed: Cell<bool>,
+    pub is_stopping: Cell<bool>,
     pub(super) open_files: OpenFiles<D::File>,
     /// Whether a log of this core may have a marker.
     pub has_markers: Cell<bool>,
@@ -50,6 +54,7 @@ impl<D: Disk> CoreBacklog<D> {
             has_folder: Cell::new(false),
             upkeep: Semaphore::new(1),
             upkeep_failed: Cell::new(false),
+            is_stopping: Cell::new(false),
             open_files: OpenFiles::default(),
             has_markers: Cell::new(false),
             quiet_ticks: Cell::new(0),
@@ -162,7 +167,11 @@ impl<D: Disk> CoreBacklog<D> {
         }
         let mut unused = std::mem::take(&mut node.state().unused);
         unused.sort_compact_by_key(|file| file.number);
-        for file in unused {
+        for (nth, file) in unused.into_iter().enumerate() {
+            if nth >= REMOVED_AT_STOP_MAX && self.is_stopping.get() {
+                node.state().unused.push(file);
+                continue;
+            }
             self.open_files.close(file.number);
             // Not flushed: a file that comes back has the right bytes or no marker.
             let removed = self.disk.remove_files(vec![node.path(&file)]).await;

@@ -15,7 +15,7 @@ use crate::io::local::Semaphore;
 use crate::storage::commit::log::LocalResult;
 
 /// Per core. A run table takes 100 KiB with runs of 16 KiB, and 1 MiB at most with the smallest.
-const OPEN_FILES_MAX: usize = 16;
+pub(super) const OPEN_FILES_MAX: usize = 16;
 
 struct OpenBacklogFile<F: DiskFile> {
     number: u64,

@@ -16,6 +16,9 @@ use crate::storage::commit::log::LocalResult;
 /// Small reads need so many in flight to come near a disk's sequential rate.
 const READS_AT_A_TIME: usize = 48;
 
+/// A fetch holds each file open until it is sent. With more than a core caches, every partition would open them again.
+const FILES_PER_FETCH_MAX: usize = super::reading::OPEN_FILES_MAX / 2;
+
 pub(crate) fn marker_name(base: Offset, id: MarkerId) -> String {
     format!("{:020}.{:016x}.backlog", base.0, id.0)
 }
@@ -88,6 +91,15 @@ impl SegmentBacklog {
             }
             _ => spans.push(node.new_span(file, run.start, run.end)),
         }
+    }
+
+    /// How far a fetch from `position` may go.
+    pub fn fetch_end_max(&self, position: u64) -> u64 {
+        let spans = self.spans.borrow();
+        let first = spans.partition_point(|span| u64::from(span.end) <= position);
+        let mut by_file = spans[first..].chunk_by(|one, next| Arc::ptr_eq(&one.file, &next.file));
+        let beyond = by_file.nth(FILES_PER_FETCH_MAX);
+        beyond.map_or(u64::MAX, |spans| spans[0].start.into())
     }
 
     fn spans_in(&self, range: &Range<u64>) -> Vec<Span> {

@@ -137,6 +137,7 @@ impl Backlog {
         state.last_number = state.last_number.max(file.number);
         state.bytes += size_bytes;
         state.files += 1;
+        state.in_use.insert(file.number);
         for (id, range) in summary.spans {
             let spans = state.found.entry(id).or_default();
             let at = spans.partition_point(|span| span.start < range.start);

@@ -346,6 +346,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Ok(Break(ReadOutcome::cut_short()));
         }
         let end_max = start.saturating_add(max_bytes).min(limit);
+        let end_max = end_max.min(segment.backlog.fetch_end_max(start));
         let mut end = first_end;
         if end_max == limit && visible_end >= self.written_end(segment) {
             end = limit;

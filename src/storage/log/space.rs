@@ -25,6 +25,7 @@ pub(super) struct Reserve {
     /// Appends stop where less than this is free on the device; 0 is no limit.
     bytes: Cell<u64>,
     is_used: Cell<bool>,
+    is_half_used: Cell<bool>,
     is_near: Cell<bool>,
 }
 
@@ -42,6 +43,8 @@ impl<D: Disk> CoreStorage<D> {
         };
         let left_bytes = free_bytes.saturating_sub(wanted_bytes);
         let is_used = left_bytes < reserve_bytes;
+        let is_half_used = free_bytes < reserve_bytes / 2;
+        self.reserve.is_half_used.set(is_half_used);
         let is_near = left_bytes < reserve_bytes.saturating_mul(HASTE_RESERVES);
         if !self.reserve.is_near.replace(is_near) && is_near {
             tracing::warn!(
@@ -67,6 +70,11 @@ impl<D: Disk> CoreStorage<D> {
     /// Whether what is not needed should go now rather than later, by the last look.
     pub fn is_short_of_space(&self) -> bool {
         self.reserve.is_near.get()
+    }
+
+    /// Whether less than half of the reserve was free at the last look.
+    pub(crate) fn is_reserve_half_used(&self) -> bool {
+        self.reserve.is_half_used.get()
     }
 
     /// Whether `wanted_bytes` leave the reserve free. Appends go on as before.

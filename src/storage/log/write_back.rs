@@ -42,8 +42,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// that is always due.
     pub(crate) fn next_write_back(&self, cursor: Cursor, through: u64) -> Option<u64> {
         let step = self.inner.next_step(cursor, through)?;
-        let is_compacted = self.inner.state.borrow().config.is_compacted;
-        let first = step.spans.first().filter(|_| !is_compacted);
+        let goes_first = self.inner.goes_first();
+        let first = step.spans.first().filter(|_| !goes_first);
         Some(first.map_or(0, |span| span.file.number))
     }
 
@@ -62,17 +62,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// Compaction waits for the segments. But writing back one log alone frees no file, so that needs space to spare.
+    fn goes_first(&self) -> bool {
+        self.state.borrow().config.is_compacted && !self.core.is_short_of_space()
+    }
+
     fn next_step(&self, cursor: Cursor, through: u64) -> Option<Step<D::File>> {
         let state = self.state.borrow();
         if !matches!(state.condition, Condition::Open | Condition::Full) {
             return None;
         }
-        // Compaction waits for the segments.
-        let through = if state.config.is_compacted {
-            u64::MAX
-        } else {
-            through
-        };
+        let through = if self.goes_first() { u64::MAX } else { through };
         let is_overloaded = self.core.commit_log().is_some_and(|it| it.is_overloaded());
         let first = state.segments.partition_point(|it| it.base < cursor.0);
         let marked = state.segments.range(first..);

@@ -3,7 +3,8 @@
 //! | when | which files |
 //! |---|---|
 //! | the disk has time, or is short of space | all |
-//! | always | those up to the last one with records of a deleted partition, or with records that expired some time ago |
+//! | less than half of the reserve is free | only the node's oldest |
+//! | otherwise | those up to the last one with records of a deleted partition, or with records that expired some time ago |
 
 use std::cell::Cell;
 use std::io;
@@ -13,6 +14,7 @@ use super::{LogManager, ManagedLog};
 use crate::base::TimestampMs;
 use crate::io::disk::{Disk, local_task};
 use crate::io::local::join_all;
+use crate::storage::backlog::Backlog;
 use crate::storage::error::is_full;
 use crate::storage::log::Cursor;
 
@@ -79,6 +81,15 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
+    /// The same, as far as there is space. A file is free only when all its logs are written back, so those that are
+    /// ahead, on this core or another, must not take the space that the oldest file needs.
+    fn writable_through(&self) -> u64 {
+        let node = self.storage.backlog.node();
+        let node = node.filter(|_| self.storage.is_reserve_half_used());
+        node.and_then(Backlog::oldest_in_use)
+            .unwrap_or_else(|| self.due_through())
+    }
+
     async fn run_write_back(self: Rc<Self>) {
         let result = self.write_back_due().await;
         let own = &self.write_back;
@@ -97,22 +108,21 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         backlog.has_markers.set(!logs.is_empty());
         let mut result = Ok(());
         for _ in 0..ROUNDS_MAX {
-            let due = self.due_through();
+            let due = self.writable_through();
             let next = logs
                 .iter()
                 .filter_map(|(log, at)| log.next_write_back(*at, due));
             let Some(oldest) = next.min() else {
                 break;
             };
-            // On a full disk, each file has to make room for the next.
-            let further = match self.storage.is_short_of_space() || oldest == 0 {
-                true => 0,
-                false => FILES_AT_A_TIME * u64::from(self.setup.shard_count) - 1,
-            };
-            let through = oldest.saturating_add(further);
             let mut steps = logs.iter_mut().filter_map(|(log, cursor)| {
+                // On a full disk, each file has to make room for the next.
+                let further = match self.storage.is_short_of_space() || oldest == 0 {
+                    true => 0,
+                    false => FILES_AT_A_TIME * u64::from(self.setup.shard_count) - 1,
+                };
                 // The load may come back during a round.
-                let through = through.min(self.due_through());
+                let through = oldest.saturating_add(further).min(self.writable_through());
                 log.next_write_back(*cursor, through)?;
                 Some(async move {
                     let result;
@@ -132,6 +142,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                         step => result = result.and(step),
                     }
                 }
+                self.storage.check_space(&self.setup.data_dir, 0).await;
             }
             backlog.keep_up().await;
             (self.setup.yield_point)().await;

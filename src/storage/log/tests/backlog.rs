@@ -307,6 +307,40 @@ fn a_disk_that_fills_up_has_the_backlog_written_back_and_gets_no_new_file() {
 }
 
 #[test]
+fn write_back_that_frees_no_file_leaves_half_of_the_reserve() {
+    let disk = SimDisk::new(1);
+    live(&disk, 2, async |node| {
+        load(node, 300).await;
+        // It keeps its runs, as a log that cannot be written back does.
+        node.partitions[0].log().close().await.unwrap();
+        node.reserve(1 << 20);
+        let storage = node.storage(0);
+        for (free_bytes, goes_on) in [(1 << 18, false), (3 << 18, true)] {
+            disk.report_free_bytes(free_bytes);
+            assert!(storage.check_space(Path::new("/data"), 0).await);
+            pass_seconds(node, 3).await;
+            let written_back = storage.backlog.written_back_bytes.get();
+            assert_eq!(written_back > BACKLOG_FILE_BYTES, goes_on);
+        }
+    });
+}
+
+#[test]
+fn a_stop_leaves_the_removal_of_many_files_to_the_next_startup() {
+    let disk = SimDisk::new(1);
+    live(&disk, 1, async |node| {
+        load(node, 1_200).await;
+        node.delete(&node.partitions[0]).await;
+        node.close().await.unwrap();
+        assert!(usage(node).files > 0);
+    });
+    live(&disk.crash(1), 0, async |node| {
+        pass_seconds(node, 2).await;
+        assert_eq!(files(&disk, BACKLOG, "").await, []);
+    });
+}
+
+#[test]
 fn a_damaged_run_table_is_rebuilt_from_the_groups() {
     // The spans at the end of the file, which startup reads, and the runs at the start of its last block.
     for from_end in [10, 4_080] {
@@ -386,5 +420,8 @@ fn a_log_that_becomes_compacted_is_written_back_whatever_the_load() {
         assert!(segments.iter().all(|it| it.is_active || !it.has_marker));
         assert!(other.segments()[0].has_marker);
         check(node).await;
+        // The other log does not keep the copies in the backlog for ever.
+        pass_seconds(node, 6).await;
+        assert!(!other.segments()[0].has_marker);
     });
 }
