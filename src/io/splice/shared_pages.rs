@@ -25,6 +25,9 @@ mod tests;
 /// The unit of the decisions. It is the largest folio, since the kernel does not drop a part of one.
 const BLOCK_BYTES: u64 = 2 << 20;
 
+/// The kernel skips the pages that a slow reader's socket still holds, so a drop covers this much of the earlier ones again.
+const RETRIED_BYTES: u64 = 4 * CACHED_BEHIND_READER_BYTES;
+
 /// For how long after a reader's start others are expected.
 const GRACE: Duration = Duration::from_secs(2);
 
@@ -149,6 +152,7 @@ impl<F: Clone> SharedPages<F> {
             readers.retain(|_, reader| now < reader.read_at + READER_IDLE_MAX);
             let hindmost = readers.values().map(|it| (&*it.file, it.position)).min();
             files.retain(|name, file| {
+                let mut kept_end = 0;
                 file.blocks.retain(|&start, block| {
                     let is_awaited = hindmost.is_some_and(|place| place < (&**name, block.end));
                     let in_socket = start..block.end + CACHED_BEHIND_READER_BYTES;
@@ -157,9 +161,13 @@ impl<F: Clone> SharedPages<F> {
                     let stays = now < block.grace_until
                         || (is_awaited && now < block.kept_until)
                         || readers.values().any(is_sending);
-                    if !stays {
+                    if stays {
+                        kept_end = start + BLOCK_BYTES;
+                    } else {
                         self.bytes -= BLOCK_BYTES;
-                        unneeded.push((file.handle.clone(), Some(start..block.end)));
+                        let retried = if is_awaited { 0 } else { RETRIED_BYTES };
+                        let from = start.saturating_sub(retried).max(kept_end);
+                        unneeded.push((file.handle.clone(), Some(from..block.end)));
                     }
                     stays
                 });

@@ -87,6 +87,24 @@ fn a_single_reader_keeps_only_its_sockets_pages_after_the_grace() {
 }
 
 #[test]
+fn pages_that_a_socket_held_at_their_drop_go_with_a_later_one() {
+    const HELD_MIB: u64 = 12;
+    let mut pages = SharedPages::new(0);
+    let (reader, now) = (SocketAddr::from(([127, 0, 0, 1], 1)), Instant::now());
+    let path = Path::new("/data/t-0/0.log");
+    let mut cached = BTreeSet::<u64>::new();
+    for at in 0..100 {
+        cached.insert(at);
+        pages.record(reader, path, 0_u8, at * MIB..(at + 1) * MIB, now);
+        for (_, range) in pages.take_unneeded(now) {
+            let range = range.unwrap();
+            cached.retain(|page| *page + HELD_MIB > at || !range.contains(&(*page * MIB)));
+        }
+    }
+    assert_eq!(cached.len() as u64, HELD_MIB);
+}
+
+#[test]
 fn a_reader_of_another_partition_keeps_nothing() {
     let other = Consumer {
         partition: 1,
