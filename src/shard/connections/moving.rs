@@ -141,6 +141,10 @@ impl<S: Service<File>> Acceptor<S> {
         if socket.is_shut_down() || client.session.is_authenticating() {
             return None;
         }
+        // At the limit a core makes room for a new connection by closing one of its own, so it has to keep them.
+        if self.connections.places.are_taken() {
+            return None;
+        }
         Some(Departure {
             to,
             descriptor: socket.as_fd().try_clone_to_owned().ok()?,
