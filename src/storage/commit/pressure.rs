@@ -1,43 +1,33 @@
 //! Decides from a core's commit groups whether the disk is its bottleneck.
 //!
 //! Group commit keeps a log busy at any steady load, so the time alone says little. The size of a group is the rate times
-//! the disk's latency: it grows when the disk falls behind.
+//! the disk's latency: it grows when the disk falls behind. On a slow disk, or one that many cores share, the latency shows
+//! that before the size does.
 
 use std::time::{Duration, Instant};
 
-/// Groups are judged together over at least so long.
-const WINDOW: Duration = Duration::from_millis(50);
+/// An overload begins after a window of at least so long and so many bytes.
+const WINDOW_MIN: Duration = Duration::from_millis(50);
+const WINDOW_BYTES_MIN: u64 = 2 << 20;
 
-/// An overload ends when no window has kept it up for so long.
-const LINGER: Duration = Duration::from_secs(1);
+/// No window is longer. During an overload all are so long, so that neither a pause ends it nor a burst prolongs it.
+const WINDOW_MAX: Duration = Duration::from_secs(1);
 
-/// A window with groups in flight for a part of its time, of a mean size, and with so many bytes in all.
-struct Level {
-    busy_part: u32,
-    group_bytes: u64,
-    bytes: u64,
-}
+/// The mean size of groups that begins an overload. Half of it keeps one up: the disk has less to do then.
+const LARGE_GROUP_BYTES: u64 = 128 << 10;
 
-const BEGINS: Level = Level {
-    busy_part: 2,
-    group_bytes: 128 << 10,
-    bytes: 2 << 20,
-};
-
-/// Lower, because the disk has less to do once nothing is written twice.
-const GOES_ON: Level = Level {
-    busy_part: 4,
-    group_bytes: 32 << 10,
-    bytes: 512 << 10,
-};
+/// So does this size, with this mean time.
+const SLOW_GROUP_BYTES: u64 = 32 << 10;
+const SLOW_GROUP_TIME: Duration = Duration::from_millis(4);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pressure {
     window_start: Instant,
+    /// Summed over the groups.
     busy: Duration,
-    groups: u64,
+    groups: u32,
     bytes: u64,
-    overloaded_until: Option<Instant>,
+    is_overloaded: bool,
 }
 
 impl Pressure {
@@ -47,7 +37,7 @@ impl Pressure {
             busy: Duration::ZERO,
             groups: 0,
             bytes: 0,
-            overloaded_until: None,
+            is_overloaded: false,
         }
     }
 
@@ -60,27 +50,23 @@ impl Pressure {
 
     pub fn advance(&mut self, now: Instant) {
         let elapsed = now.saturating_duration_since(self.window_start);
-        if elapsed < WINDOW {
+        let (is_busy, has_bytes) = (self.busy >= elapsed / 2, self.bytes >= WINDOW_BYTES_MIN);
+        let ends_early = !self.is_overloaded && elapsed >= WINDOW_MIN && (has_bytes || !is_busy);
+        if !ends_early && elapsed < WINDOW_MAX {
             return;
         }
-        let level = if self.is_overloaded() {
-            GOES_ON
-        } else {
-            BEGINS
-        };
-        let is_reached = self.busy >= elapsed / level.busy_part
-            && self.bytes >= level.bytes.max(level.group_bytes * self.groups);
+        let groups = self.groups.max(1);
+        let mean_bytes = self.bytes / u64::from(groups);
+        let are_large = mean_bytes >= LARGE_GROUP_BYTES >> u8::from(self.is_overloaded);
+        let are_slow = mean_bytes >= SLOW_GROUP_BYTES && self.busy / groups >= SLOW_GROUP_TIME;
         *self = Self {
-            overloaded_until: match is_reached {
-                true => Some(now + LINGER),
-                false => self.overloaded_until.filter(|until| *until > now),
-            },
+            is_overloaded: is_busy && has_bytes && (are_large || are_slow),
             ..Self::new(now)
         };
     }
 
     pub fn is_overloaded(&self) -> bool {
-        self.overloaded_until.is_some()
+        self.is_overloaded
     }
 }
 
@@ -88,10 +74,10 @@ impl Pressure {
 mod tests {
     use super::*;
 
-    /// Whether it is overloaded after two seconds of such groups.
+    /// Whether it is overloaded after three seconds of such groups.
     fn after(pressure: &mut Pressure, kibibytes: usize, took_us: u64, every_us: u64) -> bool {
         let start = pressure.window_start;
-        for nth in 1..=2_000_000 / every_us {
+        for nth in 1..=3_000_000 / every_us {
             let now = start + Duration::from_micros(nth * every_us);
             pressure.note_group(now, kibibytes << 10, Duration::from_micros(took_us));
         }
@@ -103,20 +89,33 @@ mod tests {
         let pressure = &mut Pressure::new(Instant::now());
         assert!(!after(pressure, 16, 300, 300), "busy with small groups");
         assert!(!after(pressure, 1024, 2_000, 20_000), "large bursts");
-        assert!(!after(pressure, 64, 400, 400), "below the first level");
+        assert!(!after(pressure, 96, 400, 400), "too small to begin one");
         assert!(after(pressure, 512, 1_500, 1_500));
-        assert!(after(pressure, 64, 400, 400), "above the second level");
-        assert!(!after(pressure, 16, 300, 300));
+        assert!(after(pressure, 96, 400, 400), "large enough to keep it up");
+        assert!(!after(pressure, 48, 300, 300));
+        assert!(after(pressure, 512, 1_500, 1_500));
+        assert!(
+            !after(pressure, 1024, 2_000, 20_000),
+            "bursts do not keep it up"
+        );
     }
 
     #[test]
-    fn an_overload_ends_a_second_after_the_load() {
+    fn a_core_with_a_small_share_of_a_saturated_disk_is_overloaded() {
+        let pressure = &mut Pressure::new(Instant::now());
+        assert!(!after(pressure, 8, 10_000, 10_000), "too little to matter");
+        assert!(after(pressure, 48, 10_000, 10_000));
+    }
+
+    #[test]
+    fn an_overload_ends_within_two_seconds_of_the_load() {
         let pressure = &mut Pressure::new(Instant::now());
         assert!(after(pressure, 512, 1_500, 1_500));
-        let end = pressure.window_start;
-        pressure.advance(end + LINGER / 2);
+        let start = pressure.window_start;
+        pressure.advance(start + WINDOW_MAX - WINDOW_MIN);
         assert!(pressure.is_overloaded());
-        pressure.advance(end + LINGER * 2);
+        pressure.advance(start + WINDOW_MAX);
+        pressure.advance(start + 2 * WINDOW_MAX);
         assert!(!pressure.is_overloaded());
     }
 }
