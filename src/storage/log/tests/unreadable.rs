@@ -68,9 +68,10 @@ fn a_read_that_fails_at_a_start_loses_nothing_whichever_it_is() {
 fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
     let (mut refused, mut offline, mut mended) = (0, 0, 0);
     for read in 1.. {
-        let disk = left.kill(read);
+        // The same schedule each time, so that no read is left out.
+        let disk = left.kill(0);
         disk.fail_reads(read, 1);
-        let executor = SimExecutor::new(read);
+        let executor = SimExecutor::new(0);
         let ran = executor.run(async {
             let node = match start(&disk, &executor).await {
                 Ok(node) => node,
