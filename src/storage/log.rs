@@ -121,6 +121,8 @@ pub struct CoreStorage<D: Disk> {
     stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
     /// Logs that put into their segments what is in the commit log, at the same time.
     staging: Semaphore,
+    /// Logs that create a marker at the same time.
+    marking: Semaphore,
     /// Writes into segments.
     in_flight: InFlight,
     noted_keys: Rc<keys::KeyMemory>,
@@ -160,6 +162,9 @@ enum Flaw {
 /// A device has use for a few writes in flight beside the commit log's.
 const STAGED_AT_A_TIME: usize = 4;
 
+/// All logs want their markers when an overload begins, and their fsyncs share cache flushes.
+const MARKED_AT_A_TIME: usize = 32;
+
 /// Smaller appends cost less through the commit log, although it writes them twice.
 const DIRECT_BYTES_MIN: usize = 128 << 10;
 
@@ -183,6 +188,7 @@ impl<D: Disk> CoreStorage<D> {
             commit_log: RefCell::new(None),
             stirred: RefCell::default(),
             staging: Semaphore::new(STAGED_AT_A_TIME),
+            marking: Semaphore::new(MARKED_AT_A_TIME),
             in_flight: InFlight::default(),
             noted_keys: Rc::default(),
             unwritten_bytes: Cell::new(0),

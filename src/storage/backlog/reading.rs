@@ -11,7 +11,6 @@ use super::segment::{FindRuns, Piece, SharedFile};
 use super::table::{RunTable, Table};
 use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::local::Semaphore;
 use crate::storage::commit::log::LocalResult;
 
 /// Per core. A run table takes 100 KiB with runs of 16 KiB, and 1 MiB at most with the smallest.
@@ -28,15 +27,12 @@ struct OpenBacklogFile<F: DiskFile> {
 pub(super) struct OpenFiles<F: DiskFile> {
     /// The least recently used first.
     files: RefCell<VecDeque<Rc<OpenBacklogFile<F>>>>,
-    /// The partitions of one fetch need the same file at the same time.
-    loading: Semaphore,
 }
 
 impl<F: DiskFile> Default for OpenFiles<F> {
     fn default() -> Self {
         Self {
             files: RefCell::default(),
-            loading: Semaphore::new(1),
         }
     }
 }
@@ -165,17 +161,18 @@ impl<D: Disk> CoreBacklog<D> {
         }
     }
 
+    /// Takes no lock, because a fetch is not polled while its client reads nothing. Two readers may load the same table.
     async fn load(
         &self,
         node: &Backlog,
         file: &Arc<BacklogFile>,
     ) -> io::Result<Rc<OpenBacklogFile<D::File>>> {
-        let _turn = self.open_files.loading.acquire(1).await;
         let open = match self.open_files.get(file.number) {
             Some(open) => open,
             None => {
                 let handle = self.disk.open(&node.path(file), OpenMode::Existing).await?;
-                self.open_files.insert(file.number, handle)
+                let known = self.open_files.get(file.number);
+                known.unwrap_or_else(|| self.open_files.insert(file.number, handle))
             }
         };
         let (position, len) = match *file.table() {

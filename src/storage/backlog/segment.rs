@@ -34,6 +34,8 @@ pub(crate) fn parse_marker_name(name: &str) -> Option<(Offset, MarkerId)> {
 pub(crate) enum Marker {
     #[default]
     Absent,
+    /// It is being created.
+    Coming(MarkerId),
     /// It is durable, so runs may be logged.
     Present(MarkerId),
     /// It may still exist. No run is logged, and no other marker is created.
@@ -44,7 +46,7 @@ impl Marker {
     pub fn id(self) -> Option<MarkerId> {
         match self {
             Self::Absent => None,
-            Self::Present(id) | Self::Leaving(id) => Some(id),
+            Self::Coming(id) | Self::Present(id) | Self::Leaving(id) => Some(id),
         }
     }
 }

@@ -100,15 +100,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .map_or(usize::MAX, |log| log.inline_bytes_max());
         let direct_bytes_min = inner.direct_bytes_min(&state);
         let route = state.note_unlogged(len, inline_bytes_max, direct_bytes_min);
-        let is_inline = commit_log.is_some() && route == Route::Inline;
-        let needs_marker =
-            commit_log.is_some_and(|it| LogInner::<D, S>::ask_for_marker(&mut state, &it));
         drop(state);
-        if is_inline {
-            inner.submit_unlogged(Some(len));
+        if let Some(commit_log) = &commit_log {
+            inner.ask_for_marker(commit_log);
         }
-        if needs_marker || !is_inline {
-            inner.wake_writer();
+        match commit_log.is_some() && route == Route::Inline {
+            true => inner.submit_unlogged(Some(len)),
+            false => inner.wake_writer(),
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use super::member::place;
 use super::segment::Segment;
 use super::{LogIdentity, LogInner, LogState, Mark};
 use crate::base::Offset;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
 use crate::storage::backlog::segment::{Marker, marker_name};
 use crate::storage::backlog::table::Run;
 use crate::storage::backlog::{BacklogFile, MarkerId, Release};
@@ -29,6 +29,9 @@ const RUN_PART: usize = 16;
 /// needs no fsync of its own.
 const DIRECT_FACTOR: usize = 4;
 
+/// A first run repeats at most so many times the largest inline batch. Acknowledgements wait behind it.
+const LOGGED_AGAIN_FACTOR: u64 = 4;
+
 #[derive(Debug, Default)]
 pub(super) struct Deferring {
     /// A moving average of the bytes that wait together.
@@ -37,7 +40,6 @@ pub(super) struct Deferring {
     /// Whether the backlog lane knows that there is something.
     pub is_waiting: bool,
     pub in_flight: u16,
-    wants_marker: bool,
     /// The offset and the position at which the last run ends.
     logged: (Offset, u64),
     /// Pending batches below it are in flushed runs.
@@ -100,7 +102,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let logged_again_bytes = unlogged_from.saturating_sub(state.next_run().1);
         let is_ready = state.written.segment_base == active.base
             && state.written.offset <= state.durable
-            && logged_again_bytes <= commit_log.inline_bytes_max() as u64;
+            && logged_again_bytes <= LOGGED_AGAIN_FACTOR * commit_log.inline_bytes_max() as u64;
         is_ready.then_some(id)
     }
 
@@ -121,46 +123,40 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// Returns whether the writer is to be woken, to create the marker that the log lacks for deferring.
-    pub(super) fn ask_for_marker(
-        state: &mut LogState<D::File>,
-        commit_log: &Rc<CommitLog<D>>,
-    ) -> bool {
-        let asks = !state.commit.deferring.wants_marker
-            && Self::wants_runs(state, commit_log)
-            && !state.active().backlog.has_marker();
-        state.commit.deferring.wants_marker |= asks;
-        asks
-    }
-
-    /// For the writer: the active segment, if its marker is to be created now.
-    pub(super) fn segment_to_mark(&self) -> Option<Rc<Segment<D::File>>> {
-        let state = &mut *self.state.borrow_mut();
-        if !state.commit.deferring.wants_marker || state.written.segment_base != state.active().base
-        {
-            return None;
+    /// Has the marker created that the log lacks for deferring. The segment has its file by then, and so have all before it.
+    pub(super) fn ask_for_marker(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
+        let mut state = self.state.borrow_mut();
+        if !Self::wants_runs(&state, commit_log) || state.drains {
+            return;
         }
-        state.commit.deferring.wants_marker = false;
-        let is_due = !state.drains && !state.is_closed() && !state.active().backlog.has_marker();
-        is_due.then(|| Rc::clone(state.active()))
+        let segment = Rc::clone(state.active());
+        if segment.backlog.has_marker() || !segment.exists.get() {
+            return;
+        }
+        let id = MarkerId(rand::random());
+        segment.backlog.marker.set(Marker::Coming(id));
+        self.core.backlog.has_markers.set(true);
+        state.background_tasks += 1;
+        drop(state);
+        // Not the writer's work: under overload that waits its turn behind all other logs.
+        let this = Rc::clone(self);
+        (self.core.spawn)(local_task(async move {
+            let created = this.create_marker(segment.base, id).await;
+            segment.backlog.marker.set(match created {
+                Ok(()) => Marker::Present(id),
+                // Write-back removes it at the next tick, and then there is another attempt.
+                Err(_) => Marker::Leaving(id),
+            });
+            this.state.borrow_mut().background_tasks -= 1;
+            this.progress_waiters.wake_all();
+        }));
     }
 
-    /// The segment's file exists, and so do all before it, when the marker does. Without a marker the log goes on as before.
-    pub(super) async fn create_marker(&self, segment: &Rc<Segment<D::File>>) -> io::Result<()> {
-        self.open_for_writing(segment).await?;
-        let (disk, id) = (&self.core.disk, MarkerId(rand::random()));
-        let path = self.dir.join(marker_name(segment.base, id));
-        let created = async {
-            disk.open(&path, OpenMode::Create).await?;
-            disk.sync_dir(&self.dir).await
-        };
-        segment.backlog.marker.set(match created.await {
-            Ok(()) => Marker::Present(id),
-            // Write-back removes it at the next tick, and then there is another attempt.
-            Err(_) => Marker::Leaving(id),
-        });
-        self.core.backlog.has_markers.set(true);
-        Ok(())
+    async fn create_marker(&self, base: Offset, id: MarkerId) -> io::Result<()> {
+        let _turn = self.core.marking.acquire(1).await;
+        let (disk, path) = (&self.core.disk, self.dir.join(marker_name(base, id)));
+        disk.open(&path, OpenMode::Create).await?;
+        disk.sync_dir(&self.dir).await
     }
 
     /// Puts a run into a group of the backlog lane. True where there is more than fits.

@@ -686,6 +686,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
         if let Some((fault, is_blank)) = fault {
             let is_before_run = position < segment.backlog.end().into();
+            if is_before_run && next.is_none() && expected >= self.durable_offset {
+                self.mark_incomplete().await?;
+            }
             if is_before_run || (next.is_none() && expected < self.durable_offset) {
                 return Err(self.corrupt(segment.base, position, fault));
             }

@@ -37,7 +37,7 @@ impl<F: DiskFile> OpenFile<F> {
     }
 
     /// As [`Scanner::walk`], but runs are not read ahead. Nobody polls a window until its turn, and one with runs would
-    /// meanwhile hold the lock for loading run tables, or many of the ring's permits, which the window before it needs.
+    /// meanwhile hold many of the ring's permits, which the window before it needs.
     pub fn walk(&self, size_bytes: u64) -> Scanner<'_, F> {
         let mut scanner = Scanner::walk(self.file(), size_bytes);
         scanner.source = Source::Segment(self);

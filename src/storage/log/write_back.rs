@@ -98,10 +98,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                         ..span.clone()
                     });
                 }
-                let stays = is_overloaded
-                    && !state.drains
-                    && segment.base == state.active().base
-                    && matches!(segment.backlog.marker.get(), Marker::Present(_));
+                let stays = match segment.backlog.marker.get() {
+                    Marker::Coming(_) => true,
+                    Marker::Present(_) => {
+                        is_overloaded && !state.drains && segment.base == state.active().base
+                    }
+                    Marker::Absent | Marker::Leaving(_) => false,
+                };
                 let is_unused =
                     all.is_empty() && is_ahead(0) && !stays && !state.expects_run(segment);
                 let segment = Rc::clone(segment);

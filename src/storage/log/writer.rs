@@ -113,8 +113,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 self.skip_deferred(&mut self.state.borrow_mut());
                 if let Some([segment, next]) = self.segment_to_finish() {
                     self.finish_segment(&segment, &next).await?;
-                } else if let Some(segment) = self.segment_to_mark() {
-                    self.create_marker(&segment).await?;
                 } else if let Some(group) = self.take_group() {
                     unflushed = self.write_group(group).await?;
                 } else if let Some(mark) = self.requested_flush() {
@@ -347,7 +345,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// The segment's file, made where it is missing. The new entry is durable, and so is the
     /// snapshot that belongs to it, before anything is written.
-    pub(super) async fn open_for_writing(
+    async fn open_for_writing(
         &self,
         segment: &Rc<Segment<D::File>>,
     ) -> io::Result<Rc<OpenFile<D::File>>> {

@@ -27,7 +27,7 @@ const AFTER_DAMAGE: &str = "after-damage";
 /// Why a replica with the file [`INCOMPLETE`] is offline.
 pub(crate) fn offline_reason(dir: &Path) -> String {
     format!(
-        "a commit log was damaged, so acknowledged records may be missing. The replica is rebuilt once another one leads. \
+        "a commit log or backlog file was damaged, so acknowledged records may be missing. The replica is rebuilt once another one leads. \
          If there is no other copy, stop the node and restore {} from a backup, or remove the file `{INCOMPLETE}` there to \
          go on without those records",
         dir.display()

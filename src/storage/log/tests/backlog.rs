@@ -393,6 +393,31 @@ fn a_partition_whose_backlog_is_missing_does_not_open() {
     }
 }
 
+/// The offline partition's runs are written back, and its marker goes with them.
+#[test]
+fn damage_in_runs_beyond_the_checkpoint_leaves_the_partition_marked_as_incomplete() {
+    let disk = SimDisk::new(1);
+    let damaged = live(&disk, 1, async |node| {
+        load(node, 12).await;
+        let log = node.partitions[0].log();
+        for _ in 0..40 {
+            let batch = batch_at(log.log_end_offset(), 1, 1_000);
+            log.append(batch, TimestampMs(1_000)).unwrap();
+            log.wait_durable(log.log_end_offset()).await.unwrap();
+        }
+        assert_eq!(log.segments().len(), 1);
+        files(&disk, BACKLOG, "").await.remove(1).0
+    });
+    let disk = disk.kill(1);
+    SimExecutor::new(0)
+        .run(disk.remove_file(&damaged))
+        .unwrap()
+        .unwrap();
+    assert!(start_error(&disk).contains(".log is damaged"));
+    let marks = SimExecutor::new(0).run(files(&disk, "/data/t-0", "incomplete"));
+    assert_eq!(marks.unwrap().len(), 1);
+}
+
 #[test]
 fn a_folder_that_was_put_aside_is_completed_at_startup() {
     let (disk, ends) = stopped_with_backlog();
