@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::base::Offset;
+use crate::base::compact::SortCompact;
 use crate::client::fetched::whole_batches;
 use crate::protocol::batch::BatchHeader;
 use crate::storage::checkpoint::PartitionCheckpoint;
@@ -93,13 +94,19 @@ impl Promise {
 
     /// How far records can be read, where the segments end at `end`: the commit log has more.
     pub fn covered(&self, end: Offset) -> Offset {
-        self.logged
-            .iter()
-            .fold(end, |covered, (_, entry)| match entry {
-                Logged::Inline { from, end } if *from <= covered => covered.max(*end),
-                Logged::Inline { .. } | Logged::Flushed { .. } => covered,
-                Logged::Cut { end } => covered.min(*end),
-            })
+        let mut logged: Vec<Logged> = self.logged.iter().map(|(_, entry)| *entry).collect();
+        // Batches that were logged again to free a file stand behind later ones.
+        for between_cuts in logged.split_mut(|entry| matches!(entry, Logged::Cut { .. })) {
+            between_cuts.sort_compact_by_key(|entry| match entry {
+                Logged::Inline { from, .. } => *from,
+                Logged::Flushed { end } | Logged::Cut { end } => *end,
+            });
+        }
+        logged.iter().fold(end, |covered, entry| match entry {
+            Logged::Inline { from, end } if *from <= covered => covered.max(*end),
+            Logged::Inline { .. } | Logged::Flushed { .. } => covered,
+            Logged::Cut { end } => covered.min(*end),
+        })
     }
 
     /// The records that are gone where there is no segment at all.
@@ -130,4 +137,22 @@ fn batch_ends(batches: &Bytes) -> impl Iterator<Item = (Offset, Offset)> {
         let header = BatchHeader::parse(&batch).ok()?;
         Some((header.base_offset, header.next_offset()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_that_were_logged_again_cover_the_gap_before_later_ones() {
+        let inline = |from, end| {
+            let (from, end) = (Offset(from), Offset(end));
+            (1, Logged::Inline { from, end })
+        };
+        let promise = Promise {
+            logged: vec![inline(1, 5), inline(5, 13), inline(0, 1), inline(14, 15)],
+            ..Promise::none(true)
+        };
+        assert_eq!(promise.covered(Offset::ZERO), Offset(13));
+    }
 }

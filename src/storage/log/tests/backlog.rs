@@ -334,7 +334,8 @@ fn a_stop_leaves_the_removal_of_many_files_to_the_next_startup() {
         node.close().await.unwrap();
         assert!(usage(node).files > 0);
     });
-    live(&disk.crash(1), 0, async |node| {
+    let disk = disk.crash(1);
+    live(&disk, 0, async |node| {
         pass_seconds(node, 2).await;
         assert_eq!(files(&disk, BACKLOG, "").await, []);
     });
