@@ -23,6 +23,7 @@
 mod files;
 mod reading;
 pub(crate) mod segment;
+mod slack;
 pub(crate) mod startup;
 pub(crate) mod table;
 pub(crate) mod write_back;

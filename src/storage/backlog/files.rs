@@ -1,12 +1,13 @@
 //! A core's side of the backlog: it creates, seals and removes files, and knows when the disk has time for write-back.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::reading::OpenFiles;
+use super::slack::{Slack, Totals};
 use super::table::Table;
 use super::{Backlog, BacklogFile, BacklogSetup};
 use crate::base::TimestampMs;
@@ -17,10 +18,6 @@ use crate::storage::log::RESERVE_PART;
 
 /// A file is begun only where so many reserves stay free. At two, the whole backlog is written back.
 const FREE_RESERVES_MIN: u64 = 3;
-
-/// Write-back waits for so many ticks without overload, in which the core moved less than so many bytes each.
-const QUIET_TICKS_MIN: u32 = 3;
-const QUIET_BYTES_MAX: u64 = 64 << 20;
 
 /// Once the core stops, an upkeep removes no more files than this. The next startup finds the others unused.
 const REMOVED_AT_STOP_MAX: usize = 4;
@@ -37,8 +34,7 @@ pub(crate) struct CoreBacklog<D: Disk> {
     pub(super) open_files: OpenFiles<D::File>,
     /// Whether a log of this core may have a marker.
     pub has_markers: Cell<bool>,
-    quiet_ticks: Cell<u32>,
-    moved_bytes: Cell<u64>,
+    slack: RefCell<Slack>,
     /// Since startup: bytes of runs, those that fetches found there, and those that were written back.
     pub deferred_bytes: Cell<u64>,
     pub fetched_bytes: Cell<u64>,
@@ -57,8 +53,7 @@ impl<D: Disk> CoreBacklog<D> {
             is_stopping: Cell::new(false),
             open_files: OpenFiles::default(),
             has_markers: Cell::new(false),
-            quiet_ticks: Cell::new(0),
-            moved_bytes: Cell::new(0),
+            slack: RefCell::default(),
             deferred_bytes: Cell::new(0),
             fetched_bytes: Cell::new(0),
             written_back_bytes: Cell::new(0),
@@ -122,25 +117,25 @@ impl<D: Disk> CoreBacklog<D> {
         }
     }
 
-    /// `written_bytes` is what the core's logs have written to segments since startup.
-    pub fn tick(&self, now: TimestampMs, is_overloaded: bool, written_bytes: u64) {
+    /// `groups` and `written_bytes` are what the core's commit log and its logs' writers have written since startup.
+    pub fn tick(&self, now: TimestampMs, is_overloaded: bool, groups: u64, written_bytes: u64) {
         let (Some(node), Some((setup, _))) = (self.node(), self.setup.get()) else {
             return;
         };
         node.tick(now, setup.expired_ms_max);
         self.open_files.close_idle();
-        let moved_bytes = written_bytes + self.fetched_bytes.get();
-        let is_busy = moved_bytes - self.moved_bytes.replace(moved_bytes) > QUIET_BYTES_MAX;
-        self.quiet_ticks
-            .update(|ticks| match is_overloaded || is_busy {
-                true => 0,
-                false => ticks.saturating_add(1),
-            });
+        let totals = Totals {
+            groups,
+            moved_bytes: written_bytes + self.fetched_bytes.get(),
+            written_back_bytes: self.written_back_bytes.get(),
+        };
+        self.slack.borrow_mut().tick(totals, is_overloaded);
     }
 
-    /// Whether the disk had time to spare at the last ticks.
-    pub fn is_quiet(&self) -> bool {
-        self.quiet_ticks.get() >= QUIET_TICKS_MIN
+    /// Whether the disk has time for write-back. `groups` is as for [`tick`](Self::tick).
+    pub fn has_time(&self, groups: u64) -> bool {
+        let slack = self.slack.borrow();
+        slack.allows_write_back(groups, self.written_back_bytes.get())
     }
 
     pub fn needs_upkeep(&self) -> bool {

@@ -48,6 +48,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         backlog.tick(
             now,
             commit_log.is_overloaded(),
+            commit_log.counters().groups.get(),
             storage.segment_writes().bytes,
         );
         commit_log.tick_backlog(self.due_through());
@@ -75,7 +76,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// The number of the last file that is to be written back now.
     fn due_through(&self) -> u64 {
         let backlog = &self.storage.backlog;
-        match backlog.is_quiet() || self.storage.is_short_of_space() {
+        let commit_log = self.storage.commit_log();
+        let groups = commit_log.map_or(0, |it| it.counters().groups.get());
+        match backlog.has_time(groups) || self.storage.is_short_of_space() {
             true => u64::MAX,
             false => backlog.node().map_or(0, |node| node.due_through()),
         }
