@@ -1,5 +1,6 @@
 //! Released items that the broker no longer uses.
 
+use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 
@@ -25,4 +26,10 @@ pub async fn create_partition_dir<D: Disk>(
 ) -> io::Result<()> {
     disk.create_dir_all(dir).await?;
     place_partition_metadata(disk, dir, topic_id).await
+}
+
+/// The parameter of `CommitMember::write_directly`. There is no such value.
+#[derive(Clone)]
+pub struct DirectTicket {
+    _never: Infallible,
 }

@@ -18,6 +18,7 @@ use crate::io::disk::{Disk, DiskFile, Spawn};
 use crate::io::local::{Gate, Notify, OneshotSender, oneshot};
 use crate::storage::backlog::table::Run;
 use crate::storage::backlog::{BacklogFile, MarkerId};
+use crate::storage::compat::DirectTicket;
 use backlog_files::BacklogFiles;
 use writing::LaneState;
 
@@ -53,6 +54,14 @@ pub trait CommitMember {
     /// A run that it put into a group of the backlog lane is flushed.
     #[doc(hidden)]
     fn run_committed(self: Rc<Self>, _file: &Arc<BacklogFile>, _run: LoggedRun) {}
+    #[doc(hidden)]
+    #[deprecated(note = "never called")]
+    fn direct_bytes(&self) -> Option<usize> {
+        None
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "never called")]
+    fn write_directly(self: Rc<Self>, _ticket: DirectTicket) {}
 }
 
 /// A sequence of groups with files of its own. The lanes do not wait for each other.
