@@ -19,6 +19,8 @@ pub struct History {
     pub appended: BTreeMap<(LeaderEpoch, Offset), Record>,
     /// By offset, each with the epoch of the leader that committed it.
     pub committed: Vec<(Record, LeaderEpoch)>,
+    /// By a leader's epoch and an offset: the epoch of a record that it was seen to hold uncommitted.
+    uncommitted: BTreeMap<(LeaderEpoch, Offset), LeaderEpoch>,
     /// The highest that a leader has had.
     pub log_start: Offset,
     /// The newest leader's last answers to ListOffsets, for read_uncommitted and read_committed.
@@ -51,6 +53,7 @@ impl History {
             leaders: BTreeMap::new(),
             appended: BTreeMap::new(),
             committed: Vec::new(),
+            uncommitted: BTreeMap::new(),
             log_start: Offset::ZERO,
             latest: [None; 2],
             producers: BTreeMap::new(),
@@ -120,8 +123,19 @@ impl History {
 
     /// Follows a leader's high watermark.
     pub fn commit(&mut self, leader: &Replica, ledger: &Ledger) {
-        for offset in (self.committed_end().0..leader.high_watermark().0).map(Offset) {
+        let own = leader.leader_epoch();
+        for offset in (leader.high_watermark().0..leader.log_end().0).map(Offset) {
             let epoch = leader.epoch_before(offset.next());
+            self.uncommitted.insert((own, offset), epoch);
+        }
+        for offset in (self.committed_end().0..leader.high_watermark().0).map(Offset) {
+            // A coordinator may commit records and delete them between two observations.
+            let epoch = match leader.epoch_before(offset.next()) {
+                LeaderEpoch::UNKNOWN if offset < leader.log_start() => {
+                    *self.uncommitted.get(&(own, offset)).unwrap_or(&own)
+                }
+                epoch => epoch,
+            };
             let Some(&record) = self.appended.get(&(epoch, offset)) else {
                 panic!("offset {offset} is committed in epoch {epoch}, in which nobody wrote it");
             };
