@@ -27,6 +27,7 @@ mod receiver;
 mod report;
 mod request;
 mod resources;
+mod results;
 mod router;
 mod save;
 mod sender;
