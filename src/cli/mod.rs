@@ -4,7 +4,7 @@
 //! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`log`], [`bench`], [`tune`], [`generate`]),
 //! then what they share: [`options`], [`command_config`] (TLS and SASL), [`output`] (tables, JSON,
 //! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
-//! JSON lines), [`units`], [`reassign`] (moving replicas).
+//! JSON lines), [`units`], [`reassign`] (moving replicas), [`scratch`] (brokers as child processes).
 
 pub mod bench;
 pub mod cluster;
@@ -27,6 +27,7 @@ mod output;
 mod quota;
 mod reassign;
 mod record_json;
+mod scratch;
 mod sizing;
 mod units;
 mod user;

@@ -3,9 +3,8 @@
 mod files;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::thread;
 
 use clap::Args;
@@ -15,6 +14,7 @@ use crate::cli::Failure;
 use crate::cli::interrupt::on_signal;
 use crate::cli::options::parse_pair;
 use crate::cli::output::{print_line, tell};
+use crate::cli::scratch::serve_command;
 use files::NodeFile;
 
 /// Run a cluster on this machine, for development and tests.
@@ -112,15 +112,11 @@ pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
 fn spawn(index: usize, file: &NodeFile, events: flume::Sender<Event>) -> io::Result<Child> {
     let (stdout, child_stdout) = io::pipe()?;
     let (stderr, child_stderr) = io::pipe()?;
-    let child = Command::new(std::env::current_exe()?)
-        .args(["serve", "--config"])
+    let child = serve_command()?
+        .arg("--config")
         .arg(&file.path)
-        .args(["--stop-with-parent", &std::process::id().to_string()])
-        .stdin(Stdio::null())
         .stdout(child_stdout)
         .stderr(child_stderr)
-        // Ctrl-C reaches only this process, which then knows why the nodes end.
-        .process_group(0)
         .spawn()?;
     let ready = events.clone();
     thread::spawn(move || {
