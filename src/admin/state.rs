@@ -15,8 +15,8 @@ use crate::cluster::{ControlHandle, MetadataImage, shard_of};
 use crate::config::BrokerConfig;
 use crate::observability::{Health, MetricsRegistry};
 use crate::security::node::NodeSecurity;
-use crate::shard::ReplicaLag;
 use crate::shard::messages::PartitionKey;
+use crate::shard::{ReplicaLag, broker_config};
 
 /// Moves that are remembered.
 const MOVES_KEPT: usize = 20;
@@ -44,6 +44,8 @@ struct Inner {
     security: OnceLock<Arc<NodeSecurity>>,
     replica_lag: Mutex<Vec<ReplicaLag>>,
     history: History,
+    /// Without the dynamic settings.
+    config: OnceLock<BrokerConfig>,
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +93,9 @@ impl MovedPartition {
 impl AdminState {
     /// Not ready, and with an empty image.
     pub fn new(metrics: Arc<MetricsRegistry>, config: &BrokerConfig, cluster_id: &str) -> Self {
-        Self::of(config.node_id, metrics, cluster_id)
+        let state = Self::of(config.node_id, metrics, cluster_id);
+        state.0.config.get_or_init(|| config.clone());
+        state
     }
 
     pub(super) fn of(node_id: NodeId, metrics: Arc<MetricsRegistry>, cluster_id: &str) -> Self {
@@ -108,6 +112,7 @@ impl AdminState {
             security: OnceLock::new(),
             replica_lag: Mutex::default(),
             history: History::default(),
+            config: OnceLock::new(),
         }))
     }
 
@@ -223,6 +228,11 @@ impl AdminState {
 
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&lock(&self.0.image))
+    }
+
+    /// The settings in force by the image that the shards act on.
+    pub(crate) fn config(&self) -> Option<BrokerConfig> {
+        broker_config(&self.image(), self.0.config.get()?).ok()
     }
 
     /// For the controller listener and admin HTTP, which belong to no shard. It shows under the first.

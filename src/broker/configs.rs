@@ -1,8 +1,8 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
 
 mod cordon;
+mod families;
 mod group;
-mod listeners;
 mod loggers;
 mod security;
 
@@ -70,7 +70,7 @@ pub async fn describe_configs(
             continue;
         }
         let described = describe_resource(broker, &resource);
-        let of_listeners = listeners::describe(
+        let of_families = families::describe(
             broker,
             &resource,
             request.include_synonyms,
@@ -97,7 +97,7 @@ pub async fn describe_configs(
                         config
                     }
                 });
-                result.with_configs(configs.chain(of_listeners).collect())
+                result.with_configs(configs.chain(of_families).collect())
             }
             Err((code, message)) => result
                 .with_error_code(code.code())

@@ -83,7 +83,7 @@ impl Host {
     }
 
     /// # Errors
-    /// What is set does not fit into `ringmain.memory.bytes`.
+    /// What is set does not fit into `ringmain.memory.bytes`, or names a core without a shard.
     pub fn fit(&self, config: &BrokerConfig) -> Result<Fitted, Failure> {
         let mut derived = Entries::new();
         let memory_bytes = config.memory_bytes().or(self.memory_bytes);
@@ -99,6 +99,13 @@ impl Host {
             }
             None => self.cores.clone(),
         };
+        let config = &config.on_cores(&shards);
+        let settings = &config.settings;
+        if let Some(missing) = settings.missing_cores(&settings.static_entries).first() {
+            return Err(Failure::usage(format!(
+                "{missing}; change or remove the key"
+            )));
+        }
         if let Some(bytes) = memory_bytes {
             derived.extend(memory::shrunk_defaults(
                 &config.settings,
@@ -113,7 +120,7 @@ impl Host {
         {
             derived.insert(COMMIT_LOG.to_owned(), fitting.to_string());
         }
-        let sized = config.with_static(&derived);
+        let sized = config.with_fitted(&derived);
         let needed = memory::needed_bytes(&sized.settings, shards.len());
         let warning = match (config.memory_bytes(), self.memory_bytes) {
             (Some(set), _) if set < needed => {

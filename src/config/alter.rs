@@ -3,18 +3,19 @@
 //! those of Kafka's `ConfigAdminManager`, `ConfigurationControlManager` and
 //! `ControllerConfigurationValidator`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::broker::BrokerConfig;
+use super::core_keys::OWN_PREFIX;
+use super::families::{self, setting_of};
 use super::layers::{BrokerSettings, Entries};
-use super::listener_keys::{self, setting_of};
 use super::network::ConnectionLimits;
 use super::secrets::{self, Redacted};
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{InvalidValue, Kind, Value};
-use super::{providers, security_rules};
+use super::{listener_keys, memory, per_core, providers, security_rules, units};
 use crate::base::compact::CollectCompact;
 
 #[cfg(test)]
@@ -167,8 +168,8 @@ pub fn alter_broker(
     scope: BrokerScope,
     changes: &[Change],
 ) -> Result<Altered, AlterError> {
-    let current = entries_of(&broker.settings, scope);
-    let entries = apply_changes(current, changes, |name, verb| match setting_of(name) {
+    let current = respelled(entries_of(&broker.settings, scope), changes);
+    let entries = apply_changes(&current, changes, |name, verb| match setting_of(name) {
         Some(setting) if setting.kind == Kind::List => Ok(setting),
         Some(_) => Err(format!(
             "Config value {verb} is not allowed for config key: {name}"
@@ -176,6 +177,20 @@ pub fn alter_broker(
         None => Err(format!("Unknown config name: {name}")),
     })?;
     accepted_broker(broker, scope, entries)
+}
+
+/// The entries, with each key spelled as the change to it does. `0,1` and `0-1` are one list of cores.
+fn respelled(entries: &Entries, changes: &[Change]) -> Entries {
+    let names: BTreeMap<String, &String> = changes
+        .iter()
+        .filter(|it| listener_keys::canonical(&it.name) == it.name)
+        .map(|it| (families::identity(&it.name), &it.name))
+        .collect_compact();
+    let respell = |(key, text): (&String, &String)| {
+        let name = names.get(&families::identity(key)).copied();
+        (name.unwrap_or(key).clone(), text.clone())
+    };
+    entries.iter().map(respell).collect_compact()
 }
 
 /// `list_setting` gets the name and the verb of an append or subtract, and finds the list or says why there is none.
@@ -371,10 +386,18 @@ fn accepted_topic(defaults: &TopicDefaults, entries: Entries) -> Result<Altered,
 fn accepted_broker(
     broker: &BrokerConfig,
     scope: BrokerScope,
-    entries: Entries,
+    mut entries: Entries,
 ) -> Result<Altered, AlterError> {
     check_lengths(&entries)?;
     let invalid = |message: String| Err(AlterError::InvalidRequest(message));
+    // Kafka's keys take only what Kafka takes.
+    for (name, text) in entries.iter_mut().filter(|it| it.0.starts_with(OWN_PREFIX)) {
+        match setting_of(name).map(|it| units::plain(name, it, text)) {
+            Some(Ok(plain)) => *text = plain,
+            Some(Err(error)) => return invalid(error.to_string()),
+            None => {}
+        }
+    }
     let with_mode = |mode: UpdateMode| -> Vec<&str> {
         let names = entries.keys().map(String::as_str);
         names
@@ -391,7 +414,7 @@ fn accepted_broker(
     let mut warnings = Vec::new();
     for (name, text) in &entries {
         let Some(setting) = setting_of(name) else {
-            if let Some(advice) = listener_keys::advice(name) {
+            if let Some(advice) = families::advice(name) {
                 return invalid(format!("{name}: {advice}"));
             }
             let hint = match table::nearest_broker_setting(name) {
@@ -418,7 +441,12 @@ fn accepted_broker(
         }
         let value = match setting.parse(text) {
             Ok(value) => value,
-            Err(error) => return invalid(error.to_string()),
+            Err(mut error) => {
+                if name.starts_with(OWN_PREFIX) {
+                    error.name.clone_from(name);
+                }
+                return invalid(error.to_string());
+            }
         };
         if let Some(reason) = setting.refusal(&value) {
             return invalid(format!("{name} cannot be set: {reason}"));
@@ -443,6 +471,7 @@ fn accepted_broker(
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
         AlterError::InvalidRequest(problems.join("; "))
     })?;
+    check_cores(broker, &changed, scope).map_err(AlterError::InvalidRequest)?;
     // A bad value that is already in force must not block unrelated changes.
     let before = ConnectionLimits::from_settings(&broker.settings).ignored;
     let after = ConnectionLimits::from_settings(&changed.settings).ignored;
@@ -450,6 +479,28 @@ fn accepted_broker(
         return invalid(format!("Invalid value for {key}: {reason}"));
     }
     Ok(Altered { entries, warnings })
+}
+
+/// Looks only at the keys that are being set: one whose core has gone since must not block other changes.
+fn check_cores(
+    before: &BrokerConfig,
+    after: &BrokerConfig,
+    scope: BrokerScope,
+) -> Result<(), String> {
+    let entries = entries_of(&after.settings, scope);
+    per_core::check_overlaps(entries).map_err(|it| it.to_string())?;
+    let mut set = entries.clone();
+    set.retain(|key, text| entries_of(&before.settings, scope).get(key) != Some(&*text));
+    if let Some(missing) = after.settings.missing_cores(&set).first() {
+        let advice = match scope {
+            BrokerScope::ThisBroker => "choose among those",
+            BrokerScope::ClusterDefault => {
+                "choose among those, or set the key for a broker that has the core"
+            }
+        };
+        return Err(format!("{missing}; {advice}"));
+    }
+    memory::check_growth(before, after, &set)
 }
 
 fn entries_of(settings: &BrokerSettings, scope: BrokerScope) -> &Entries {

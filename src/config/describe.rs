@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use super::alter::BrokerScope;
+use super::families;
 use super::layers::{BrokerSettings, Entries, Source};
-use super::listener_keys::ListenerKey;
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{Kind, Value};
@@ -98,8 +98,8 @@ pub fn describe_cluster_default(
         .collect()
 }
 
-/// A setting with a listener's prefix.
-pub(crate) struct DescribedListenerSetting {
+/// A key with a variable part, such as a listener's name.
+pub(crate) struct DescribedFamilySetting {
     pub key: String,
     /// Under the name without the prefix.
     pub described: DescribedSetting,
@@ -107,11 +107,11 @@ pub(crate) struct DescribedListenerSetting {
     pub prefixed_synonyms: usize,
 }
 
-/// The settings of single listeners that somebody has set, by name.
-pub(crate) fn describe_listeners(
+/// The keys with a variable part that somebody has set, by name.
+pub(crate) fn describe_families(
     broker: &BrokerSettings,
     scope: BrokerScope,
-) -> Vec<DescribedListenerSetting> {
+) -> Vec<DescribedFamilySetting> {
     let is_shown =
         |source| scope == BrokerScope::ThisBroker || source == Source::DynamicDefaultBroker;
     let mut layers = broker.layers().to_vec();
@@ -121,7 +121,7 @@ pub(crate) fn describe_listeners(
         .flat_map(|(_, it)| it.keys())
         .collect_compact();
     let describe = |key: &String| {
-        let setting = ListenerKey::parse(key)?.setting;
+        let setting = families::member_setting(key)?;
         let texts = layers
             .iter()
             .filter_map(|(source, it)| Some((*source, it.get(key)?)));
@@ -137,7 +137,7 @@ pub(crate) fn describe_listeners(
         let unprefixed = broker_chain(broker, setting.name).into_iter();
         synonyms.extend(unprefixed.filter(|it| is_shown(it.source)));
         let read_only = setting.update == UpdateMode::ReadOnly;
-        Some(DescribedListenerSetting {
+        Some(DescribedFamilySetting {
             key: key.clone(),
             described: described(setting, value.as_ref(), synonyms, read_only),
             prefixed_synonyms,

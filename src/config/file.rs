@@ -6,6 +6,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::Problem;
 use super::table::Setting;
+use super::units;
 use super::value::{Kind, Value};
 use crate::base::compact::SortCompact;
 
@@ -106,10 +107,13 @@ pub fn text_of(setting: &Setting, value: &DeValue<'_>) -> Result<String, Problem
         (Kind::String | Kind::Class | Kind::Password | Kind::List, DeValue::String(text)) => {
             Ok(text.clone().into_owned())
         }
-        (_, DeValue::String(text)) => match Value::parse(setting.name, setting.kind, text) {
-            Ok(_) => Ok(text.clone().into_owned()),
-            Err(_) => Err(wrong_type()),
-        },
+        (_, DeValue::String(text)) => {
+            let text = units::plain(setting.name, setting, text)?;
+            match Value::parse(setting.name, setting.kind, &text) {
+                Ok(_) => Ok(text),
+                Err(_) => Err(wrong_type()),
+            }
+        }
         _ => Err(wrong_type()),
     }
 }

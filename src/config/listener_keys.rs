@@ -1,5 +1,6 @@
 //! Settings of one listener: `listener.name.LISTENER.KEY` and `listener.name.LISTENER.MECHANISM.KEY`.
 
+use super::families::Family;
 use super::security::LISTENER_PREFIX;
 use super::table::{self, Setting};
 
@@ -10,6 +11,13 @@ const MECHANISMS: [&str; 5] = [
     "oauthbearer",
     "gssapi",
 ];
+
+pub(super) const FAMILY: Family = Family {
+    prefix: LISTENER_PREFIX,
+    setting_of: |key| Some(ListenerKey::parse(key)?.setting),
+    identity: canonical,
+    advice,
+};
 
 pub(super) struct ListenerKey<'a> {
     pub listener: &'a str,
@@ -60,18 +68,12 @@ impl<'a> ListenerKey<'a> {
     }
 }
 
-/// The row of a broker's key, with or without a listener's prefix.
-pub(super) fn setting_of(key: &str) -> Option<&'static Setting> {
-    table::broker_setting(key).or_else(|| Some(ListenerKey::parse(key)?.setting))
-}
-
 pub(super) fn canonical(key: &str) -> String {
     ListenerKey::parse(key).map_or_else(|| key.to_owned(), |it| it.canonical())
 }
 
-/// What to do about a key that has a listener's prefix but no row.
-pub(super) fn advice(key: &str) -> Option<&'static str> {
-    key.starts_with(LISTENER_PREFIX).then(|| match split(key) {
+fn advice(key: &str) -> &'static str {
+    match split(key) {
         Some((_, setting)) if setting.name.starts_with("max.connection") => {
             "connection limits of single listeners are not supported yet; remove the key"
         }
@@ -79,7 +81,7 @@ pub(super) fn advice(key: &str) -> Option<&'static str> {
             "is no setting of a listener; `listener.name.NAME.` can precede `ssl.*`, `sasl.*`, \
              `connections.max.reauth.ms` and `principal.builder.class`"
         }
-    })
+    }
 }
 
 /// What stands between `listener.name.` and the longest setting that ends the key, and that setting.

@@ -3,8 +3,8 @@
 use super::cluster::{ControllerListener, inter_broker_listener};
 use super::endpoint::{Endpoint, Listener, parse_listeners};
 use super::error::Problem;
+use super::families::setting_of;
 use super::layers::{BrokerSettings, Reader};
-use super::listener_keys::setting_of;
 use super::security::SecurityProtocol;
 
 const LISTENERS: &str = "listeners";

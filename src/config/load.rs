@@ -19,7 +19,9 @@ use super::error::{ConfigError, Located, Problem};
 use super::layers::{BrokerSettings, Entries};
 use super::table::{self, Setting};
 use super::value::{InvalidValue, Kind};
-use super::{bootstrap, cluster, listener_keys, providers, replicas, secrets};
+use super::{
+    bootstrap, cluster, families, listener_keys, per_core, providers, replicas, secrets, units,
+};
 
 pub(crate) use files::read_bytes;
 
@@ -187,7 +189,7 @@ impl Loading {
         } else {
             key
         };
-        let Some(setting) = listener_keys::setting_of(row) else {
+        let Some(setting) = families::setting_of(row) else {
             return self.problem(Some(here), unknown(key));
         };
         let key = listener_keys::canonical(key);
@@ -198,12 +200,17 @@ impl Loading {
                 Err(swallowed_line(setting))
             }
             Ok(text) if providers::has_placeholder(&text) => Ok(text),
-            Ok(text) => check(&key, setting, &text).map(|()| text),
+            Ok(text) => check(&key, setting, &text),
             Err(problem) => Err(problem),
         };
         match checked {
             Ok(text) if is_parameter => drop(self.provider_parameters.insert(key, text)),
             Ok(text) => {
+                if families::member_setting(&key).is_some() {
+                    let identity = families::identity(&key);
+                    self.entries
+                        .retain(|it, _| families::identity(it) != identity);
+                }
                 self.entries.insert(key.clone(), text);
                 self.places.insert(key.clone(), here);
                 self.warn_of(&key, setting.warning());
@@ -214,7 +221,7 @@ impl Loading {
 
     fn read_assignment(&mut self, assignment: &str) {
         const OPTION: &str = "--override";
-        let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+        let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ',');
         let assignment = assignment.trim_ascii();
         let rest = assignment.trim_start_matches(is_in_key);
         let key = &assignment[..assignment.len() - rest.len()];
@@ -345,6 +352,9 @@ impl Loading {
         if overrides.data_dir.is_some() {
             self.entries.remove("log.dirs");
         }
+        if let Err(invalid) = per_core::check_overlaps(&self.entries) {
+            self.problem(self.places.get(&invalid.name).cloned(), invalid.into());
+        }
         let settings = BrokerSettings::from_static(std::mem::take(&mut self.entries));
         match BrokerConfig::from_settings(settings) {
             Ok(mut config) if self.problems.is_empty() => {
@@ -376,9 +386,10 @@ impl Loading {
     }
 }
 
-/// Checks type, limits and support.
-fn check(key: &str, setting: &Setting, text: &str) -> Result<(), Problem> {
-    let value = setting.parse(text).map_err(|invalid| InvalidValue {
+/// Checks type, limits and support. Returns the text with its unit converted.
+fn check(key: &str, setting: &Setting, text: &str) -> Result<String, Problem> {
+    let text = units::plain(key, setting, text)?;
+    let value = setting.parse(&text).map_err(|invalid| InvalidValue {
         name: key.to_owned(),
         ..invalid
     })?;
@@ -388,7 +399,7 @@ fn check(key: &str, setting: &Setting, text: &str) -> Result<(), Problem> {
             value: value.to_string(),
             reason,
         }),
-        None => Ok(()),
+        None => Ok(text),
     }
 }
 
@@ -400,7 +411,7 @@ fn swallowed_line(setting: &Setting) -> Problem {
 }
 
 fn unknown(key: &str) -> Problem {
-    let advice = table::removed(key).or_else(|| listener_keys::advice(key));
+    let advice = table::removed(key).or_else(|| families::advice(key));
     let key = secrets::shown_key(key);
     match advice {
         Some(advice) => Problem::RemovedKey { key, advice },

@@ -5,9 +5,12 @@
 //!   one shard    [ fixed ][ budgets that are set ][ the others, all shrunk by one factor ]
 //! ```
 //! The quarter is for what has no budget: partitions, connections, metadata, socket buffers and the allocator's slack.
+//! A budget that differs between cores counts with its mean, so what one core gains, the defaults of all give up.
 
 use super::broker::BrokerConfig;
+use super::core_keys::{COORDINATOR, CoreKey, NETWORK_IN, PRODUCER_STATE, TAIL_CACHE};
 use super::layers::{BrokerSettings, Entries, Reader};
+use super::per_core::Overrides;
 use crate::base::limits::{
     INDEX_CACHE_BYTES, NOTED_KEYS_BYTES_MAX, QUEUED_BATCH_BYTES_PER_CORE_MAX,
     UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
@@ -15,7 +18,6 @@ use crate::base::limits::{
 
 pub(crate) const MEMORY: &str = "ringmain.memory.bytes";
 pub(crate) const COMMIT_LOG: &str = "ringmain.commit.log.bytes";
-const TAIL_CACHE: &str = "ringmain.tail.cache.bytes";
 const REQUEST: &str = "socket.request.max.bytes";
 const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
 
@@ -34,9 +36,9 @@ const SHARD_BUDGET_BYTES_MIN: u64 = 40 * MIB;
 const SETTINGS: [(&str, u64, u64); 5] = [
     (TAIL_CACHE, 1, MIB),
     (COMMIT_LOG, 1, 4 * MIB),
-    ("ringmain.network.in.bytes", 2, 2 * MIB),
-    ("ringmain.coordinator.bytes", 1, MIB),
-    ("ringmain.producer.state.bytes", 1, MIB),
+    (NETWORK_IN, 2, 2 * MIB),
+    (COORDINATOR, 1, MIB),
+    (PRODUCER_STATE, 1, MIB),
 ];
 
 /// The budgets that are no settings, at their full size.
@@ -63,12 +65,9 @@ impl BrokerConfig {
         Some(number(&self.settings, MEMORY)).filter(|bytes| *bytes > 0)
     }
 
-    /// They get what the configured budgets leave.
+    /// They get what the static budgets leave, and keep their size while the broker runs.
     pub(crate) fn internal_budgets(&self, shards: usize) -> InternalBudgets {
-        let left = self.memory_bytes().map_or(u64::MAX, |memory| {
-            share_bytes(memory, shards).saturating_sub(configured_bytes(&self.settings, shards))
-        });
-        let factor = (left as f64 / INTERNAL_BYTES as f64).clamp(INTERNAL_FACTOR_MIN, 1.0);
+        let factor = self.internal_factor(shards);
         let shrunk = |bytes: usize| (bytes as f64 * factor) as usize;
         InternalBudgets {
             index_cache: shrunk(INDEX_CACHE_BYTES),
@@ -76,6 +75,49 @@ impl BrokerConfig {
             queued_batches: shrunk(QUEUED_BATCH_BYTES_PER_CORE_MAX),
             unsent_replies: shrunk(UNSENT_REPLY_BYTES_PER_CORE_MAX),
         }
+    }
+
+    /// Says so if the budgets in force exceed the memory, and exceed those of `before`.
+    pub(crate) fn memory_excess(&self, before: &Self) -> Option<String> {
+        let (memory, shards) = (self.memory_bytes()?, self.settings.running_cores()?.len());
+        let configured = configured_bytes(&self.settings, shards);
+        let internal = (INTERNAL_BYTES as f64 * self.internal_factor(shards)) as u64;
+        let budgets = configured.saturating_add(internal);
+        let has_grown = configured > configured_bytes(&before.settings, shards);
+        (has_grown && budgets > share_bytes(memory, shards)).then(|| {
+            format!(
+                "with these budgets the broker may need {} MiB of memory, and it has {} MiB (`{MEMORY}`)",
+                whole_bytes(budgets, shards).div_ceil(MIB),
+                memory / MIB
+            )
+        })
+    }
+
+    fn internal_factor(&self, shards: usize) -> f64 {
+        let settings = BrokerSettings::from_static(self.settings.static_entries.clone());
+        let left = self.memory_bytes().map_or(u64::MAX, |memory| {
+            share_bytes(memory, shards).saturating_sub(configured_bytes(&settings, shards))
+        });
+        (left as f64 / INTERNAL_BYTES as f64).clamp(INTERNAL_FACTOR_MIN, 1.0)
+    }
+}
+
+/// Refuses to `set` budgets that outgrow the memory of a running broker. Releases have accepted any node-wide
+/// `ringmain.producer.state.bytes`, so that key alone is never refused.
+pub(super) fn check_growth(
+    before: &BrokerConfig,
+    after: &BrokerConfig,
+    set: &Entries,
+) -> Result<(), String> {
+    let is_checked = |key: &String| {
+        CoreKey::parse(key).is_some()
+            || [TAIL_CACHE, NETWORK_IN, COORDINATOR].contains(&key.as_str())
+    };
+    match after.memory_excess(before) {
+        Some(excess) if set.keys().any(is_checked) => Err(format!(
+            "{excess}; choose a smaller value, or lower another budget in the same change"
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -145,11 +187,12 @@ pub(crate) fn shrunk_defaults(
     entries
 }
 
-/// Of one shard.
+/// Of the average shard.
 fn configured_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
+    let overrides = Overrides::of(settings);
     let budgets = SETTINGS
         .iter()
-        .map(|(name, uses, _)| number(settings, name).saturating_mul(*uses));
+        .map(|(name, uses, _)| overrides.mean(name).saturating_mul(*uses));
     budgets.fold(
         number(settings, CLEANER) / shards.max(1) as u64,
         u64::saturating_add,

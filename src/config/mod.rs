@@ -4,7 +4,8 @@
 //! [`value`] and [`validator`] read and check single values; [`layers`] say which of several
 //! values goes first; [`broker`] and [`topic`] derive the typed settings in force; [`load`] gets
 //! them from files, environment and command line; [`describe`] and [`alter`] are the logic behind
-//! DescribeConfigs and AlterConfigs.
+//! DescribeConfigs and AlterConfigs. `families` has the keys with a variable part, and `per_core` the settings in force
+//! on each core.
 //!
 //! Deliberately absent: any second place that knows a default or a limit. What the broker reads
 //! is derived from the table.
@@ -14,12 +15,14 @@ mod bootstrap;
 pub mod broker;
 pub(crate) mod client;
 pub(crate) mod cluster;
+mod core_keys;
 pub mod cores;
 pub mod describe;
 mod encoding;
 pub mod endpoint;
 mod environment;
 mod error;
+pub(crate) mod families;
 mod file;
 pub(crate) mod group_overrides;
 mod groups;
@@ -31,6 +34,7 @@ pub mod load;
 pub(crate) mod memory;
 pub(crate) mod network;
 pub(crate) mod observability;
+pub(crate) mod per_core;
 mod pinned;
 mod properties;
 mod providers;
@@ -41,6 +45,7 @@ mod security_rules;
 pub mod table;
 pub mod topic;
 mod transactions;
+pub(crate) mod units;
 pub mod validator;
 pub mod value;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use java_properties::{LineContent, PropertiesIter};
 
-use super::{file, listener_keys};
+use super::{families, file};
 
 pub(super) struct Property {
     pub key: String,
@@ -92,8 +92,7 @@ pub(super) fn is_properties(path: &Path, text: &str) -> bool {
         return false;
     }
     let has_its_type = |entry: &file::FileEntry<'_>| {
-        listener_keys::setting_of(&entry.key)
-            .is_none_or(|it| file::text_of(it, &entry.value).is_ok())
+        families::setting_of(&entry.key).is_none_or(|it| file::text_of(it, &entry.value).is_ok())
     };
     match file::parse(text) {
         Ok(entries) => !has_toml_syntax(text) && !entries.iter().all(has_its_type),

@@ -11,7 +11,7 @@ pub(super) const HIDDEN: &str = "[hidden]";
 
 /// Whether the key's value is a secret. The key may have a prefix, or be misspelled.
 pub(super) fn is_secret(key: &str) -> bool {
-    match super::listener_keys::setting_of(key) {
+    match super::families::setting_of(key) {
         Some(setting) => setting.kind == Kind::Password,
         None => {
             let nearest = table::nearest_broker_setting(key);

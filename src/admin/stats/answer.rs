@@ -154,6 +154,7 @@ fn symptoms(
 fn cores(state: &AdminState) -> NodeCores {
     state.history().limits_wanted.notify_one();
     let status = Status::of(state);
+    let config = state.config();
     let samples = state.history().samples();
     let cores = status.shards.iter().enumerate().map(|(shard, status)| {
         let all = || samples.of_core(shard);
@@ -167,6 +168,8 @@ fn cores(state: &AdminState) -> NodeCores {
             load: all().map(|it| it.time.map(|time| time.busy)).collect(),
             flush_seconds: all().map(|it| it.flush_seconds).collect(),
             hottest: (samples.hot.partitions.get(shard).cloned()).unwrap_or_default(),
+            settings: (config.as_ref())
+                .map_or_else(Vec::new, |it| it.effective_settings(status.core)),
         }
     });
     let received = samples.node_rate(|it| it.in_bytes + it.replication_in_bytes);

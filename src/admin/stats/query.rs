@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
+use crate::config::per_core::EffectiveSetting;
 use crate::net::console_link::User;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +134,8 @@ pub(crate) struct CoreStats {
     pub load: Vec<Option<f32>>,
     pub flush_seconds: Vec<Option<f32>>,
     pub hottest: Vec<HotPartition>,
+    /// Those that can differ between cores. Empty from an older node.
+    pub settings: Vec<EffectiveSetting>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

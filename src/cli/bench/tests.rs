@@ -40,7 +40,7 @@ fn sizes_are_read_as_people_write_them() {
     ] {
         assert_eq!(parse_bytes(text), Ok(bytes), "{text}");
     }
-    for text in ["", "GiB", "-1", "1.5GiB", "3 apples", "99999999TiB"] {
+    for text in ["", "GiB", "-1", "1.5", "3 apples", "99999999TiB"] {
         assert!(parse_bytes(text).is_err(), "{text}");
     }
     assert_eq!(show_bytes(512), "512 B");

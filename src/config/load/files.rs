@@ -9,10 +9,9 @@ use std::path::Path;
 use super::{CLIENT_KEYS, Loading, Place, swallowed_line};
 use crate::base::compact::CollectCompact;
 use crate::config::error::Problem;
-use crate::config::listener_keys::{canonical, setting_of};
+use crate::config::families::{self, identity, setting_of};
 use crate::config::properties::{self, Property};
 use crate::config::secrets::{is_secret, shown_key};
-use crate::config::security::LISTENER_PREFIX;
 use crate::config::{encoding, file, providers, table};
 
 /// Far above any configuration or key store. It keeps a wrong path, such as a device or a segment, from filling the memory.
@@ -64,7 +63,7 @@ impl Loading {
         let mut lines = BTreeMap::new();
         for entry in entries {
             let here = Place::line(path, entry.line);
-            if let Some(first_line) = lines.insert(canonical(&entry.key), entry.line) {
+            if let Some(first_line) = lines.insert(identity(&entry.key), entry.line) {
                 let key = shown_key(&entry.key);
                 self.problem(Some(here), Problem::GivenTwice { key, first_line });
                 continue;
@@ -208,7 +207,7 @@ pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 fn resembles_setting(key: &str) -> bool {
     setting_of(key).is_some()
         || CLIENT_KEYS.contains(&key)
-        || key.starts_with(LISTENER_PREFIX)
+        || families::advice(key).is_some()
         || providers::is_parameter(key)
         || table::removed(key).is_some()
         || (key.contains('.') && table::nearest_broker_setting(key).is_some())

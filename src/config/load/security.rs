@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use super::{Loading, check};
 use crate::config::error::Problem;
+use crate::config::families::setting_of;
 use crate::config::layers::BrokerSettings;
-use crate::config::listener_keys::setting_of;
 use crate::config::providers::{self, PROVIDERS, Providers};
 use crate::config::secrets::HIDDEN;
 use crate::config::{BrokerConfig, listeners, security_rules};
@@ -30,7 +30,7 @@ impl Loading {
                 .resolve(setting, &text)
                 .map_err(|sentence| Problem::unusable(setting.name, sentence))
                 .and_then(|resolved| match check(&key, setting, &resolved) {
-                    Ok(()) => Ok(resolved),
+                    Ok(plain) => Ok(plain),
                     Err(problem) if resolved == text => Err(problem),
                     Err(problem) => Err(without_value(problem)),
                 });

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use super::tests::{environment, file, load, properties, sources};
 use super::*;
 use crate::config::alter::{BrokerScope, Change, alter_broker};
-use crate::config::describe::describe_listeners;
+use crate::config::describe::describe_families;
 use crate::config::security::SecuritySettings;
 
 const SECURED: &str = r#"
@@ -38,7 +38,7 @@ fn a_secured_file_loads_and_shows_no_secret() {
     let controller = SecuritySettings::of_listener(&config.settings, "CONTROLLER");
     assert_eq!(controller.get("ssl.client.auth"), Some("required"));
     assert!(!format!("{config:?}").contains("geheim"));
-    let described = describe_listeners(&config.settings, BrokerScope::ThisBroker);
+    let described = describe_families(&config.settings, BrokerScope::ThisBroker);
     let values: Vec<_> = described.iter().map(|it| &it.described.value).collect();
     assert_eq!(values.len(), 4);
     assert_eq!(values[0].as_deref(), Some("required"));

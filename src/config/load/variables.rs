@@ -6,8 +6,8 @@ use std::path::Path;
 use super::{Loading, Place, Warning, unknown};
 use crate::config::environment::{self, Variable};
 use crate::config::error::Problem;
+use crate::config::families::setting_of;
 use crate::config::layers::BrokerSettings;
-use crate::config::listener_keys::setting_of;
 use crate::config::{listeners, providers, table};
 
 const LISTENERS: &str = "listeners";

@@ -20,7 +20,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        only loopback callers may read records or change anything."],
     ["ringmain.console.allowed.hosts", List, "", Any, Medium, ReadOnly, Effective,
       "Further host names that the console accepts in the `Host` header, such as that of a reverse proxy."],
-    ["ringmain.coordinator.bytes", Long, "268435456", AtLeast(1048576), Medium, ReadOnly, Effective,
+    ["ringmain.coordinator.bytes", Long, "268435456", AtLeast(1048576), Medium, ClusterWide, Effective,
       "Memory limit per core for groups, members and committed offsets, in bytes. Above it, new \
        members and offsets get COORDINATOR_NOT_AVAILABLE."],
     ["ringmain.cordoned", Boolean, "false", Any, Medium, PerBroker, Effective,
@@ -29,7 +29,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.cores", String, "all", NonEmpty, High, ReadOnly, Effective,
       "The cores that Ringmain runs on, one executor each: `all` the process may use, or a list \
        such as `0-3` or `0,2`. If not set, a CPU quota or little memory can mean fewer executors."],
-    ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ReadOnly, Effective,
+    ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ClusterWide, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
        its segment, in bytes. It is four times as much while the partition writes to the backlog. `ringmain tune profile` recommends a value."],
     ["ringmain.log.format", String, "text", OneOfIgnoringCase(&["text", "json"]), Medium, ReadOnly, Effective,
@@ -45,7 +45,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The most partitions that have their own series in `/metrics`."],
     ["ringmain.metrics.max.topics", Int, "1000", AtLeast(0), Low, ReadOnly, Effective,
       "The most topics that have their own series in `/metrics`."],
-    ["ringmain.network.in.bytes", Long, "134217728", AtLeast(1048576), Medium, ReadOnly, Effective,
+    ["ringmain.network.in.bytes", Long, "134217728", AtLeast(1048576), Medium, ClusterWide, Effective,
       "Memory limit per core for requests being read or processed, in bytes. At the limit, one \
        more request is read and the others wait."],
     ["ringmain.placement.connections.enable", Boolean, "true", Any, Low, ReadOnly, Effective,
@@ -57,7 +57,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.placement.pinned", List, "", PinnedPartitions, Medium, PerBroker, Effective,
       "Partitions pinned to a core and excluded from rebalancing, each as TOPIC-PARTITION:CORE, \
        such as `orders-3:1`."],
-    ["ringmain.poll.us", Long, "0", Between(0, 1000), Low, ReadOnly, Effective,
+    ["ringmain.poll.us", Long, "0", Between(0, 1000), Low, ClusterWide, Effective,
       "How long an idle core busy-polls before sleeping, in microseconds. Lowers latency at the \
        cost of CPU time. `ringmain tune profile` recommends a value."],
     ["ringmain.producer.state.bytes", Long, "268435456", AtLeast(65536), Medium, ClusterWide, Effective,
@@ -78,6 +78,6 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.shards", Int, "0", Between(0, 1024), Low, ReadOnly, Effective,
       "The number of executors, which then share `ringmain.cores` without being pinned, and are shown \
        as cores 0 and up. 0 pins one to each core."],
-    ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), High, ReadOnly, Effective,
+    ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), High, ClusterWide, Effective,
       "Size of each core's in-memory cache of recent records, in bytes."],
 };

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{require_cluster, wrong_answer};
+use super::{CLUSTER, require_cluster, wrong_answer};
 use crate::admin::stats::limits::{self, Resource};
 use crate::admin::stats::query::{CoreStats, NodeCores};
 use crate::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query};
@@ -39,8 +39,14 @@ pub(super) async fn get(session: Session) -> Result<Json<Cores>, ApiError> {
     require_cluster(&session)?;
     let answers = session.ask_nodes(Query::Cores).await;
     let may_see = |topic: &str| session.may(Operation::Describe, ResourceType::Topic, topic);
+    let may_see_settings = session.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
     let nodes = answers.into_iter().map(|(id, answer)| match answer {
-        Ok(Answer::Cores(cores)) => Node::new(id.0, cores, may_see),
+        Ok(Answer::Cores(mut node)) => {
+            for core in node.cores.iter_mut().filter(|_| !may_see_settings) {
+                core.settings.clear();
+            }
+            Node::new(id.0, node, may_see)
+        }
         other => Node {
             id: id.0,
             error: Some(other.err().unwrap_or_else(wrong_answer)),

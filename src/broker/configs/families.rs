@@ -1,4 +1,4 @@
-//! DescribeConfigs for the settings of single listeners, whose names are not in the table.
+//! DescribeConfigs for the keys with a variable part, which are not in the table.
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -7,7 +7,7 @@ use super::{BROKER, described_setting};
 use crate::broker::Broker;
 use crate::broker::errors::text;
 use crate::config::alter::BrokerScope;
-use crate::config::describe::describe_listeners;
+use crate::config::describe::describe_families;
 
 /// Empty unless the resource is this broker or the cluster's default.
 pub(super) fn describe(
@@ -23,7 +23,7 @@ pub(super) fn describe(
         return Vec::new();
     };
     let wanted = resource.configuration_keys.as_deref().unwrap_or_default();
-    describe_listeners(&broker.config().settings, scope)
+    describe_families(&broker.config().settings, scope)
         .into_iter()
         .filter(|it| wanted.is_empty() || wanted.iter().any(|key| key.as_str() == it.key))
         .map(|it| {
