@@ -1,8 +1,11 @@
 //! What a device does with the calls that the storage makes: direct sequential writes and reads of
 //! several sizes and depths, a write and a flush one at a time. For `ringmain bench disk`.
+//! [`sweep`] searches for the best rates.
 //!
 //! A bare ring and nothing else: what is found are the device's limits, not ours.
 #![allow(unsafe_code)]
+
+pub(crate) mod sweep;
 
 use std::fs::{self, File};
 use std::io;
@@ -17,6 +20,7 @@ use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode, squeue};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
+use rustix::mm::{Advice, madvise};
 
 use crate::base::limits::DISK_BLOCK_BYTES;
 
@@ -32,6 +36,8 @@ pub const DEPTH_MAX: usize = 128;
 pub const FLUSHED_WRITE_BYTES: [usize; 4] = [4 << 10, 16 << 10, 128 << 10, 1 << 20];
 /// The part of the file that flushed writes go round, in bytes: written before.
 const FLUSHED_REGION_BYTES: u64 = 64 << 20;
+/// The smallest scratch file, in bytes.
+pub(crate) const FILE_BYTES_MIN: u64 = FLUSHED_REGION_BYTES;
 
 /// How a sequential transfer is cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,16 +110,8 @@ pub fn measure(
     plan: &DiskPlan,
     on_progress: impl Fn(f64) + Send,
 ) -> Result<DiskFigures, DiskBenchError> {
-    let figures = Device::create(&plan.dir).and_then(|device| {
-        std::thread::scope(|scope| {
-            let steps = scope.spawn(move || {
-                core_affinity::set_for_current(CoreId { id: plan.core });
-                run_steps(device, plan, &on_progress)
-            });
-            let panicked = || io::Error::other("the measuring thread panicked");
-            steps.join().map_err(|_| panicked())?
-        })
-    });
+    let figures =
+        Scratch::create(&plan.dir).and_then(|mut scratch| scratch.measure(plan, None, on_progress));
     figures.map_err(|source| DiskBenchError {
         dir: plan.dir.clone(),
         bytes: plan.sequential_bytes,
@@ -121,12 +119,57 @@ pub fn measure(
     })
 }
 
+/// A file for direct I/O that has no name: it goes with the process, however that ends.
+pub(crate) struct Scratch {
+    file: File,
+    /// Only these are read: a file system answers for unwritten extents without the device.
+    written_bytes: u64,
+}
+
+impl Scratch {
+    pub(crate) fn create(dir: &Path) -> io::Result<Self> {
+        Ok(Self {
+            file: open_unnamed(dir).or_else(|_| create_and_unlink(dir))?,
+            written_bytes: 0,
+        })
+    }
+
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
+    /// Fills the file and runs the plan on a thread of its own. The sequential write and read each
+    /// end early after `pass_time`.
+    pub(crate) fn measure(
+        &mut self,
+        plan: &DiskPlan,
+        pass_time: Option<Duration>,
+        on_progress: impl Fn(f64) + Send,
+    ) -> io::Result<DiskFigures> {
+        let device = Device::new(&self.file)?;
+        let figures = std::thread::scope(|scope| {
+            let steps = scope.spawn(move || {
+                core_affinity::set_for_current(CoreId { id: plan.core });
+                run_steps(device, plan, pass_time, &on_progress)
+            });
+            steps.join().map_err(|_| panicked())?
+        })?;
+        self.written_bytes = figures.write.bytes;
+        Ok(figures)
+    }
+}
+
+fn panicked() -> io::Error {
+    io::Error::other("the measuring thread panicked")
+}
+
 fn run_steps(
     mut device: Device,
     plan: &DiskPlan,
+    pass_time: Option<Duration>,
     on_progress: &dyn Fn(f64),
 ) -> io::Result<DiskFigures> {
-    let file_bytes = plan.sequential_bytes.max(FLUSHED_REGION_BYTES);
+    let file_bytes = plan.sequential_bytes.max(FILE_BYTES_MIN);
     let file_bytes = file_bytes.next_multiple_of(PIECE_BYTES_MAX as u64);
     let steps = (FLUSHED_WRITE_BYTES.len() + 2 + 2 * plan.pieces.len()) as f64;
     let mut done = 0.0;
@@ -135,32 +178,40 @@ fn run_steps(
         on_progress(done / steps);
     };
     let no_flags = rustix::fs::FallocateFlags::empty();
-    rustix::fs::fallocate(&device.file, no_flags, 0, file_bytes)?;
-    let whole = |access| Span {
+    match rustix::fs::fallocate(&device.file, no_flags, 0, file_bytes) {
+        Err(rustix::io::Errno::OPNOTSUPP) => device.file.set_len(file_bytes)?,
+        other => other?,
+    }
+    let all_pieces = plan.pieces.iter().chain([&WHOLE_FILE]);
+    let memory_bytes = all_pieces.map(|it| it.piece_bytes * it.depth).max();
+    let mut memory = filled(memory_bytes.unwrap_or_default());
+    let pass = |access, file_bytes| Span {
         access,
         file_bytes,
-        time: None,
+        start: 0,
+        bytes_max: file_bytes,
+        time: pass_time.unwrap_or(Duration::MAX),
     };
-    let write = device.transfer(WHOLE_FILE, &whole(Access::Write))?;
+    let write = device.transfer(WHOLE_FILE, &pass(Access::Write, file_bytes), &mut memory)?;
     step_done();
+    let file_bytes = write.bytes;
     let mut flushed = Vec::new();
     for write_bytes in FLUSHED_WRITE_BYTES {
-        flushed.push(device.write_and_flush(write_bytes, plan.time_per_size)?);
+        let buffer = &mut memory[..write_bytes / DISK_BLOCK_BYTES];
+        flushed.push(device.write_and_flush(buffer, file_bytes, plan.time_per_size)?);
         step_done();
     }
-    let read = device.transfer(WHOLE_FILE, &whole(Access::Read))?;
+    let read = device.transfer(WHOLE_FILE, &pass(Access::Read, file_bytes), &mut memory)?;
     step_done();
     let mut by_pieces = Vec::new();
     for pieces in &plan.pieces {
         let mut part = |access| {
-            let time = Some(plan.time_per_size);
-            let transfer = device.transfer(
-                *pieces,
-                &Span {
-                    time,
-                    ..whole(access)
-                },
-            );
+            let span = Span {
+                bytes_max: u64::MAX,
+                time: plan.time_per_size,
+                ..pass(access, file_bytes)
+            };
+            let transfer = device.transfer(*pieces, &span, &mut memory);
             step_done();
             transfer
         };
@@ -175,18 +226,24 @@ fn run_steps(
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Access {
+pub(crate) enum Access {
     Read,
+    /// With one fsync at the end.
     Write,
+    /// With an fsync after each queue depth of writes.
+    DurableWrite,
 }
 
 /// What a sequential transfer goes over.
 struct Span {
     access: Access,
-    /// Of the file, which was written before it is read.
+    /// Of the file, which was written before it is read. The transfer wraps around there.
     file_bytes: u64,
-    /// Ends then, or else behind the last byte; goes over the file again if need be.
-    time: Option<Duration>,
+    /// The position of the first piece.
+    start: u64,
+    /// The transfer ends at the first of these two, but fills the queue at least once.
+    bytes_max: u64,
+    time: Duration,
 }
 
 /// Aligned as direct I/O wants it.
@@ -199,6 +256,8 @@ struct Device {
     // Dropped before the file and before any memory that an operation names: nothing is in flight then.
     ring: IoUring,
     file: File,
+    /// The last value that made a block unique.
+    stamp: u64,
 }
 
 /// A file on the file system of `dir` that never appears in `dir`.
@@ -227,34 +286,46 @@ fn create_and_unlink(dir: &Path) -> io::Result<File> {
 }
 
 impl Device {
-    /// On a new file, which has no name any more: it goes with the process, however that ends.
-    fn create(dir: &Path) -> io::Result<Self> {
-        let file = open_unnamed(dir).or_else(|_| create_and_unlink(dir))?;
-        let ring = IoUring::new(DEPTH_MAX as u32)?;
-        Ok(Self { ring, file })
+    fn new(file: &File) -> io::Result<Self> {
+        Ok(Self {
+            ring: IoUring::new(DEPTH_MAX as u32)?,
+            file: file.try_clone()?,
+            stamp: rand::random(),
+        })
     }
 
     /// Writes or reads one piece behind the other; writes are flushed at the end, within the time.
-    fn transfer(&mut self, pieces: Pieces, span: &Span) -> io::Result<Transfer> {
+    /// `memory` holds a queue depth of pieces.
+    fn transfer(
+        &mut self,
+        pieces: Pieces,
+        span: &Span,
+        memory: &mut [Block],
+    ) -> io::Result<Transfer> {
         let Pieces { piece_bytes, depth } = pieces;
-        let mut buffers: Vec<_> = (0..depth as u64)
-            .map(|lane| filled(piece_bytes, lane))
-            .collect();
+        let buffers = memory.chunks_exact_mut(piece_bytes / DISK_BLOCK_BYTES);
+        let mut buffers: Vec<_> = buffers.take(depth).collect();
         let pieces_in_file = span.file_bytes / piece_bytes as u64;
-        let pieces_max = span.time.map_or(pieces_in_file, |_| u64::MAX);
+        let pieces_max = span.bytes_max / piece_bytes as u64;
+        let first = span.start / piece_bytes as u64;
+        let is_durable = span.access == Access::DurableWrite;
         let began = Instant::now();
-        let is_time_up = || span.time.is_some_and(|time| began.elapsed() >= time);
         let mut next = 0;
         let mut failure = None;
         let mut free: Vec<usize> = (0..buffers.len()).collect();
         loop {
-            while next < pieces_max
+            let is_idle = free.len() == buffers.len();
+            if is_durable && is_idle && next > 0 && failure.is_none() {
+                self.flush()?;
+            }
+            let may_submit = (is_idle || !is_durable) && (next == 0 || began.elapsed() < span.time);
+            while may_submit
+                && next < pieces_max
                 && failure.is_none()
-                && !is_time_up()
                 && let Some(lane) = free.pop()
             {
-                let position = next % pieces_in_file * piece_bytes as u64;
-                let entry = self.access(span.access, &mut buffers[lane], position);
+                let position = (first + next) % pieces_in_file * piece_bytes as u64;
+                let entry = self.access(span.access, buffers[lane], position);
                 // SAFETY: the buffer is neither touched nor freed before its completion.
                 unsafe { self.push(&entry.user_data(lane as u64)) };
                 next += 1;
@@ -283,20 +354,26 @@ impl Device {
     }
 
     /// Overwrites blocks one after the other, each flushed before the next.
-    fn write_and_flush(&mut self, write_bytes: usize, time: Duration) -> io::Result<FlushedWrites> {
+    fn write_and_flush(
+        &mut self,
+        buffer: &mut [Block],
+        file_bytes: u64,
+        time: Duration,
+    ) -> io::Result<FlushedWrites> {
+        let write_bytes = size_of_val(buffer);
+        let region_bytes = file_bytes.min(FLUSHED_REGION_BYTES);
         let mut latency = new_histogram();
-        let mut buffer = filled(write_bytes, write_bytes as u64);
         let mut position = 0;
         let began = Instant::now();
-        while began.elapsed() < time {
+        while latency.is_empty() || began.elapsed() < time {
+            let entry = self.access(Access::Write, buffer, position);
             let start = Instant::now();
-            let entry = self.access(Access::Write, &mut buffer, position);
             // SAFETY: the buffer lives until the completion, for which this waits.
             check(unsafe { self.run(&entry) }, write_bytes)?;
             self.flush()?;
             let nanoseconds = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
             latency.saturating_record(nanoseconds);
-            position = (position + write_bytes as u64) % FLUSHED_REGION_BYTES;
+            position = (position + write_bytes as u64) % region_bytes;
         }
         Ok(FlushedWrites {
             write_bytes,
@@ -313,13 +390,22 @@ impl Device {
         check(unsafe { self.run(&entry) }, 0)
     }
 
-    fn access(&self, access: Access, buffer: &mut [Block], position: u64) -> squeue::Entry {
+    fn access(&mut self, access: Access, buffer: &mut [Block], position: u64) -> squeue::Entry {
+        if access != Access::Read {
+            // No two blocks are equal, so that deduplication saves nothing.
+            for block in &mut *buffer {
+                self.stamp = self.stamp.wrapping_add(1);
+                block.0[..8].copy_from_slice(&self.stamp.to_le_bytes());
+            }
+        }
         let fd = Fd(self.file.as_raw_fd());
         let len = (buffer.len() * DISK_BLOCK_BYTES) as u32;
         let start = buffer.as_mut_ptr().cast();
         match access {
             Access::Read => opcode::Read::new(fd, start, len).offset(position).build(),
-            Access::Write => opcode::Write::new(fd, start, len).offset(position).build(),
+            Access::Write | Access::DurableWrite => {
+                opcode::Write::new(fd, start, len).offset(position).build()
+            }
         }
     }
 
@@ -373,9 +459,13 @@ pub(crate) fn new_histogram() -> Histogram<u64> {
 }
 
 /// Bytes that a device can neither compress nor recognise as zeros.
-fn filled(len: usize, seed: u64) -> Vec<Block> {
-    let mut blocks = vec![Block([0; DISK_BLOCK_BYTES]); len / DISK_BLOCK_BYTES];
-    let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+fn filled(len: usize) -> Vec<Block> {
+    let mut blocks = Vec::<Block>::with_capacity(len / DISK_BLOCK_BYTES);
+    // Large batches lie in huge pages too, which take fewer segments of a device's request.
+    // SAFETY: the range is the vector's allocation, and this advice changes no contents.
+    let _ = unsafe { madvise(blocks.as_mut_ptr().cast(), len, Advice::LinuxHugepage) };
+    blocks.resize(len / DISK_BLOCK_BYTES, Block([0; DISK_BLOCK_BYTES]));
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(rand::random());
     for block in &mut blocks {
         random.fill_bytes(&mut block.0);
     }

@@ -7,6 +7,7 @@ pub mod blocks;
 pub(crate) mod cgroup;
 pub mod disk;
 pub mod executor;
+pub(crate) mod link;
 pub mod local;
 pub(crate) mod memlock;
 pub(crate) mod mounts;

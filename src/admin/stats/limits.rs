@@ -1,7 +1,7 @@
 //! The hardware limits that `ringmain bench --save` leaves in the data directory, one file for each.
 //!
 //! ```json
-//! { "bytes_per_second": 712000000.0, "measured_at_ms": 1767225600000 }
+//! { "bytes_per_second": 712000000.0, "measured_at_ms": 1767225600000, "source": "sweep" }
 //! ```
 
 use std::fs::{self, File, Permissions};
@@ -24,6 +24,20 @@ pub(crate) struct Limit {
     pub bytes_per_second: f64,
     #[serde(default)]
     pub measured_at_ms: Option<i64>,
+    /// `None` in a file of an older release, and in one that a person wrote.
+    #[serde(default)]
+    pub source: Option<Source>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Source {
+    Sweep,
+    SecondHost,
+    /// Never saved: the node reads it from its interface.
+    LinkSpeed,
+    #[serde(other)]
+    Other,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -115,6 +129,7 @@ mod tests {
         let limit = Limit {
             bytes_per_second: 7e8,
             measured_at_ms: Some(5),
+            source: Some(Source::Sweep),
         };
         Resource::Disk.save(dir.path(), limit).unwrap();
         assert_eq!(Resource::Disk.load(dir.path()), Ok(Some(limit)));

@@ -8,9 +8,9 @@ use std::path::Path;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Value, json};
 
+use super::limit::{DiskLimit, NetworkLimit, share_warning};
 use super::report::Report;
 use super::{TargetArgs, consume, disk, end_to_end, net, produce, save};
-use crate::admin::stats::limits::Resource;
 use crate::cli::options::parse_address;
 use crate::cli::output::{is_watched, tell};
 use crate::cli::units::{parse_bytes, show_bytes};
@@ -83,7 +83,11 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
 
 fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Report, Failure> {
     let limits = Limits::measure(args, cluster)?;
-    let network = limits.network();
+    let network = limits.network.as_ref().map(|it| it.receive);
+    let network_label = limits
+        .network
+        .as_ref()
+        .map_or("network", NetworkLimit::label);
     let bytes = args.bytes.to_string();
     let words = [
         "--partitions",
@@ -131,10 +135,10 @@ fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Report, Failure> {
         throughput(
             "produce, 1 MiB batches, acks all",
             &produced,
-            limits.disk(),
+            limits.disk_limit.as_ref().map(|it| it.write),
             "disk write",
         ),
-        throughput("consume", &consumed, network, "network"),
+        throughput("consume", &consumed, network, network_label),
         latency("p50"),
         latency("p99"),
     ];
@@ -147,6 +151,9 @@ fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Report, Failure> {
     report.show_cells(["", "found", "limit", "share", "bottleneck"].map(str::to_owned));
     for row in &rows {
         report.show_cells(row.cells());
+        if let Some(warning) = row.share().and_then(share_warning) {
+            tell(&format!("warning: {}: {warning}", row.what));
+        }
     }
     for (label, key) in [
         ("retries", "/retries"),
@@ -216,12 +223,14 @@ fn dir_of(cluster: &mut Cluster) -> Result<Option<String>, ClientError> {
 struct Limits {
     disk: Option<Report>,
     net: Option<Report>,
+    disk_limit: Option<DiskLimit>,
+    network: Option<NetworkLimit>,
 }
 
 impl Limits {
     fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Self, Failure> {
         let is_here = args.target.find_broker().is_some();
-        let seconds = (args.seconds / 10.0).to_string();
+        let budget = produce::seconds(args.seconds, "seconds")?;
         let dir = match &args.data_dir {
             Some(dir) => Some(dir.clone()),
             None if is_here => dir_of(cluster)?,
@@ -239,39 +248,28 @@ impl Limits {
         }
         let measure_disk = |dir: String| {
             announce("the disk");
-            let bytes = args.bytes.to_string();
-            let words = ["--data-dir", &dir, "--bytes", &bytes, "--seconds", &seconds];
-            let pieces = ["--block-bytes", "1MiB", "--depth", "16"];
-            disk::run(&typed(&[&words[..], &pieces].concat())?)
+            disk::find_limit(Path::new(&dir), args.bytes, budget, &|_| {})
         };
         let disk = dir
             .filter(|dir| args.data_dir.is_some() || Path::new(dir).is_dir())
             .map(measure_disk)
             .transpose()?;
-        let mut words = vec!["--seconds", &seconds];
-        words.extend(args.net.iter().flat_map(|address| ["--connect", address]));
-        let words = (is_here || args.net.is_some()).then_some(words);
-        let measure_net = |words: Vec<&str>| {
-            announce("the network");
-            net::run(&typed(&words)?)
-        };
-        let net = words.map(measure_net).transpose()?;
-        for (resource, report) in [(Resource::Disk, &disk), (Resource::Network, &net)] {
-            if let (Some(dir), Some(report)) = (&save_in, report) {
-                save::save(resource, report, Path::new(dir))?;
+        let (disk_limit, disk) = disk.unzip();
+        announce("the network");
+        let (network, net) =
+            net::find_limit(args.target.bootstrap(), args.net.as_deref(), budget / 2)?;
+        if let Some(dir) = save_in.as_deref().map(Path::new) {
+            disk_limit.iter().try_for_each(|it| save::disk(it, dir))?;
+            if let Some(limit) = &network {
+                save::network(limit, dir)?;
             }
         }
-        Ok(Self { disk, net })
-    }
-
-    /// MB/s of sequential writes.
-    fn disk(&self) -> Option<f64> {
-        save::limit(Resource::Disk, self.disk.as_ref()?)
-    }
-
-    /// MB/s of the faster way to send.
-    fn network(&self) -> Option<f64> {
-        save::limit(Resource::Network, self.net.as_ref()?)
+        Ok(Self {
+            disk,
+            net,
+            disk_limit,
+            network,
+        })
     }
 
     /// Milliseconds of a small write that is flushed, and of a round trip.

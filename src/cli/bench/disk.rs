@@ -1,44 +1,68 @@
 //! `bench disk`: what the device under a data directory does with the calls that the storage makes.
 
-use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
-use serde_json::{Value, json};
 
+use super::limit::DiskLimit;
+use super::meter::Meter;
 use super::produce::seconds;
 use super::report::Report;
-use super::{OutputArgs, save};
-use crate::admin::stats::limits::Resource;
+use super::{OutputArgs, disk_report, save};
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::cli::Failure;
+use crate::cli::output::{is_watched, tell};
 use crate::cli::units::{parse_bytes, show_bytes};
+use crate::client::error::io_reason;
 use crate::cluster::directory_check::check_directory;
+use crate::io::bench_disk::sweep::{Sweep, SweepPlan, TRIALS};
 use crate::io::bench_disk::{
-    DEPTH_MAX, DiskFigures, DiskPlan, PIECE_BYTES_MAX, Pieces, Transfer, WHOLE_FILE, measure,
-    open_unnamed,
+    DEPTH_MAX, DiskFigures, DiskPlan, FILE_BYTES_MIN, FLUSHED_WRITE_BYTES, PIECE_BYTES_MAX, Pieces,
+    Scratch, WHOLE_FILE, open_unnamed,
 };
+use crate::io::mounts;
+
+/// Of the scratch file, in bytes, unless the disk has too little space.
+pub(super) const FILE_BYTES_DEFAULT: u64 = 2 << 30;
+/// Of each timed test, and of the long write.
+const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Shorter trials measure chance.
+const TRIAL_TIME_SURE_MIN: Duration = Duration::from_millis(100);
+/// A smaller file may fit a controller's cache, in bytes.
+const FILE_BYTES_SURE_MIN: u64 = 512 << 20;
+/// Others disturb a measurement from these shares on: of the device's bytes, and of all CPU time.
+const FOREIGN_BYTES_SHARE: f64 = 0.1;
+const FOREIGN_CPU_SHARE: f64 = 0.5;
 
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-Uses a temporary file. The fsync test overwrites existing blocks; appending would be slower,
-because the file size must be synced too.
+Sweeps I/O size, queue depth and number of writers for the best read, write and durable write rate,
+then writes without a pause to tell a burst from the sustained rate. It takes about 40 seconds for
+each directory. A cloud volume's burst credits or an SSD's write cache can last for minutes: raise
+--sustain-seconds to outlast them.
+
+Uses a temporary file, which disappears however the command ends. The fsync test overwrites existing
+blocks; appending would be slower, because the file size must be synced too.
 
 Examples:
   ringmain bench disk --data-dir /var/lib/ringmain
   ringmain bench disk --data-dir /var/lib/ringmain --save   # for the console
+  ringmain bench disk --data-dir /mnt/a --data-dir /mnt/b
+  ringmain bench disk --sustain-seconds 600
   ringmain bench disk --block-bytes 16KiB,128KiB --depth 1,4,16,64
   ringmain bench disk --data-dir . --bytes 8GiB --seconds 10 --json")]
 pub struct DiskArgs {
-    /// Existing directory on the disk to measure.
+    /// Existing directory on the disk to measure. Repeat it for several disks, which are measured in turn.
     #[arg(long, value_name = "DIR", default_value = ".")]
-    data_dir: PathBuf,
-    /// Bytes to write and read in the sequential test.
-    #[arg(long, default_value = "2GiB", value_parser = parse_bytes)]
-    bytes: u64,
-    /// I/O sizes to test at each queue depth: powers of two from 4KiB to 4MiB.
+    data_dir: Vec<PathBuf>,
+    /// Size of the temporary file [default: 2GiB, or half of the free space if that is less].
+    #[arg(long, value_parser = parse_bytes)]
+    bytes: Option<u64>,
+    /// I/O sizes to list at each queue depth, besides the sweep: powers of two from 4KiB to 4MiB.
     #[arg(
         long,
         value_name = "BYTES",
@@ -56,13 +80,17 @@ pub struct DiskArgs {
     )]
     #[arg(value_parser = parse_depth)]
     depth: Vec<usize>,
-    /// Duration of each fsync test and of each combination of size and depth.
+    /// Duration of each fsync test and of each combination of size and depth. A trial of the sweep
+    /// takes a third of it.
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0)]
     seconds: f64,
-    /// CPU core to run on [default: the first available core].
+    /// Duration of the long write that finds the sustained rate [default: 6 times --seconds].
+    #[arg(long, value_name = "SECONDS")]
+    sustain_seconds: Option<f64>,
+    /// CPU core to run on [default: the first available core, and all of them for the sweep].
     #[arg(long)]
     core: Option<usize>,
-    /// Save the sequential write rate in --data-dir, where the node's console finds it.
+    /// Save each disk's write limit in its directory, where the node's console finds it.
     #[arg(long)]
     save: bool,
     #[command(flatten)]
@@ -86,33 +114,17 @@ fn parse_depth(text: &str) -> Result<usize, String> {
 }
 
 pub fn run(args: &DiskArgs) -> Result<Report, Failure> {
-    if args.save {
-        save::check_data_dir(&args.data_dir)?;
-    }
-    let figures = find_limits(args)?;
-    let title = format!(
-        "disk: {} of direct I/O in {}",
-        show_bytes(args.bytes),
-        args.data_dir.display(),
-    );
-    let mut report = Report::new("disk", title);
-    add_whole_file(&mut report, &figures);
-    add_flushed(&mut report, &figures);
-    add_by_pieces(&mut report, &figures);
-    if args.save {
-        save::save(Resource::Disk, &report, &args.data_dir)?;
-    }
-    Ok(report)
-}
-
-/// Measures, with a progress line.
-pub(super) fn find_limits(args: &DiskArgs) -> Result<DiskFigures, Failure> {
-    if args.bytes > 1 << 44 {
-        return Err(Failure::usage("--bytes: give at most 16TiB"));
-    }
-    if open_unnamed(&args.data_dir).is_err() {
-        // The measurement will need a directory entry.
-        check_directory(&args.data_dir).map_err(Failure::run)?;
+    let time = |value: f64, option: &str| match seconds(value, option)? {
+        time if time > TIME_MAX => Err(Failure::usage(format!("--{option}: give at most one day"))),
+        time => Ok(time.max(Duration::from_millis(1))),
+    };
+    let test_time = time(args.seconds, "seconds")?;
+    let sustain_time = args.sustain_seconds.map(|it| time(it, "sustain-seconds"));
+    let own = super::net::own_cores();
+    if let Some(core) = args.core.filter(|core| !own.contains(core)) {
+        return Err(Failure::usage(format!(
+            "core {core} is not available; choose a --core of {own:?}"
+        )));
     }
     let pieces = args.block_bytes.iter().flat_map(|piece_bytes| {
         args.depth.iter().map(|depth| Pieces {
@@ -120,89 +132,263 @@ pub(super) fn find_limits(args: &DiskArgs) -> Result<DiskFigures, Failure> {
             depth: *depth,
         })
     });
-    let plan = DiskPlan {
+    let plan = Plan {
+        file_bytes: args.bytes.unwrap_or(FILE_BYTES_DEFAULT),
+        may_shrink: args.bytes.is_none(),
         pieces: pieces.collect(),
-        dir: args.data_dir.clone(),
-        sequential_bytes: args.bytes,
-        time_per_size: seconds(args.seconds, "seconds")?.max(Duration::from_millis(1)),
-        core: args.core.unwrap_or_else(|| super::net::own_cores()[0]),
+        test_time,
+        pass_time: args.bytes.is_none().then_some(test_time * 8),
+        sweep: SweepPlan {
+            trial_time: test_time / 3,
+            sustain_time: sustain_time.transpose()?.unwrap_or(test_time * 6),
+            core: args.core,
+        },
     };
-    let target = if std::io::stderr().is_terminal() {
-        ProgressDrawTarget::stderr()
-    } else {
-        ProgressDrawTarget::hidden()
-    };
-    let bar = ProgressBar::with_draw_target(Some(100), target);
-    let shown = bar.clone();
-    let figures = measure(&plan, move |share| {
-        shown.set_position((share * 100.0) as u64)
-    })
-    .map_err(Failure::run)?;
-    bar.finish_and_clear();
-    Ok(figures)
-}
-
-pub(super) fn megabytes_per_second(transfer: &Transfer) -> f64 {
-    transfer.bytes_per_second() / 1e6
-}
-
-fn add_whole_file(report: &mut Report, figures: &DiskFigures) {
-    for (access, transfer) in [("write", &figures.write), ("read", &figures.read)] {
-        let rate = megabytes_per_second(transfer);
-        let label = format!("sequential {access}, {}, MB/s", show_pieces(&WHOLE_FILE));
-        let key = format!("sequential_{access}_megabytes_per_second");
-        report.add(&label, format!("{rate:.0}"), &key, rate);
+    let dirs = &args.data_dir;
+    check_all(dirs, &plan, args.save)?;
+    let mut reports = Vec::new();
+    for dir in dirs {
+        let target = match is_watched() {
+            true => ProgressDrawTarget::stderr(),
+            false => ProgressDrawTarget::hidden(),
+        };
+        let bar = ProgressBar::with_draw_target(Some(100), target);
+        let measured = measure(dir, &plan, &|share| {
+            bar.set_position((share * 100.0) as u64)
+        });
+        bar.finish_and_clear();
+        let (limit, report) = measured?;
+        if args.save {
+            save::disk(&limit, dir)?;
+        }
+        reports.push(report);
     }
+    Report::join("disks", reports).ok_or_else(|| Failure::usage("give a --data-dir"))
 }
 
-/// `4 KiB x 16`.
-fn show_pieces(pieces: &Pieces) -> String {
-    format!(
-        "{} x {}",
-        show_bytes(pieces.piece_bytes as u64),
-        pieces.depth
-    )
+/// Refuses a wrong directory before the first is measured.
+fn check_all(dirs: &[PathBuf], plan: &Plan, is_saved: bool) -> Result<(), Failure> {
+    let mut seen: Vec<(&Path, u64, u64)> = Vec::new();
+    for dir in dirs {
+        if is_saved {
+            save::check_data_dir(dir)?;
+        }
+        prepare(dir, plan)?;
+        let metadata = fs::metadata(dir).map_err(|error| failed(dir, &error))?;
+        let (device, inode) = (metadata.dev(), metadata.ino());
+        let both = |other: &Path| format!("{} and {}", other.display(), dir.display());
+        if let Some((other, ..)) = seen.iter().find(|it| (it.1, it.2) == (device, inode)) {
+            return Err(Failure::usage(format!(
+                "{} are the same directory; give each once",
+                both(other)
+            )));
+        }
+        if let Some((other, ..)) = seen.iter().find(|it| it.1 == device) {
+            tell(&format!(
+                "warning: {} are on one device, so they share one limit",
+                both(other)
+            ));
+        }
+        seen.push((dir, device, inode));
+    }
+    Ok(())
 }
 
-fn add_by_pieces(report: &mut Report, figures: &DiskFigures) {
-    let mut rows: Vec<Value> = Vec::new();
-    for (pieces, write, read) in &figures.by_pieces {
-        let rates = [write, read].map(megabytes_per_second);
-        let per_second = rates.map(|rate| rate * 1e6 / pieces.piece_bytes as f64);
-        report.show(
-            &format!("{}, write / read, MB/s (per second)", show_pieces(pieces)),
-            format!(
-                "{:.0} / {:.0} ({:.0} / {:.0})",
-                rates[0], rates[1], per_second[0], per_second[1]
+/// The limits of the disk under `dir`, and the report of `bench disk`, in about `budget`; 15 seconds
+/// are enough. The scratch file has at most `file_bytes`, and at most half of the free space.
+/// `on_progress` gets the share that is done, from 0 to 1.
+pub(super) fn find_limit(
+    dir: &Path,
+    file_bytes: u64,
+    budget: Duration,
+    on_progress: &(dyn Fn(f64) + Sync),
+) -> Result<(DiskLimit, Report), Failure> {
+    const PASS_TRIALS: u32 = 6;
+    const SUSTAIN_TRIALS: u32 = 14;
+    let tests = FLUSHED_WRITE_BYTES.len() as u32 + 2;
+    let trial_time = budget.min(TIME_MAX) / (TRIALS + tests + 2 * PASS_TRIALS + SUSTAIN_TRIALS);
+    let plan = Plan {
+        file_bytes,
+        may_shrink: true,
+        pieces: vec![WHOLE_FILE],
+        test_time: trial_time,
+        pass_time: Some(trial_time * PASS_TRIALS),
+        sweep: SweepPlan {
+            trial_time,
+            sustain_time: trial_time * SUSTAIN_TRIALS,
+            core: None,
+        },
+    };
+    measure(dir, &plan, on_progress)
+}
+
+struct Plan {
+    file_bytes: u64,
+    /// Whether the file may be smaller on a disk with little space.
+    may_shrink: bool,
+    /// Measured besides the sweep.
+    pieces: Vec<Pieces>,
+    test_time: Duration,
+    /// The most that filling the file may take.
+    pass_time: Option<Duration>,
+    sweep: SweepPlan,
+}
+
+/// An empty scratch file, and the size for it.
+fn prepare(dir: &Path, plan: &Plan) -> Result<(Scratch, u64), Failure> {
+    if plan.file_bytes > 1 << 44 {
+        return Err(Failure::usage("--bytes: give at most 16TiB"));
+    }
+    if open_unnamed(dir).is_err() {
+        // The measurement will need a directory entry.
+        check_directory(dir).map_err(Failure::run)?;
+    }
+    let scratch = Scratch::create(dir).map_err(|error| failed(dir, &error))?;
+    let space = rustix::fs::statvfs(dir).map_err(|error| failed(dir, &error.into()))?;
+    let free_bytes = match space.f_blocks {
+        // The file system does not tell.
+        0 => u64::MAX,
+        _ => space.f_bavail.saturating_mul(space.f_frsize),
+    };
+    let file_bytes = match plan.may_shrink {
+        // A node may be writing there.
+        true => plan.file_bytes.min(free_bytes / 2),
+        false => plan.file_bytes,
+    };
+    let needed_bytes = file_bytes.max(FILE_BYTES_MIN) + FILE_BYTES_MIN;
+    if needed_bytes > free_bytes {
+        let or_less = match file_bytes > FILE_BYTES_MIN {
+            true => ", or give fewer --bytes",
+            false => "",
+        };
+        return Err(Failure::run(format!(
+            "cannot measure in {}: it has {} free and the test needs {}; free some space{or_less}",
+            dir.display(),
+            show_bytes(free_bytes),
+            show_bytes(needed_bytes),
+        )));
+    }
+    Ok((scratch, file_bytes))
+}
+
+fn failed(dir: &Path, error: &io::Error) -> Failure {
+    let reason = match error.raw_os_error() {
+        Some(libc::EINVAL) => "its file system has no direct I/O (O_DIRECT)".to_owned(),
+        _ => io_reason(error),
+    };
+    Failure::run(format!(
+        "cannot measure in {}: {reason}; give a writable directory on a disk in --data-dir",
+        dir.display()
+    ))
+}
+
+fn measure(
+    dir: &Path,
+    plan: &Plan,
+    on_progress: &(dyn Fn(f64) + Sync),
+) -> Result<(DiskLimit, Report), Failure> {
+    let (mut scratch, file_bytes) = prepare(dir, plan)?;
+    let steps = DiskPlan {
+        dir: dir.to_owned(),
+        sequential_bytes: file_bytes,
+        pieces: plan.pieces.clone(),
+        time_per_size: plan.test_time,
+        core: plan
+            .sweep
+            .core
+            .unwrap_or_else(|| super::net::own_cores()[0]),
+    };
+    let tests = (FLUSHED_WRITE_BYTES.len() + 2 * plan.pieces.len() + 4) as u32;
+    let steps_time = plan.test_time * tests;
+    let sweep_time = plan.sweep.trial_time * TRIALS + plan.sweep.sustain_time;
+    let steps_share = steps_time.div_duration_f64(steps_time + sweep_time);
+    let (meter, bytes_before) = (Meter::start(None), device_bytes(dir));
+    let figures = scratch
+        .measure(&steps, plan.pass_time, |share| {
+            on_progress(share * steps_share)
+        })
+        .map_err(|error| failed(dir, &error))?;
+    let on_sweep = |share| on_progress(steps_share + share * (1.0 - steps_share));
+    let sweep = scratch
+        .sweep(plan.sweep, &on_sweep)
+        .map_err(|error| failed(dir, &error))?;
+
+    let mut limit = DiskLimit::new(figures.write, &sweep);
+    let all_bytes = device_bytes(dir).zip(bytes_before);
+    let all_bytes = all_bytes.map_or(0, |(after, before)| after.saturating_sub(before));
+    let foreign_bytes = all_bytes.saturating_sub(own_bytes(&figures, &sweep));
+    let conditions = Conditions {
+        not_durable: mounts::mount_id(dir).ok().and_then(mounts::why_not_durable),
+        file_bytes: scratch.written_bytes(),
+        trial_time: plan.sweep.trial_time,
+        foreign_bytes_share: foreign_bytes as f64 / all_bytes.max(1) as f64,
+        foreign_cpu_share: meter.stop().foreign_cpu_share,
+    };
+    limit.unsure.splice(..0, conditions.doubts());
+    let report = disk_report::report(dir, &figures, &sweep, &limit);
+    Ok((limit, report))
+}
+
+/// What the block device under `dir` has read and written since boot.
+fn device_bytes(dir: &Path) -> Option<u64> {
+    let device = fs::metadata(dir).ok()?.dev();
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+    let sectors = |field| stat.split_whitespace().nth(field)?.parse::<u64>().ok();
+    Some((sectors(2)? + sectors(6)?) * 512)
+}
+
+fn own_bytes(figures: &DiskFigures, sweep: &Sweep) -> u64 {
+    let listed = figures.by_pieces.iter().flat_map(|it| [&it.1, &it.2]);
+    let swept = sweep.trials.iter().map(|it| &it.transfer);
+    let transfers = listed.chain(swept).chain(&sweep.windows);
+    let transfers = transfers.chain([&figures.write, &figures.read]);
+    let flushed = figures.flushed.iter();
+    let flushed = flushed.map(|it| it.latency.len() * it.write_bytes as u64);
+    transfers.map(|it| it.bytes).chain(flushed).sum()
+}
+
+/// The circumstances of a measurement.
+struct Conditions {
+    not_durable: Option<&'static str>,
+    file_bytes: u64,
+    trial_time: Duration,
+    foreign_bytes_share: f64,
+    foreign_cpu_share: f64,
+}
+
+impl Conditions {
+    fn doubts(&self) -> Vec<String> {
+        let mut doubts = Vec::new();
+        if let Some(reason) = self.not_durable {
+            doubts.push(format!(
+                "the file system is {reason}, so no write was durable"
+            ));
+        }
+        if self.file_bytes < FILE_BYTES_SURE_MIN {
+            let size = show_bytes(self.file_bytes);
+            doubts.push(format!(
+                "a file of only {size} may fit a cache; give more --bytes"
+            ));
+        }
+        if self.trial_time < TRIAL_TIME_SURE_MIN {
+            doubts.push("the trials were very short; give more --seconds".to_owned());
+        }
+        for (share, share_max, what) in [
+            (
+                self.foreign_bytes_share,
+                FOREIGN_BYTES_SHARE,
+                "the disk's traffic",
             ),
-        );
-        rows.push(json!({
-            "block_bytes": pieces.piece_bytes,
-            "depth": pieces.depth,
-            "write_megabytes_per_second": rates[0],
-            "read_megabytes_per_second": rates[1],
-        }));
+            (self.foreign_cpu_share, FOREIGN_CPU_SHARE, "the CPU time"),
+        ] {
+            if share > share_max {
+                doubts.push(format!(
+                    "other programs had {:.0} % of {what}; measure on an idle host",
+                    share * 100.0
+                ));
+            }
+        }
+        doubts
     }
-    report.set("by_block_and_depth", rows);
-}
-
-fn add_flushed(report: &mut Report, figures: &DiskFigures) {
-    let mut rows: Vec<Value> = Vec::new();
-    for flushed in &figures.flushed {
-        let per_second = flushed.latency.len() as f64 / flushed.took.as_secs_f64().max(1e-9);
-        let size = show_bytes(flushed.write_bytes as u64);
-        let key = format!("write_and_flush_{}_ms", flushed.write_bytes);
-        report.add_latency(&format!("write + flush of {size}"), &key, &flushed.latency);
-        let rate = per_second * flushed.write_bytes as f64 / 1e6;
-        report.show(
-            &format!("write + flush of {size}, per second (MB/s)"),
-            format!("{per_second:.0} ({rate:.0})"),
-        );
-        rows.push(json!({
-            "write_bytes": flushed.write_bytes,
-            "per_second": per_second,
-            "megabytes_per_second": rate,
-        }));
-    }
-    report.set("write_and_flush", rows);
 }

@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`produce`] with [`workload`], [`sender`], [`skew`] and [`request`] (encoded once, sent often), [`consume`]
 //! with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`]
-//! and [`net`] (the machine's limits, which [`save`] stores), [`all`], then what they share: [`load`] (duration and progress),
+//! and [`net`] (each measures a [`limit`], which [`save`] stores), [`all`], then what they share: [`load`] (duration and progress),
 //! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
 //! Producers (over a [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the
 //! [`target`] topic through a [`router`].
@@ -13,14 +13,17 @@
 mod all;
 mod consume;
 mod disk;
+mod disk_report;
 mod end_to_end;
 mod fetcher;
 mod fetching;
 mod flights;
 mod histogram;
+mod limit;
 mod load;
 mod meter;
 mod net;
+mod net_traffic;
 mod pipeline;
 mod produce;
 mod receiver;

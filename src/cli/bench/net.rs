@@ -1,50 +1,46 @@
-//! `bench net`: what TCP does, over loopback or to another host, as the limit of broker and client.
-//!
-//! One side sends, the other serves: it takes what comes, or sends it back. The bytes are sent with a
-//! copy into the socket (`write`), and without one (`sendfile` from memory, as a broker sends files).
+//! `bench net`: what TCP does to another host, or over loopback, as the limit of broker and client.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use core_affinity::CoreId;
-use hdrhistogram::Histogram;
-use rustix::fs::{MemfdFlags, memfd_create, sendfile};
+use serde_json::json;
 
-use super::meter::{Meter, Usage};
+use super::limit::{NetworkLimit, NetworkSource};
+use super::net_traffic::{self, CONNECTIONS_MAX, Found, panicked};
 use super::produce::seconds;
 use super::report::Report;
 use super::{OutputArgs, save};
-use crate::admin::stats::limits::Resource;
 use crate::base::compact::SortCompact;
-use crate::base::time::nanoseconds;
 use crate::cli::Failure;
 use crate::cli::options::parse_address;
 use crate::cli::output::tell;
 use crate::cli::units::parse_bytes;
-use crate::io::bench_disk::new_histogram;
+use crate::io::link::{self, Link};
 
-const PING_BYTES: usize = 1024;
-
-/// What the serving side reads at a time.
-const READ_BYTES: usize = 256 << 10;
-
-/// How long one side waits for the other before it gives up.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// One connection rarely fills a fast link, and clouds cap each.
+const CONNECTIONS_DEFAULT: u16 = 4;
+/// Shorter tests measure TCP's slow start.
+const TIME_SURE_MIN: Duration = Duration::from_millis(500);
+/// A measurement below this share of the link speed met another limit.
+const LINK_SHARE_SURE_MIN: f64 = 0.8;
 
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
+The network's limit is measured against a second host. Without one, or with an address of this host,
+the test runs over loopback, which measures the CPU and says nothing about a network interface.
+
 Examples:
-  ringmain bench net                                # loopback
+  ringmain bench net                                # loopback, and the interfaces' link speeds
   ringmain bench net --cores 2,3 --seconds 10 --json
   ringmain bench net --serve                        # on one host
   ringmain bench net --connect 10.0.0.7:5210        # on the other
   ringmain bench net --connect 10.0.0.7:5210 --save --data-dir /var/lib/ringmain")]
 pub struct NetArgs {
-    /// Run the server for `--connect`, one client at a time, until Ctrl-C. It has no
+    /// Run the server for `--connect` until Ctrl-C. It has no
     /// authentication: keep the port open only during the test.
     #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "0.0.0.0:5210")]
     #[arg(value_parser = parse_address)]
@@ -60,11 +56,15 @@ pub struct NetArgs {
     /// Size of each write.
     #[arg(long, default_value = "256KiB", value_parser = parse_bytes)]
     piece_bytes: u64,
-    /// Duration of each of the four tests.
+    /// Connections of the two tests that fill the link to a second host, one in each direction.
+    #[arg(long, value_name = "NUMBER", default_value_t = CONNECTIONS_DEFAULT, requires = "connect")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(CONNECTIONS_MAX)))]
+    connections: u16,
+    /// Duration of each test: four over loopback, six to a second host.
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     seconds: f64,
-    /// Save the throughput in --data-dir, where the node's console finds it. Without --connect,
-    /// it is the limit for clients on this host only.
+    /// Save the limit in --data-dir, where the node's console finds it. A loopback rate is never
+    /// saved, so it needs --connect.
     #[arg(long, requires = "data_dir")]
     save: bool,
     /// The node's data directory, for --save.
@@ -101,61 +101,223 @@ pub fn run(args: &NetArgs) -> Result<Report, Failure> {
         save::check_data_dir(dir)?;
     }
     let own = own_cores();
-    let chosen = if args.cores.is_empty() {
-        &own
-    } else {
-        &args.cores
-    };
-    if let Some(core) = chosen.iter().find(|core| !own.contains(core)) {
+    if let Some(core) = args.cores.iter().find(|core| !own.contains(core)) {
         return Err(Failure::usage(format!(
             "core {core} is not ours; choose --cores of {own:?}"
         )));
     }
-    let first = chosen[0];
-    let second = *chosen.get(1).unwrap_or(&first);
-    let (address, sender, title) = match &args.connect {
-        Some(address) => {
-            let title = format!("net: TCP to {address}, sender on core {first}");
-            (address.clone(), first, title)
-        }
-        None => {
-            let served = serve_loopback(first).map_err(|error| failed("127.0.0.1", &error))?;
-            let title = format!(
-                "net: TCP over 127.0.0.1, receiver on core {first}, sender on core {second}"
-            );
-            (served.to_string(), second, title)
-        }
+    let plan = Plan {
+        cores: args.cores.clone(),
+        piece_bytes: args.piece_bytes as usize,
+        connections: args.connections,
+        time,
     };
-    // On a thread of its own: pinning is for good.
-    let measured = std::thread::scope(|scope| {
-        let measuring = scope.spawn(|| {
-            core_affinity::set_for_current(CoreId { id: sender });
-            measure(&address, args.piece_bytes as usize, time)
-        });
-        let panicked = || io::Error::other("the measuring thread panicked");
-        measuring.join().map_err(|_| panicked())?
-    });
-    let [copying, zero_copy] = measured.map_err(|error| failed(&address, &error))?;
-
-    let mut report = Report::new("net", title);
-    for (ways, label, prefix) in [(copying, "", ""), (zero_copy, "zero-copy ", "zero_copy_")] {
-        add_rows(&mut report, &ways, label, prefix);
-    }
+    let (limit, mut report) = measure(args.connect.as_deref(), &plan)?;
     if let Some(dir) = save_in {
-        save::save(Resource::Network, &report, dir)?;
+        report.set("saved", save::network(&limit, dir)?);
     }
     Ok(report)
 }
 
+/// The limit between this host and a broker, and the report of `bench net` if something was measured,
+/// which takes about `budget`. `server` is the address of a `bench net --serve`.
+///
+/// With a server it is measured. Without one it is loopback for a broker on this host, and else the
+/// link speed of the interface that leads to it; `None` if that interface is virtual.
+pub(super) fn find_limit(
+    broker: &str,
+    server: Option<&str>,
+    budget: Duration,
+) -> Result<(Option<NetworkLimit>, Option<Report>), Failure> {
+    let address = broker.to_socket_addrs().ok().and_then(|mut it| it.next());
+    let is_local = address.is_some_and(|it| link::is_loopback(it.ip()));
+    if server.is_none() && !is_local {
+        let link = address.and_then(Link::towards);
+        return Ok((link.as_ref().and_then(NetworkLimit::of_link), None));
+    }
+    let plan = Plan {
+        cores: Vec::new(),
+        piece_bytes: 256 << 10,
+        connections: CONNECTIONS_DEFAULT,
+        time: budget / if server.is_some() { 6 } else { 4 },
+    };
+    let (limit, report) = measure(server, &plan)?;
+    if !is_local && limit.source == NetworkSource::Loopback {
+        return Err(Failure::usage(
+            "--net names this host, and the broker is on another; run `ringmain bench net --serve` on the broker's host",
+        ));
+    }
+    Ok((Some(limit), Some(report)))
+}
+
+struct Plan {
+    /// Empty for the default.
+    cores: Vec<usize>,
+    piece_bytes: usize,
+    connections: u16,
+    /// Of each test.
+    time: Duration,
+}
+
+fn measure(server: Option<&str>, plan: &Plan) -> Result<(NetworkLimit, Report), Failure> {
+    let cores = match plan.cores.is_empty() {
+        true => own_cores(),
+        false => plan.cores.clone(),
+    };
+    let (first, second) = (cores[0], *cores.get(1).unwrap_or(&cores[0]));
+    let Some(name) = server else {
+        let title = format!(
+            "net: TCP over loopback (127.0.0.1), receiver on core {first}, sender on core {second}"
+        );
+        let found = with_own_server(first, |address| one_connection(address, second, plan));
+        let found = found.map_err(|error| failed("127.0.0.1", &error))?;
+        return Ok(loopback_report(title, &found));
+    };
+    let lost = |error| failed(name, &error);
+    let address = net_traffic::reach(name).map_err(lost)?;
+    let found = one_connection(address, first, plan).map_err(lost)?;
+    if link::is_loopback(address.ip()) {
+        let title = format!("net: TCP over loopback ({name} is this host), sender on core {first}");
+        return Ok(loopback_report(title, &found));
+    }
+    let core = plan.cores.first().copied();
+    let (connections, time) = (plan.connections, plan.time);
+    let rates = on_core(core, || {
+        let sent = net_traffic::send_rate(address, connections, time)?;
+        Ok((sent, net_traffic::receive_rate(address, connections, time)?))
+    });
+    let (sent, received) = rates.map_err(lost)?;
+    let link = Link::towards(address);
+    let send = sent.max(faster(&found));
+    let mut limit = NetworkLimit {
+        source: NetworkSource::SecondHost,
+        interface: link.as_ref().map(|it| it.interface.clone()),
+        send,
+        receive: received.unwrap_or(send),
+        unsure: Vec::new(),
+    };
+    limit.unsure = doubts(&limit, link.as_ref(), time, received.is_some());
+    let mut report = Report::new("net", format!("net: TCP to {name}, sender on core {first}"));
+    let shown = format!("{:.0} / {:.0}", limit.send, limit.receive);
+    report.show("network limit, send / receive, MB/s", shown);
+    for reason in &limit.unsure {
+        report.show("warning: the limit is unsure", reason.clone());
+    }
+    add_rest(&mut report, &limit, link.as_slice(), &found);
+    Ok((limit, report))
+}
+
+fn doubts(
+    limit: &NetworkLimit,
+    link: Option<&Link>,
+    time: Duration,
+    has_received: bool,
+) -> Vec<String> {
+    let mut doubts = Vec::new();
+    if time < TIME_SURE_MIN {
+        doubts.push("the tests were very short; give more --seconds".to_owned());
+    }
+    if !has_received {
+        doubts.push(
+            "the server's release cannot send, so receiving is taken to be as fast as sending"
+                .to_owned(),
+        );
+    }
+    let slower = limit.send.min(limit.receive) * 1e6;
+    if let Some(share) = link.and_then(Link::bytes_per_second).map(|it| slower / it)
+        && share < LINK_SHARE_SURE_MIN
+    {
+        doubts.push(format!(
+            "it is {:.0} % of the link speed; try more --connections, or a faster second host",
+            share * 100.0
+        ));
+    }
+    doubts
+}
+
+fn loopback_report(title: String, found: &[Found; 2]) -> (NetworkLimit, Report) {
+    let limit = NetworkLimit {
+        source: NetworkSource::Loopback,
+        interface: None,
+        send: faster(found),
+        receive: faster(found),
+        unsure: Vec::new(),
+    };
+    let mut report = Report::new("net", title);
+    let shown = "not measured: loopback uses no NIC; --connect to a second host".to_owned();
+    report.show("network limit", shown);
+    add_rest(&mut report, &limit, &Link::all(), found);
+    (limit, report)
+}
+
+/// MB/s of the faster way to send.
+fn faster([copying, zero_copy]: &[Found; 2]) -> f64 {
+    f64::max(
+        copying.megabytes_per_second(),
+        zero_copy.megabytes_per_second(),
+    )
+}
+
+fn one_connection(address: SocketAddr, core: usize, plan: &Plan) -> io::Result<[Found; 2]> {
+    on_core(Some(core), || {
+        net_traffic::measure(address, plan.piece_bytes, plan.time)
+    })
+}
+
+/// On a thread of its own: pinning is for good.
+fn on_core<T: Send>(
+    core: Option<usize>,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    std::thread::scope(|scope| {
+        let working = scope.spawn(|| {
+            if let Some(id) = core {
+                core_affinity::set_for_current(CoreId { id });
+            }
+            work()
+        });
+        working.join().map_err(|_| panicked())?
+    })
+}
+
 fn failed(address: &str, error: &io::Error) -> Failure {
-    let reason = error.kind();
+    let reason = crate::client::error::io_reason(error);
     Failure::run(format!(
-        "TCP to {address} failed: {reason}; does `ringmain bench net --serve` run there, and serve nobody else?"
+        "TCP to {address} failed: {reason}; does `ringmain bench net --serve` run there?"
     ))
 }
 
+fn add_rest(report: &mut Report, limit: &NetworkLimit, links: &[Link], found: &[Found; 2]) {
+    let is_loopback = limit.source == NetworkSource::Loopback;
+    report.set("loopback", is_loopback);
+    report.set("limit", json!(limit));
+    let mut rows = Vec::new();
+    for link in links {
+        let rate = link.bytes_per_second().map(|it| it / 1e6);
+        let shown = match link.megabits_per_second.zip(rate) {
+            Some((speed, rate)) => format!("{speed} Mbit/s, {rate:.0} MB/s of TCP payload"),
+            None => "unknown: the interface is virtual or down".to_owned(),
+        };
+        report.show(&format!("link speed of {}", link.interface), shown);
+        rows.push(json!({
+            "interface": link.interface,
+            "megabits_per_second": link.megabits_per_second,
+            "megabytes_per_second": rate,
+        }));
+    }
+    report.set("links", rows);
+    let path = if is_loopback { "loopback " } else { "" };
+    add_rows(report, &found[0], path, "");
+    add_rows(
+        report,
+        &found[1],
+        &format!("{path}zero-copy "),
+        "zero_copy_",
+    );
+}
+
 fn add_rows(report: &mut Report, found: &Found, label: &str, prefix: &str) {
-    let rate = found.bytes as f64 / 1e6 / found.usage.seconds.max(1e-9);
+    let rate = found.megabytes_per_second();
     let key = format!("{prefix}megabytes_per_second");
     report.add(
         &format!("{label}throughput, MB/s"),
@@ -177,117 +339,21 @@ fn add_rows(report: &mut Report, found: &Found, label: &str, prefix: &str) {
     report.set(&format!("{prefix}steal_share"), found.usage.steal_share);
 }
 
-/// What one way of sending gave.
-struct Found {
-    bytes: u64,
-    usage: Usage,
-    round_trip: Histogram<u64>,
-}
-
-/// Both ways of sending, one after the other.
-fn measure(address: &str, piece_bytes: usize, time: Duration) -> io::Result<[Found; 2]> {
-    let measure = |stream: &dyn Fn(usize) -> io::Result<Source>| {
-        let meter = Meter::start(None);
-        let bytes = pour(address, &stream(piece_bytes)?, time)?;
-        Ok::<Found, io::Error>(Found {
-            bytes,
-            usage: meter.stop(),
-            round_trip: ping(address, &stream(PING_BYTES)?, time)?,
-        })
-    };
-    Ok([measure(&Source::memory)?, measure(&Source::file)?])
-}
-
-/// Bytes that are sent again and again.
-enum Source {
-    Memory(Vec<u8>),
-    /// A file without a disk, and its size.
-    File(OwnedFd, usize),
-}
-
-impl Source {
-    fn memory(bytes: usize) -> io::Result<Self> {
-        Ok(Self::Memory(vec![0x5a; bytes]))
-    }
-
-    fn file(bytes: usize) -> io::Result<Self> {
-        let mut file = std::fs::File::from(memfd_create("ringmain-bench", MemfdFlags::CLOEXEC)?);
-        file.write_all(&vec![0x5a; bytes])?;
-        Ok(Self::File(file.into(), bytes))
-    }
-
-    /// Hands all bytes to the socket.
-    fn send(&self, stream: &mut TcpStream) -> io::Result<()> {
-        match self {
-            Self::Memory(bytes) => stream.write_all(bytes),
-            Self::File(file, bytes) => {
-                let mut position = 0;
-                while (position as usize) < *bytes {
-                    let left = bytes - position as usize;
-                    match sendfile(&*stream, file, Some(&mut position), left) {
-                        Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                        Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                        Err(error) => return Err(error.into()),
-                    }
-                }
-                Ok(())
-            }
-        }
-    }
-}
-
-/// The first byte of a connection: what the serving side is to do.
-const TAKE: u8 = b'T';
-const RETURN: u8 = b'R';
-
-fn connect(address: &str, task: u8) -> io::Result<TcpStream> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(SILENCE_MAX))?;
-    stream.set_write_timeout(Some(SILENCE_MAX))?;
-    stream.write_all(&[task])?;
-    Ok(stream)
-}
-
-/// Sends for some time; gives how many bytes the other side had then.
-fn pour(address: &str, source: &Source, time: Duration) -> io::Result<u64> {
-    let mut stream = connect(address, TAKE)?;
-    let began = Instant::now();
-    while began.elapsed() < time {
-        source.send(&mut stream)?;
-    }
-    stream.shutdown(Shutdown::Write)?;
-    let mut count = [0; 8];
-    stream.read_exact(&mut count)?;
-    Ok(u64::from_be_bytes(count))
-}
-
-fn ping(address: &str, source: &Source, time: Duration) -> io::Result<Histogram<u64>> {
-    let mut stream = connect(address, RETURN)?;
-    let mut answer = [0; PING_BYTES];
-    let mut latency = new_histogram();
-    let began = Instant::now();
-    while began.elapsed() < time {
-        let start = Instant::now();
-        source.send(&mut stream)?;
-        stream.read_exact(&mut answer)?;
-        latency.saturating_record(nanoseconds(start.elapsed()));
-    }
-    Ok(latency)
-}
-
-/// Serves on a core until the process ends.
-fn serve_loopback(core: usize) -> io::Result<SocketAddr> {
+/// Runs a client against a loopback server on `core`.
+fn with_own_server<T>(
+    core: usize,
+    client: impl FnOnce(SocketAddr) -> io::Result<T>,
+) -> io::Result<T> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let address = listener.local_addr()?;
+    let (address, served) = (listener.local_addr()?, listener.try_clone()?);
     std::thread::spawn(move || {
         core_affinity::set_for_current(CoreId { id: core });
-        loop {
-            // The sender sees the same failure, and tells of it.
-            let _ = serve_next(&listener);
-        }
+        // The client sees the same failures, and reports them.
+        net_traffic::serve(&served, |_| {})
     });
-    Ok(address)
+    let found = client(address);
+    rustix::net::shutdown(&listener, rustix::net::Shutdown::Read)?;
+    found
 }
 
 fn serve_others(address: &str) -> Result<Report, String> {
@@ -298,35 +364,6 @@ fn serve_others(address: &str) -> Result<Report, String> {
     let listener = TcpListener::bind(address).map_err(cannot)?;
     let address = listener.local_addr().map_err(cannot)?;
     tell(&format!("serving `bench net --connect` at {address}"));
-    loop {
-        if let Err(error) = serve_next(&listener) {
-            tell(&format!("a client was lost: {}", error.kind()));
-        }
-    }
-}
-
-/// Serves one connection to its end: two at a time would measure each other.
-fn serve_next(listener: &TcpListener) -> io::Result<()> {
-    let (mut stream, _) = listener.accept()?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(SILENCE_MAX))?;
-    stream.set_write_timeout(Some(SILENCE_MAX))?;
-    let mut task = [0];
-    stream.read_exact(&mut task)?;
-    let mut buffer = vec![0; READ_BYTES];
-    let mut total = 0_u64;
-    loop {
-        let count = match stream.read(&mut buffer) {
-            // The process was stopped, and goes on.
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            read => read?,
-        };
-        total += count as u64;
-        match (task[0], count) {
-            (TAKE, 0) => return stream.write_all(&total.to_be_bytes()),
-            (TAKE, _) => {}
-            (RETURN, 1..) => stream.write_all(&buffer[..count])?,
-            _ => return Ok(()),
-        }
-    }
+    let on_lost = |error: &io::Error| tell(&format!("a client was lost: {}", error.kind()));
+    Err(cannot(net_traffic::serve(&listener, on_lost)))
 }

@@ -68,6 +68,24 @@ impl Report {
             .extend(named.map(|(name, histogram)| (format!("{key}.{name}"), histogram)));
     }
 
+    /// One report for several of a kind. The table shows each under its title. The JSON form is
+    /// that of the first, with a list of all under `key`.
+    pub fn join(key: &str, parts: Vec<Self>) -> Option<Self> {
+        let list: Vec<Value> = parts.iter().map(|it| it.json.clone().into()).collect();
+        let mut parts = parts.into_iter();
+        let mut all = parts.next()?;
+        all.set(key, list);
+        for (number, part) in (2..).zip(parts) {
+            all.show_cells([String::new()]);
+            all.show_cells([part.title]);
+            all.rows.extend(part.rows);
+            let named = part.histograms.into_iter();
+            all.histograms
+                .extend(named.map(|(name, it)| (format!("{key}-{number}.{name}"), it)));
+        }
+        Some(all)
+    }
+
     /// A figure by its JSON pointer, `/latency_ms/p50`.
     pub fn number(&self, pointer: &str) -> Option<f64> {
         self.figure(pointer)?.as_f64()

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::report::Report;
-use crate::admin::stats::limits::{Limit, Resource};
+use super::limit::{DiskLimit, NetworkLimit, NetworkSource};
+use crate::admin::stats::limits::{Limit, Resource, Source};
 use crate::base::TimestampMs;
 use crate::cli::Failure;
 use crate::cli::output::tell;
@@ -20,26 +20,37 @@ pub(super) fn check_data_dir(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// In MB/s: the disk's sequential writes, or the faster way to send.
-pub(super) fn limit(resource: Resource, report: &Report) -> Option<f64> {
-    match resource {
-        Resource::Disk => report.number("/sequential_write_megabytes_per_second"),
-        Resource::Network => {
-            let copied = report.number("/megabytes_per_second")?;
-            Some(copied.max(report.number("/zero_copy_megabytes_per_second")?))
-        }
-    }
+/// Saves the write rate that lasts.
+pub(super) fn disk(limit: &DiskLimit, dir: &Path) -> Result<(), Failure> {
+    save(Resource::Disk, limit.lasting_write(), Source::Sweep, dir)
 }
 
-pub(super) fn save(resource: Resource, report: &Report, dir: &Path) -> Result<(), Failure> {
+/// Saves a measurement against a second host, and returns whether it was one. A node finds its link
+/// speed by itself.
+pub(super) fn network(limit: &NetworkLimit, dir: &Path) -> Result<bool, Failure> {
+    if limit.source != NetworkSource::SecondHost {
+        tell(&format!(
+            "warning: no network limit is saved, because {} is not a measurement of the NIC; run `ringmain bench net --serve` on a second host, and here `{}`",
+            limit.label(),
+            Resource::Network.command(&dir.to_string_lossy())
+        ));
+        return Ok(false);
+    }
+    let rate = limit.send.max(limit.receive);
+    save(Resource::Network, rate, Source::SecondHost, dir).map(|()| true)
+}
+
+fn save(resource: Resource, megabytes: f64, source: Source, dir: &Path) -> Result<(), Failure> {
     let path = resource.path(dir);
-    let megabytes = limit(resource, report).filter(|rate| *rate > 0.0);
-    let megabytes = megabytes.ok_or_else(|| {
-        Failure::run("--save: nothing was transferred; give more --bytes or --seconds")
-    })?;
+    if megabytes <= 0.0 {
+        return Err(Failure::run(
+            "--save: nothing was transferred; give more --bytes or --seconds",
+        ));
+    }
     let limit = Limit {
         bytes_per_second: (megabytes * 1e6).ceil(),
         measured_at_ms: Some(TimestampMs::now().0),
+        source: Some(source),
     };
     resource.save(dir, limit).map_err(|error| {
         Failure::run(format!(

@@ -1,0 +1,209 @@
+//! The limits of a disk and of the network, and when to doubt them. [`super::disk::find_limit`] and
+//! [`super::net::find_limit`] measure them. Rates are in MB/s.
+
+use serde::Serialize;
+
+use crate::io::bench_disk::Transfer;
+use crate::io::bench_disk::sweep::{Sweep, WINDOWS};
+use crate::io::link::Link;
+
+/// Beyond this share of a limit, the limit was measured too low.
+const SHARE_MAX: f64 = 1.05;
+/// A write rate that ends below this share of its peak, and stays there, was a burst.
+const BURST_SHARE: f64 = 0.7;
+/// Parts of one steady write agree at least so well.
+const STEADY_SHARE: f64 = 0.75;
+
+/// The warning that goes with a share of a limit, where 1 is all of it.
+pub(super) fn share_warning(share: f64) -> Option<String> {
+    (share > SHARE_MAX).then(|| {
+        format!(
+            "the limit is unsure: the broker reached {:.0} % of it, so the hardware's speed varies or was measured too low",
+            share * 100.0
+        )
+    })
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct DiskLimit {
+    #[serde(rename = "read_megabytes_per_second")]
+    pub read: f64,
+    /// The best write rate, to compare a broker with. It is at least `durable_write` and `sustained_write`.
+    #[serde(rename = "write_megabytes_per_second")]
+    pub write: f64,
+    /// With an fsync after each queue depth of writes.
+    #[serde(rename = "durable_write_megabytes_per_second")]
+    pub durable_write: f64,
+    /// Of 4 KiB writes with an fsync each, by the best number of writers.
+    pub fsyncs_per_second: f64,
+    /// Of 4 KiB writes.
+    pub write_iops: f64,
+    /// The fastest short write.
+    #[serde(rename = "burst_write_megabytes_per_second")]
+    pub burst_write: f64,
+    /// The last third of the long write.
+    #[serde(rename = "sustained_write_megabytes_per_second")]
+    pub sustained_write: f64,
+    /// Whether the rate fell well below the burst and stayed there.
+    pub has_burst: bool,
+    /// Why the figures are unsure; empty if they are not.
+    pub unsure: Vec<String>,
+}
+
+impl DiskLimit {
+    /// `first_write` filled the file, and so met the device while it was rested.
+    pub fn new(first_write: Transfer, sweep: &Sweep) -> Self {
+        let rate = |transfer: &Transfer| transfer.bytes_per_second() / 1e6;
+        let thirds = sweep.windows.chunks(WINDOWS / 3).map(|windows| {
+            rate(&Transfer {
+                bytes: windows.iter().map(|it| it.bytes).sum(),
+                took: windows.iter().map(|it| it.took).sum(),
+            })
+        });
+        let thirds: Vec<f64> = thirds.collect();
+        let (middle, sustained_write) = (thirds[1], thirds[2]);
+        let durable_write = rate(&sweep.durable_write.transfer);
+        let swept = rate(&sweep.write.transfer).max(durable_write);
+        let write = thirds.iter().copied().fold(swept, f64::max);
+        let short_writes = sweep.windows.iter().chain([&first_write]);
+        let burst_write = short_writes.map(rate).fold(write, f64::max);
+        let mut last = sweep.windows[WINDOWS * 2 / 3..].iter();
+        let has_burst = last.all(|it| rate(it) < burst_write * BURST_SHARE);
+        let (low, high) = (middle.min(sustained_write), middle.max(sustained_write));
+        let unsteady = (low < high * STEADY_SHARE).then(|| {
+            format!(
+                "a steady write went from {middle:.0} to {sustained_write:.0} MB/s; measure for longer with `ringmain bench disk --sustain-seconds 60`"
+            )
+        });
+        Self {
+            read: rate(&sweep.read.transfer),
+            write,
+            durable_write,
+            fsyncs_per_second: sweep.fsyncs.operations_per_second(),
+            write_iops: sweep.small_writes.operations_per_second(),
+            burst_write,
+            sustained_write,
+            has_burst,
+            unsure: unsteady.into_iter().collect(),
+        }
+    }
+
+    /// What a node can write all day.
+    pub fn lasting_write(&self) -> f64 {
+        match self.has_burst {
+            true => self.sustained_write,
+            false => self.write,
+        }
+    }
+}
+
+/// Where a network limit comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum NetworkSource {
+    /// A measurement against a second host.
+    SecondHost,
+    /// The speed that this host's interface reports, less the headers of TCP, IP and Ethernet.
+    LinkSpeed,
+    /// A measurement within this host. It is a limit of the CPU, and says nothing about a NIC.
+    Loopback,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct NetworkLimit {
+    pub source: NetworkSource,
+    /// Of this host; `None` for loopback.
+    pub interface: Option<String>,
+    /// From this host, as a producer here sends.
+    #[serde(rename = "send_megabytes_per_second")]
+    pub send: f64,
+    /// To this host, as a consumer here receives.
+    #[serde(rename = "receive_megabytes_per_second")]
+    pub receive: f64,
+    /// Why the figures are unsure; empty if they are not.
+    pub unsure: Vec<String>,
+}
+
+impl NetworkLimit {
+    /// `None` if the interface has no speed that can be believed.
+    pub fn of_link(link: &Link) -> Option<Self> {
+        let rate = link.bytes_per_second()? / 1e6;
+        Some(Self {
+            source: NetworkSource::LinkSpeed,
+            interface: Some(link.interface.clone()),
+            send: rate,
+            receive: rate,
+            unsure: Vec::new(),
+        })
+    }
+
+    /// What to call the limit: only a real network is called one.
+    pub fn label(&self) -> &'static str {
+        match self.source {
+            NetworkSource::SecondHost => "network",
+            NetworkSource::LinkSpeed => "link speed",
+            NetworkSource::Loopback => "loopback",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::io::bench_disk::Access;
+    use crate::io::bench_disk::sweep::{Shape, Trial};
+
+    #[test]
+    fn only_a_share_above_105_percent_carries_a_warning() {
+        for share in [0.0, 1.0, 1.05, f64::NAN] {
+            assert_eq!(share_warning(share), None, "{share}");
+        }
+        let warning = share_warning(1.18).unwrap();
+        assert!(warning.contains("unsure") && warning.contains("118 %"));
+    }
+
+    #[test]
+    fn a_burst_is_told_from_the_sustained_rate_and_from_noise() {
+        let transfer = |megabytes: u64| Transfer {
+            bytes: megabytes * 1_000_000,
+            took: Duration::from_secs(1),
+        };
+        let trial = |megabytes| Trial {
+            access: Access::Write,
+            shape: Shape {
+                block_bytes: 4096,
+                depth: 1,
+                writers: 1,
+            },
+            transfer: transfer(megabytes),
+        };
+        let credits_end = [900, 900, 900, 300, 300, 300, 300, 300, 300];
+        let still_falling = [900, 900, 900, 900, 900, 900, 300, 300, 300];
+        let one_stall = [900, 900, 900, 900, 900, 900, 900, 450, 900];
+        // The first write, the sweep and the long write; then best, burst, lasting, and unsure.
+        let rows = [
+            (500, 850, [840; WINDOWS], (850.0, 850.0, 850.0, false)),
+            (900, 900, credits_end, (900.0, 900.0, 300.0, false)),
+            (900, 300, [300; WINDOWS], (300.0, 900.0, 300.0, false)),
+            (900, 900, still_falling, (900.0, 900.0, 300.0, true)),
+            (900, 900, one_stall, (900.0, 900.0, 900.0, false)),
+        ];
+        for (first, swept, windows, expected) in rows {
+            let sweep = Sweep {
+                trials: Vec::new(),
+                read: trial(1000),
+                write: trial(swept),
+                durable_write: trial(200),
+                fsyncs: trial(4),
+                small_writes: trial(40),
+                windows: windows.map(transfer),
+            };
+            let it = DiskLimit::new(transfer(first), &sweep);
+            let is_unsure = !it.unsure.is_empty();
+            let found = (it.write, it.burst_write, it.lasting_write(), is_unsure);
+            assert_eq!(found, expected, "{windows:?}");
+        }
+    }
+}

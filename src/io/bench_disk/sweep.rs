@@ -1,0 +1,253 @@
+//! The search for a device's best rates, over I/O size, queue depth and number of writers.
+//!
+//! Each shape gets a short trial. The fastest of many short trials is partly luck, so the two fastest
+//! run again for longer, and the better of those counts. The best shape for writes then runs without a
+//! pause, which shows whether its rate was a burst.
+
+use std::io;
+use std::sync::Barrier;
+use std::time::{Duration, Instant};
+
+use core_affinity::CoreId;
+
+use super::{Access, Block, Device, Pieces, Scratch, Span, Transfer, filled, panicked};
+use crate::base::compact::SortCompact;
+use crate::base::limits::DISK_BLOCK_BYTES;
+
+/// How a trial loads the device. Each writer, or reader, is a thread with its own ring.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Shape {
+    pub block_bytes: usize,
+    /// Of each writer.
+    pub depth: usize,
+    pub writers: usize,
+}
+
+const fn shape(block_kibibytes: usize, depth: usize, writers: usize) -> Shape {
+    Shape {
+        block_bytes: block_kibibytes << 10,
+        depth,
+        writers,
+    }
+}
+
+/// Each list starts with the shape that has the fewest bytes in flight.
+const STREAMING: [Shape; 7] = [
+    shape(1024, 1, 1),
+    shape(128, 32, 1),
+    shape(1024, 4, 1),
+    shape(1024, 16, 1),
+    shape(4096, 8, 1),
+    shape(256, 16, 4),
+    shape(1024, 16, 4),
+];
+const DURABLE: [Shape; 5] = [
+    shape(1024, 1, 1),
+    shape(1024, 1, 4),
+    shape(1024, 16, 1),
+    shape(1024, 4, 4),
+    shape(4096, 4, 4),
+];
+const FSYNCS: [Shape; 3] = [shape(4, 1, 1), shape(4, 1, 4), shape(4, 1, 16)];
+/// One at a time, so that the kernel merges none of them.
+const SMALL: [Shape; 1] = [shape(4, 1, 32)];
+/// The most that a shape has in flight, in bytes.
+const MEMORY_BYTES: usize = 64 << 20;
+
+/// So many shapes run again, for so many times the length of a trial.
+const FINALISTS: usize = 2;
+const FINAL_TRIALS: u32 = 2;
+/// The length of a sweep without its long write, in trials.
+pub(crate) const TRIALS: u32 = SHAPES as u32 + 3 * FINALISTS as u32 * FINAL_TRIALS;
+const SHAPES: usize = 2 * STREAMING.len() + DURABLE.len() + FSYNCS.len() + SMALL.len();
+/// The long write is timed in so many parts.
+pub(crate) const WINDOWS: usize = 9;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SweepPlan {
+    pub trial_time: Duration,
+    /// The length of the long write.
+    pub sustain_time: Duration,
+    /// The core of all writers; any if `None`.
+    pub core: Option<usize>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Trial {
+    pub access: Access,
+    pub shape: Shape,
+    pub transfer: Transfer,
+}
+
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    /// All but the long write, in the order in which they ran.
+    pub trials: Vec<Trial>,
+    pub read: Trial,
+    pub write: Trial,
+    pub durable_write: Trial,
+    /// Of 4 KiB writes with an fsync each.
+    pub fsyncs: Trial,
+    /// Of 4 KiB, without fsyncs between them.
+    pub small_writes: Trial,
+    /// The parts of the long write, in order.
+    pub windows: [Transfer; WINDOWS],
+}
+
+impl Shape {
+    fn bytes_in_flight(&self) -> usize {
+        self.block_bytes * self.depth * self.writers
+    }
+}
+
+impl Trial {
+    pub(crate) fn bytes_per_second(&self) -> f64 {
+        self.transfer.bytes_per_second()
+    }
+
+    pub(crate) fn operations_per_second(&self) -> f64 {
+        self.bytes_per_second() / self.shape.block_bytes as f64
+    }
+}
+
+impl Scratch {
+    /// Call it after [`Scratch::measure`], which fills the file. `on_progress` gets the share that is
+    /// done, from 0 to 1.
+    pub(crate) fn sweep(&self, plan: SweepPlan, on_progress: &dyn Fn(f64)) -> io::Result<Sweep> {
+        let mut runner = Runner {
+            scratch: self,
+            plan,
+            on_progress,
+            memory: filled(MEMORY_BYTES),
+            position: 0,
+            began: Instant::now(),
+            trials: Vec::new(),
+        };
+        let read = runner.best(Access::Read, &STREAMING, FINALISTS)?;
+        let fsyncs = runner.best(Access::DurableWrite, &FSYNCS, 0)?;
+        let small_writes = runner.best(Access::Write, &SMALL, 0)?;
+        let durable_write = runner.best(Access::DurableWrite, &DURABLE, FINALISTS)?;
+        let write = runner.best(Access::Write, &STREAMING, FINALISTS)?;
+        let mut windows = [write.transfer; WINDOWS];
+        for window in &mut windows {
+            let time = plan.sustain_time / WINDOWS as u32;
+            *window = runner.run(Access::Write, write.shape, time)?.transfer;
+        }
+        Ok(Sweep {
+            trials: runner.trials,
+            read,
+            write,
+            durable_write,
+            fsyncs,
+            small_writes,
+            windows,
+        })
+    }
+}
+
+struct Runner<'a> {
+    scratch: &'a Scratch,
+    plan: SweepPlan,
+    on_progress: &'a dyn Fn(f64),
+    memory: Vec<Block>,
+    /// Each trial continues where the last ended, so that a cache sees the whole file.
+    position: u64,
+    began: Instant,
+    trials: Vec<Trial>,
+}
+
+impl Runner<'_> {
+    fn best(&mut self, access: Access, shapes: &[Shape], finalists: usize) -> io::Result<Trial> {
+        let time = self.plan.trial_time;
+        let mut round: Vec<Trial> = Vec::new();
+        for shape in shapes {
+            // A slow device would take far longer than a trial to empty such a queue.
+            let bytes_max = round.iter().map(|it| it.transfer.bytes).max();
+            let is_too_deep = |max| shape.bytes_in_flight() as u64 > u64::max(4 * max, 4 << 20);
+            if !bytes_max.is_some_and(is_too_deep) {
+                round.push(self.run(access, *shape, time)?);
+            }
+        }
+        self.rank(&mut round);
+        if finalists > 0 {
+            round.truncate(finalists);
+            for trial in &mut round {
+                *trial = self.run(access, trial.shape, time * FINAL_TRIALS)?;
+            }
+            self.rank(&mut round);
+        }
+        Ok(round[0])
+    }
+
+    /// Records the trials, and puts the fastest first.
+    fn rank(&mut self, round: &mut [Trial]) {
+        self.trials.extend_from_slice(round);
+        round.sort_compact_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
+    }
+
+    fn run(&mut self, access: Access, shape: Shape, time: Duration) -> io::Result<Trial> {
+        let pieces = Pieces {
+            piece_bytes: shape.block_bytes,
+            depth: shape.depth,
+        };
+        let (file_bytes, core) = (self.scratch.written_bytes, self.plan.core);
+        let devices = (0..shape.writers).map(|_| Device::new(&self.scratch.file));
+        let devices = devices.collect::<io::Result<Vec<_>>>()?;
+        let blocks = shape.block_bytes * shape.depth / DISK_BLOCK_BYTES;
+        let writers = devices.into_iter().zip(self.memory.chunks_mut(blocks));
+        let ready = Barrier::new(shape.writers);
+        let (ready, position) = (&ready, self.position);
+        let parts = std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (writer, (mut device, memory)) in (0..).zip(writers) {
+                let span = Span {
+                    access,
+                    file_bytes,
+                    start: position + writer * file_bytes / shape.writers as u64,
+                    bytes_max: u64::MAX,
+                    time,
+                };
+                threads.push(scope.spawn(move || {
+                    if let Some(id) = core {
+                        core_affinity::set_for_current(CoreId { id });
+                    }
+                    ready.wait();
+                    let began = Instant::now();
+                    let transfer = device.transfer(pieces, &span, memory)?;
+                    Ok::<_, io::Error>((began, transfer))
+                }));
+            }
+            let joined = threads
+                .into_iter()
+                .map(|it| it.join().map_err(|_| panicked())?);
+            joined.collect::<io::Result<Vec<_>>>()
+        })?;
+        let began = parts.iter().map(|(began, _)| *began).min();
+        let ended = parts.iter().map(|(began, it)| *began + it.took).max();
+        let transfer = Transfer {
+            bytes: parts.iter().map(|(_, it)| it.bytes).sum(),
+            took: ended.zip(began).map_or(time, |(end, start)| end - start),
+        };
+        self.position = (position + transfer.bytes / shape.writers as u64) % file_bytes;
+        let total = self.plan.trial_time * TRIALS + self.plan.sustain_time;
+        (self.on_progress)(self.began.elapsed().div_duration_f64(total).min(1.0));
+        Ok(Trial {
+            access,
+            shape,
+            transfer,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_shape_fits_the_memory_and_the_ring() {
+        for shape in STREAMING.iter().chain(&DURABLE).chain(&FSYNCS) {
+            assert!(shape.bytes_in_flight() <= MEMORY_BYTES, "{shape:?}");
+            assert!(shape.depth <= super::super::DEPTH_MAX, "{shape:?}");
+        }
+    }
+}
