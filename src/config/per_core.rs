@@ -78,15 +78,15 @@ impl BrokerConfig {
     /// Parses the settings on each call: keep the result.
     pub(crate) fn of_core(&self, core: usize) -> CoreConfig {
         let overrides = Overrides::of(&self.settings);
-        let value = |name| overrides.effective(name, core).1;
-        let bytes = |name| usize::try_from(value(name)).unwrap_or(usize::MAX);
+        let value = |name| overrides.listing(name, core).map(|it| it.1);
+        let bytes = |name, node_wide| value(name).map_or(node_wide, |it| it as usize);
         CoreConfig {
-            poll: Duration::from_micros(value(POLL)),
-            tail_cache_bytes: bytes(TAIL_CACHE),
-            direct_bytes: bytes(DIRECT),
-            network_in_bytes: bytes(NETWORK_IN),
-            coordinator_bytes: bytes(COORDINATOR),
-            producer_state_bytes: bytes(PRODUCER_STATE),
+            poll: value(POLL).map_or(self.poll, Duration::from_micros),
+            tail_cache_bytes: bytes(TAIL_CACHE, self.tail_cache_bytes),
+            direct_bytes: bytes(DIRECT, self.direct_bytes),
+            network_in_bytes: bytes(NETWORK_IN, self.network_in_bytes),
+            coordinator_bytes: bytes(COORDINATOR, self.groups.coordinator_bytes),
+            producer_state_bytes: bytes(PRODUCER_STATE, self.producer_state_bytes()),
         }
     }
 
@@ -137,6 +137,11 @@ impl BrokerSettings {
     }
 }
 
+/// `ringmain.poll.us` for `ringmain.core.0-3.poll.us`, and `None` for a key without a list of cores.
+pub(crate) fn node_wide_key(key: &str) -> Option<&'static str> {
+    Some(CoreKey::parse(key)?.setting.name)
+}
+
 /// The keys with a list of cores, in order of precedence.
 pub(super) struct Overrides<'a> {
     settings: &'a BrokerSettings,
@@ -175,17 +180,17 @@ impl<'a> Overrides<'a> {
 
     /// The key that gives `name` its value on `core`, the value, and the key's layer.
     fn effective(&self, name: &'static str, core: usize) -> (&'a str, u64, Source) {
-        let own = self
-            .keys
-            .iter()
-            .find(|(it, ..)| it.setting.name == name && it.cores.binary_search(&core).is_ok());
-        match own {
-            Some((it, value, source)) => (it.key, *value, *source),
-            None => {
-                let (value, source) = self.node_wide(name);
-                (name, value, source)
-            }
-        }
+        self.listing(name, core).unwrap_or_else(|| {
+            let (value, source) = self.node_wide(name);
+            (name, value, source)
+        })
+    }
+
+    /// The same, if a key lists the core.
+    fn listing(&self, name: &str, core: usize) -> Option<(&'a str, u64, Source)> {
+        let mut keys = self.keys.iter();
+        keys.find(|(it, ..)| it.setting.name == name && it.cores.binary_search(&core).is_ok())
+            .map(|(it, value, source)| (it.key, *value, *source))
     }
 
     fn node_wide(&self, name: &'static str) -> (u64, Source) {

@@ -8,16 +8,21 @@ use std::rc::Rc;
 /// clients retry).
 #[derive(Debug)]
 pub struct MemoryBudget {
-    bytes_max: usize,
+    bytes_max: Cell<usize>,
     used_bytes: Cell<usize>,
 }
 
 impl MemoryBudget {
     pub fn new(bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
-            bytes_max,
+            bytes_max: Cell::new(bytes_max),
             used_bytes: Cell::new(0),
         })
+    }
+
+    /// What is stored stays, even if it exceeds the new size.
+    pub(crate) fn resize(&self, bytes_max: usize) {
+        self.bytes_max.set(bytes_max);
     }
 
     pub fn used_bytes(&self) -> usize {
@@ -26,7 +31,7 @@ impl MemoryBudget {
 
     /// Whether so many bytes more may be taken. Nothing more is always allowed.
     pub fn has_room(&self, bytes: usize) -> bool {
-        bytes == 0 || self.used_bytes.get().saturating_add(bytes) <= self.bytes_max
+        bytes == 0 || self.used_bytes.get().saturating_add(bytes) <= self.bytes_max.get()
     }
 }
 

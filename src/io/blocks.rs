@@ -5,11 +5,11 @@
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::ops::Range;
 use std::ptr::NonNull;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
 use offset_allocator::{Allocation, Allocator};
@@ -53,9 +53,11 @@ pub fn allow_advised_huge_pages() {
 
 /// A core's memory for blocks. What it gave out may be read and dropped on any thread.
 pub struct BlockPool {
-    bytes_max: usize,
+    bytes_max: Cell<usize>,
     /// Made when it is first used; nothing where that failed.
-    region: OnceCell<Option<Arc<Region>>>,
+    region: RefCell<OnceCell<Option<Arc<Region>>>>,
+    /// Regions of a former size. Each is unmapped with its last block.
+    retired: RefCell<Vec<Weak<Region>>>,
 }
 
 impl fmt::Debug for BlockPool {
@@ -63,7 +65,7 @@ impl fmt::Debug for BlockPool {
         let Self { bytes_max, .. } = self;
         formatter
             .debug_struct("BlockPool")
-            .field("bytes_max", bytes_max)
+            .field("bytes_max", &bytes_max.get())
             .finish_non_exhaustive()
     }
 }
@@ -72,8 +74,17 @@ impl BlockPool {
     /// A pool of at most so many bytes of huge pages.
     pub fn new(bytes_max: usize) -> Self {
         Self {
-            bytes_max,
-            region: OnceCell::new(),
+            bytes_max: Cell::new(bytes_max),
+            region: RefCell::default(),
+            retired: RefCell::default(),
+        }
+    }
+
+    /// New blocks come from a region of this size. Those that are in use stay where they are.
+    pub(crate) fn resize(&self, bytes_max: usize) {
+        self.bytes_max.set(bytes_max);
+        if let Some(Some(region)) = self.region.take().get() {
+            self.retired.borrow_mut().push(Arc::downgrade(region));
         }
     }
 
@@ -106,13 +117,16 @@ impl BlockPool {
     /// Gives huge pages that nobody uses back to the system, unless some were taken since the last
     /// call: then more will be.
     pub fn trim(&self) {
-        if let Some(Some(region)) = self.region.get() {
+        if let Some(Some(region)) = self.region.borrow().get() {
             region.trim();
         }
+        let mut retired = self.retired.borrow_mut();
+        retired.retain(|region| region.upgrade().inspect(|it| it.trim()).is_some());
     }
 
     fn take(&self, count: usize) -> Option<PooledBlocks> {
-        let region = self.region.get_or_init(|| Region::new(self.bytes_max));
+        let cell = self.region.borrow();
+        let region = cell.get_or_init(|| Region::new(self.bytes_max.get()));
         region.as_ref()?.take(count)
     }
 }

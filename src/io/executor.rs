@@ -411,6 +411,11 @@ thread_local! {
     static RUNTIME_OPERATIONS: Cell<usize> = const { Cell::new(0) };
 }
 
+/// Replaces this executor's [`ExecutorSettings::poll`].
+pub(crate) fn set_polling_time(time: Duration) {
+    POLLING_TIME.set(time);
+}
+
 /// How long this executor polls without work before it sleeps.
 pub(super) fn polling_time() -> Duration {
     POLLING_TIME.get()

@@ -310,8 +310,9 @@ pub struct Semaphore(Rc<Stock>);
 
 #[derive(Debug)]
 struct Stock {
-    capacity: usize,
-    free: Cell<usize>,
+    capacity: Cell<usize>,
+    /// Exceeds the capacity for a while after that was lowered.
+    held: Cell<usize>,
     queue: RefCell<VecDeque<Rc<Waiter>>>,
 }
 
@@ -325,8 +326,8 @@ struct Waiter {
 impl Semaphore {
     pub fn new(capacity: usize) -> Self {
         Self(Rc::new(Stock {
-            capacity,
-            free: Cell::new(capacity),
+            capacity: Cell::new(capacity),
+            held: Cell::new(0),
             queue: RefCell::default(),
         }))
     }
@@ -336,14 +337,14 @@ impl Semaphore {
     pub fn acquire(&self, wanted: usize) -> Acquire {
         Acquire {
             stock: self.0.clone(),
-            wanted: wanted.min(self.0.capacity),
+            wanted: wanted.min(self.capacity()),
             waiter: None,
         }
     }
 
     /// The permits at once, or `None` when there are too few or others wait for them.
     pub fn try_acquire(&self, wanted: usize) -> Option<Permit> {
-        let wanted = wanted.min(self.0.capacity);
+        let wanted = wanted.min(self.capacity());
         self.0.take_now(wanted).then(|| Permit {
             stock: self.0.clone(),
             count: wanted,
@@ -351,11 +352,21 @@ impl Semaphore {
     }
 
     pub fn free(&self) -> usize {
-        self.0.free.get()
+        self.0.free()
+    }
+
+    pub(crate) fn held(&self) -> usize {
+        self.0.held.get()
     }
 
     pub fn capacity(&self) -> usize {
-        self.0.capacity
+        self.0.capacity.get()
+    }
+
+    /// Permits that are held stay valid. If they exceed the new capacity, others wait until enough have come back.
+    pub(crate) fn set_capacity(&self, capacity: usize) {
+        self.0.capacity.set(capacity);
+        self.0.grant();
     }
 
     /// How many tasks wait.
@@ -365,18 +376,26 @@ impl Semaphore {
 }
 
 impl Stock {
+    fn free(&self) -> usize {
+        self.capacity.get().saturating_sub(self.held.get())
+    }
+
+    /// A waiter may want more than a capacity that was lowered since. It then passes alone.
+    fn has_room(&self, wanted: usize) -> bool {
+        wanted <= self.free() || self.held.get() == 0
+    }
+
     fn take_now(&self, wanted: usize) -> bool {
-        if !self.queue.borrow().is_empty() || self.free.get() < wanted {
+        if !self.queue.borrow().is_empty() || !self.has_room(wanted) {
             return false;
         }
-        self.free.set(self.free.get() - wanted);
+        self.held.set(self.held.get() + wanted);
         true
     }
 
     fn give_back(&self, count: usize) {
-        let free = self.free.get() + count;
-        assert!(free <= self.capacity, "more permits returned than exist");
-        self.free.set(free);
+        assert!(count <= self.held.get(), "more permits returned than exist");
+        self.held.set(self.held.get() - count);
         self.grant();
     }
 
@@ -386,12 +405,12 @@ impl Stock {
             let waiter = {
                 let mut queue = self.queue.borrow_mut();
                 match queue.front() {
-                    Some(waiter) if waiter.wanted <= self.free.get() => queue.pop_front(),
+                    Some(waiter) if self.has_room(waiter.wanted) => queue.pop_front(),
                     _ => None,
                 }
             };
             let Some(waiter) = waiter else { return };
-            self.free.set(self.free.get() - waiter.wanted);
+            self.held.set(self.held.get() + waiter.wanted);
             waiter.granted.set(true);
             let waker = waiter.waker.borrow_mut().take();
             if let Some(waker) = waker {

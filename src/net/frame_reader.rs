@@ -79,7 +79,12 @@ impl RequestBudget {
     }
 
     pub(crate) fn used_bytes(&self) -> usize {
-        self.bytes.capacity().saturating_sub(self.bytes.free())
+        self.bytes.held()
+    }
+
+    /// For all clones. Requests that hold more than the new size keep it.
+    pub(crate) fn resize(&self, bytes: usize) {
+        self.bytes.set_capacity(bytes);
     }
 
     /// Whether requests wait for memory.

@@ -34,6 +34,8 @@ pub(super) struct InForce {
     config: Arc<BrokerConfig>,
     topic_defaults: Arc<Mutex<TopicDefaults>>,
     settings: watch::Sender<BrokerSettings>,
+    /// Those that hold now, and have been logged.
+    warnings: Arc<Mutex<Vec<String>>>,
 }
 
 impl InForce {
@@ -43,6 +45,7 @@ impl InForce {
             settings: watch::Sender::new(config.settings.clone()),
             config,
             topic_defaults,
+            warnings: Arc::default(),
         };
         this.apply(image);
         this
@@ -52,11 +55,29 @@ impl InForce {
     pub(super) fn apply(&self, image: &MetadataImage) -> Option<BrokerSettings> {
         // Settings that no longer fit each other are reported by the shards.
         let config = broker_config(image, &self.config).ok()?;
-        *lock(&self.topic_defaults) = config.topic_defaults;
+        *lock(&self.topic_defaults) = config.topic_defaults.clone();
         if *self.settings.borrow() != config.settings {
             self.settings.send_replace(config.settings.clone());
+            self.warn_of_misfits(&config);
         }
         Some(config.settings)
+    }
+
+    /// Dynamic settings were checked against a host that may have changed since, or against another node.
+    fn warn_of_misfits(&self, config: &BrokerConfig) {
+        let settings = &config.settings;
+        let layers = settings.layers();
+        let missing = layers.iter().flat_map(|it| settings.missing_cores(it.1));
+        let excess = config.memory_excess(&self.config);
+        let warnings: Vec<String> = missing
+            .map(|it| format!("{it}; the key applies only to the cores that exist, and `ringmain config unset` removes it"))
+            .chain(excess.map(|it| format!("{it}; lower the dynamic ones with `ringmain config set`")))
+            .collect();
+        let mut logged = lock(&self.warnings);
+        for warning in warnings.iter().filter(|it| !logged.contains(it)) {
+            warn!("{warning}");
+        }
+        *logged = warnings;
     }
 
     /// The broker settings in force.

@@ -52,6 +52,7 @@ pub struct Shard {
     metrics: Arc<ShardMetrics>,
     request_observer: Rc<RequestObserver>,
     request_budget: RequestBudget,
+    coordinator_budget: Rc<MemoryBudget>,
     unsent: Rc<CoreUnsent>,
     offsets_commit_timeout: Duration,
 }
@@ -67,7 +68,7 @@ impl Shard {
     ) -> Rc<Self> {
         let config = partitions.config();
         let budgets = config.internal_budgets(router.shard_count().into());
-        let budget = MemoryBudget::new(config.groups.coordinator_bytes);
+        let budget = MemoryBudget::new(partitions.core_config().coordinator_bytes);
         let coordinators = GroupCoordinators::new(
             partitions.clone(),
             Rc::clone(&router),
@@ -80,7 +81,7 @@ impl Shard {
             Rc::clone(&router),
             Arc::clone(&metrics),
             &config.transactions,
-            budget,
+            Rc::clone(&budget),
         );
         let observer = RequestObserver::new(Arc::clone(&metrics), config.slow_request_threshold());
         let shard = Rc::new_cyclic(|this| Self {
@@ -99,6 +100,7 @@ impl Shard {
             metrics,
             request_observer: Rc::new(observer),
             request_budget: RequestBudget::new(request_budget_bytes),
+            coordinator_budget: budget,
             unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
             offsets_commit_timeout: config.offsets_commit_timeout(),
         });
@@ -201,7 +203,13 @@ impl Shard {
 
     /// Opens and closes partitions as a new picture of the cluster says it.
     pub async fn open_partitions(&self, image: &Arc<MetadataImage>) {
+        let former = self.partitions.core_config();
         self.partitions.apply(image, &mut Found::default()).await;
+        let config = self.partitions.core_config();
+        if config != former {
+            self.request_budget.resize(config.network_in_bytes);
+            self.coordinator_budget.resize(config.coordinator_bytes);
+        }
     }
 
     /// Has requests see the new picture. **Invariant:** all shards have opened their partitions: a producer that

@@ -8,6 +8,7 @@ mod offsets_file;
 mod producers;
 mod repair;
 mod roles;
+mod settings;
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -25,6 +26,7 @@ use crate::base::{LeaderEpoch, TimestampMs};
 use crate::cluster::identity::raise_format_for_backlog;
 use crate::cluster::reports::Incarnation;
 use crate::cluster::{MetadataImage, TopicImage, placement};
+use crate::config::per_core::CoreConfig;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
 use crate::io::executor;
@@ -55,7 +57,8 @@ impl ManagedLog<ShardDisk> for Rc<Partition<ShardDisk>> {
 pub struct Partitions(Rc<Inner>);
 
 struct Inner {
-    unwritten_bytes_max: usize,
+    core_config: Cell<CoreConfig>,
+    commit_log_bytes: usize,
     storage: Rc<CoreStorage<ShardDisk>>,
     /// In force by the newest image. This core's own copy, so that requests share no reference count with other cores.
     config: RefCell<Arc<BrokerConfig>>,
@@ -95,8 +98,9 @@ impl Partitions {
         metrics: Arc<ShardMetrics>,
         generation: u64,
     ) -> Self {
+        let core_config = config.of_core(metrics.core());
         let mut admission = Admission::default();
-        admission.update(0, config.producer_state_bytes(), TimestampMs::now());
+        admission.update(0, core_config.producer_state_bytes, TimestampMs::now());
         let commit_logs_bytes = config.commit_log_bytes * u64::from(router.shard_count());
         let setup = ManagerSetup {
             data_dir: config.data_dir.clone(),
@@ -119,7 +123,8 @@ impl Partitions {
             repairs: Repairs::new(config.node_id, Rc::clone(&logs)),
             logs,
             storage,
-            unwritten_bytes_max: config.network_in_bytes + config.commit_log_bytes as usize,
+            core_config: Cell::new(core_config),
+            commit_log_bytes: config.commit_log_bytes as usize,
             config: RefCell::new(Arc::new(BrokerConfig::clone(&config))),
             image: RefCell::new(MetadataImage::empty("")),
             router,
@@ -203,7 +208,8 @@ impl Partitions {
         let mut former = self.0.image.replace(image.clone());
         self.drop_deleted(&former, image).await;
         let unassigned = self.unassigned_since(&former, image);
-        if self.follow_settings(image) || self.own_id() != former_id {
+        let has_new_settings = self.follow_settings(image);
+        if has_new_settings || self.own_id() != former_id {
             // The defaults or the roles of all topics may have changed.
             former = MetadataImage::empty("");
         }
@@ -232,6 +238,9 @@ impl Partitions {
         }
         // Elections do not wait for folders.
         self.assign_roles(changed).await;
+        if has_new_settings {
+            self.follow_core_config().await;
+        }
         self.drop_all(unassigned).await;
         let new: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
         self.open_all(missing, found).await;
@@ -362,7 +371,8 @@ impl Partitions {
     pub(super) async fn wait_for_room(&self) {
         const PAUSE: Duration = Duration::from_millis(1);
         let storage = &self.0.storage;
-        while storage.unwritten_bytes() > self.0.unwritten_bytes_max && !storage.refuses_appends() {
+        let bytes_max = || self.core_config().network_in_bytes + self.0.commit_log_bytes;
+        while storage.unwritten_bytes() > bytes_max() && !storage.refuses_appends() {
             // A task of its own: who waits is not polled while a peer reads no replies, and a timer that is due
             // and not polled keeps the executor from waiting in its ring.
             executor::spawn_local(executor::sleep(PAUSE)).await;

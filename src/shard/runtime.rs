@@ -212,7 +212,7 @@ impl Shards {
                 name: format!("shard-{shard}"),
                 core: *core,
                 first_file: Some(setup.probe_file.clone()),
-                poll: setup.config.poll,
+                poll: setup.config.of_core(metrics.core()).poll,
                 on_heartbeat: Some(Box::new(move |beat: Beat| {
                     beating.heartbeat(beat.late_by);
                     beating.mailbox_depth(address.depth() as u64);
@@ -352,16 +352,17 @@ impl ShardSeed {
             "a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()
         })?;
         let budgets = config.internal_budgets(self.addresses.len());
+        let core_config = config.of_core(self.metrics.core());
         let storage = CoreStorage::new(
             disk.clone(),
             Rc::new(|task| executor::spawn_local(task).detach()),
-            config.tail_cache_bytes,
+            core_config.tail_cache_bytes,
             budgets.index_cache,
             self.open_segments_max,
         );
         storage.backlog.attach(backlog);
         storage.set_noted_keys_bytes_max(budgets.noted_keys);
-        storage.set_direct_bytes_min(config.direct_bytes);
+        storage.set_direct_bytes_min(core_config.direct_bytes);
         storage.set_compaction_pace(self.compaction_share.pace());
         let router = Rc::new(Router::new(self.shard, self.addresses));
         let partitions = Partitions::new(
@@ -384,7 +385,7 @@ impl ShardSeed {
             self.image,
             partitions.clone(),
             self.metrics,
-            config.network_in_bytes,
+            partitions.core_config().network_in_bytes,
         );
         if let Some(link) = &self.link {
             shard.set_security(Arc::clone(&link.security));

@@ -25,7 +25,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             MemoryUse::new(
                 "requests",
                 requests.used_bytes(),
-                Some(config.network_in_bytes),
+                Some(requests.capacity_bytes()),
             ),
             MemoryUse::new(
                 "responses",
@@ -40,7 +40,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             MemoryUse::new(
                 "coordinator",
                 metrics.coordinator_bytes(),
-                Some(config.groups.coordinator_bytes),
+                Some(partitions.core_config().coordinator_bytes),
             ),
         ];
         memory.extend(partitions.memory(budgets.index_cache));

@@ -710,6 +710,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().config.clone()
     }
 
+    /// [`LogConfig::direct_bytes_min`] from the next append on.
+    pub(crate) fn set_direct_bytes_min(&self, bytes: usize) {
+        self.inner.state.borrow_mut().config.direct_bytes_min = bytes;
+    }
+
     /// Takes new settings; they hold from the next append and write on.
     pub fn set_config(&self, config: LogConfig) {
         let changes_rule = {

@@ -142,7 +142,7 @@ impl Chunk {
 /// The budget of a core's tails.
 #[derive(Debug)]
 pub struct TailCache {
-    budget_bytes: usize,
+    budget_bytes: Cell<usize>,
     used_bytes: Cell<usize>,
     pool: BlockPool,
     /// Oldest first; the chunks are the logs' own.
@@ -152,11 +152,18 @@ pub struct TailCache {
 impl TailCache {
     pub fn new(budget_bytes: usize) -> Self {
         Self {
-            budget_bytes,
+            budget_bytes: Cell::new(budget_bytes),
             used_bytes: Cell::new(0),
             pool: BlockPool::new(budget_bytes),
             order: RefCell::default(),
         }
+    }
+
+    /// Evicts what no longer fits. Batches that are in no segment yet follow when they are written.
+    pub(crate) fn resize(&self, budget_bytes: usize) {
+        self.budget_bytes.set(budget_bytes);
+        self.pool.resize(budget_bytes);
+        self.evict();
     }
 
     /// Memory for blocks that are written.
@@ -189,7 +196,8 @@ impl TailCache {
         let used = last.map_or(0, |last| last.end.get() - last.first_block);
         let doubled = (2 * used as usize).min(chunk_bytes_max);
         // Where more stays than there is room for, none is kept free.
-        let is_crowded = self.used_bytes.get() > self.budget_bytes + self.budget_bytes / 8;
+        let budget_bytes = self.budget_bytes.get();
+        let is_crowded = self.used_bytes.get() > budget_bytes + budget_bytes / 8;
         let len = match is_large || is_crowded {
             true => batch.len(),
             false => batch
@@ -297,7 +305,7 @@ impl TailCache {
         let mut passed_over = 0;
         while let Some(chunk) = order.front() {
             let released = chunk.is_evicted();
-            if !released && self.used_bytes.get() <= self.budget_bytes {
+            if !released && self.used_bytes.get() <= self.budget_bytes.get() {
                 break;
             }
             if released || chunk.written_end == chunk.end {

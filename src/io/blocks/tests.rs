@@ -6,11 +6,17 @@ use crate::io::sim_disk::SimRandom;
 const PAGE: usize = HUGE_PAGE_BYTES;
 
 fn resident_pages(pool: &BlockPool) -> usize {
-    let region = pool.region.get().and_then(Option::as_ref);
-    region.map_or(0, |region| {
-        let places = region.places();
-        places.pages.iter().filter(|page| page.is_resident).count()
-    })
+    let current = pool.region.borrow().get().cloned().flatten();
+    let retired = pool.retired.borrow();
+    let regions = retired.iter().filter_map(Weak::upgrade).chain(current);
+    let count = |it: Arc<Region>| {
+        it.places()
+            .pages
+            .iter()
+            .filter(|page| page.is_resident)
+            .count()
+    };
+    regions.map(count).sum()
 }
 
 /// One batch in blocks of its own.
@@ -107,6 +113,22 @@ fn unused_pages_go_back_once_nothing_more_is_taken() {
     assert!(kept[..long.len()].iter().all(|byte| *byte == 1));
     let again = filled(&pool, &long);
     assert!(again[..long.len()].iter().all(|byte| *byte == 1));
+}
+
+#[test]
+fn a_resized_pool_gives_its_former_pages_back_while_it_is_in_use() {
+    let pool = BlockPool::new(4 * PAGE);
+    let kept = filled(&pool, &vec![1; PAGE]);
+    drop(filled(&pool, &vec![2; 3 * PAGE]));
+    pool.resize(PAGE);
+    for _ in 0..2 {
+        assert!(pool.take(1).is_some());
+        pool.trim();
+    }
+    assert_eq!(resident_pages(&pool), 2);
+    assert!(kept.iter().all(|byte| *byte == 1));
+    drop(kept);
+    assert_eq!(resident_pages(&pool), 1);
 }
 
 #[test]

@@ -44,6 +44,27 @@ impl Sleeper {
 }
 
 #[test]
+fn a_semaphore_that_shrinks_below_what_is_held_and_wanted_strands_nobody() {
+    let (sleeper, semaphore) = (Sleeper::new(), Semaphore::new(10));
+    let held = semaphore.try_acquire(8);
+    let mut large = pin!(semaphore.acquire(6));
+    assert!(sleeper.poll(large.as_mut()).is_pending());
+    semaphore.set_capacity(2);
+    assert_eq!((semaphore.held(), semaphore.free()), (8, 0));
+    drop(held);
+    let passed = sleeper.poll(large);
+    assert!(passed.is_ready());
+
+    let mut small = pin!(semaphore.acquire(1));
+    assert!(sleeper.poll(small.as_mut()).is_pending());
+    semaphore.set_capacity(7);
+    assert_eq!(sleeper.wakes(), 2);
+    assert!(sleeper.poll(small).is_ready());
+    drop(passed);
+    assert_eq!(semaphore.free(), 7);
+}
+
+#[test]
 fn oneshot_delivers_to_a_waiting_receiver() {
     let sleeper = Sleeper::new();
     let (sender, receiver) = oneshot();

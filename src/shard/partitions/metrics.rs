@@ -104,7 +104,7 @@ impl Partitions {
     }
 
     pub(in crate::shard) fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
-        let (storage, config) = (&self.0.storage, self.config());
+        let (storage, config) = (&self.0.storage, self.core_config());
         let producer_state_bytes = self.admission().used_bytes();
         [
             MemoryUse::new(
@@ -121,7 +121,7 @@ impl Partitions {
             MemoryUse::new(
                 "producer_state",
                 producer_state_bytes,
-                Some(config.producer_state_bytes()),
+                Some(config.producer_state_bytes),
             ),
         ]
     }

@@ -30,7 +30,7 @@ impl Partitions {
     pub(super) fn producer_budget(&self) -> ProducerBudget {
         let config = self.config();
         ProducerBudget {
-            count_max: config.producer_state_bytes() / PRODUCER_STATE_BYTES,
+            count_max: self.core_config().producer_state_bytes / PRODUCER_STATE_BYTES,
             idle_ms: config
                 .producer_id_expiration_ms
                 .min(PRODUCER_EVICTION_IDLE_MS_MIN),
@@ -79,7 +79,7 @@ impl Partitions {
 
     /// Recounts the producers, evicts long-idle ones if there are too many or newcomers were refused, and reports both.
     pub(super) fn check_producer_budget(&self, now: TimestampMs) {
-        let (budget_bytes, online) = (self.config().producer_state_bytes(), self.online());
+        let (budget_bytes, online) = (self.core_config().producer_state_bytes, self.online());
         let partitions = || online.iter().map(|(_, partition)| partition);
         let count = || -> usize { partitions().map(|it| it.producer_count()).sum() };
         self.admission().update(count(), budget_bytes, now);
