@@ -9,13 +9,15 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Failure;
-use super::options::{ConnectArgs, distinct, parse_pair};
+use super::options::{ConnectArgs, distinct, parse_broker_setting};
 use super::output::{print_json, print_line, tell};
 use super::topic::joined;
 use crate::base::compact::CollectCompact;
 use crate::client::broker_configs::Scope;
 use crate::client::configs::{ConfigChange, ConfigSource};
 use crate::client::{BrokerInfo, Cluster};
+use crate::config::families::identity;
+use crate::config::per_core::node_wide_key;
 
 /// Show and change the settings of running brokers.
 #[derive(Debug, Args)]
@@ -23,7 +25,7 @@ use crate::client::{BrokerInfo, Cluster};
 Examples:
   ringmain config get                              # all settings that are not at their default
   ringmain config get log.retention.ms
-  ringmain config set log.retention.ms=86400000    # the default for all brokers
+  ringmain config set log.retention.ms=1d          # the default for all brokers
   ringmain config set max.connections=5000 --broker 2
   ringmain config unset log.retention.ms
   ringmain config log-level ringmain.storage=debug
@@ -47,13 +49,16 @@ enum ConfigCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  ringmain config set log.retention.ms=86400000 message.max.bytes=4194304
+  ringmain config set log.retention.ms=1d message.max.bytes=4MiB
   ringmain config set max.connections=5000 --broker 2
+  ringmain config set ringmain.core.0-3.poll.us=50 --broker 2
 
-The changes apply together, without a restart, and are stored in the cluster's metadata.")]
+The changes apply together, without a restart, and are stored in the cluster's metadata. Sizes and
+times take units. `ringmain.core.LIST.` can precede poll.us, tail.cache.bytes, direct.bytes,
+network.in.bytes, coordinator.bytes and producer.state.bytes.")]
 struct SetArgs {
     /// Settings to change
-    #[arg(required = true, value_name = "NAME=VALUE", value_parser = parse_pair)]
+    #[arg(required = true, value_name = "NAME=VALUE", value_parser = parse_broker_setting)]
     settings: Vec<(String, String)>,
     #[command(flatten)]
     target: TargetArgs,
@@ -124,7 +129,7 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
     let is_stored = |name: &str| {
         stored
             .iter()
-            .any(|it| it.name == name && it.source == scope.source())
+            .any(|it| identity(&it.name) == identity(name) && it.source == scope.source())
     };
     let (removed, absent): (Vec<&str>, Vec<&str>) = unset.iter().partition(|it| is_stored(it));
 
@@ -146,8 +151,8 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
         ));
     }
     let names: Vec<&str> = set.iter().map(|(name, _)| name.as_str()).collect();
-    if args.broker.is_none() && !names.is_empty() {
-        warn_of_overrides(&mut cluster, &brokers, &names);
+    if !names.is_empty() {
+        warn_of_overrides(&mut cluster, &brokers, &names, scope);
     }
     if args.json {
         let set: BTreeMap<_, _> = set.iter().cloned().collect_compact();
@@ -160,8 +165,13 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
     })
 }
 
-/// Names the brokers on which a new cluster default has no effect.
-fn warn_of_overrides(cluster: &mut Cluster, brokers: &[BrokerInfo], names: &[&str]) {
+/// Names the brokers and cores on which a new value has no effect.
+fn warn_of_overrides(
+    cluster: &mut Cluster,
+    brokers: &[BrokerInfo],
+    names: &[&str],
+    scope: Scope<'_>,
+) {
     for broker in brokers {
         let id = broker.id;
         let configs = match cluster.broker_configs(Scope::Broker(broker)) {
@@ -173,9 +183,16 @@ fn warn_of_overrides(cluster: &mut Cluster, brokers: &[BrokerInfo], names: &[&st
                 ));
             }
         };
+        for key in configs.iter().map(|it| &it.name) {
+            if node_wide_key(key).is_some_and(|it| names.contains(&it)) {
+                tell(&format!(
+                    "on broker {id}, `{key}` still decides for its cores"
+                ));
+            }
+        }
         let own = configs
             .iter()
-            .filter(|it| it.source == ConfigSource::Broker);
+            .filter(|it| it.source == ConfigSource::Broker && it.source != scope.source());
         for name in own
             .map(|it| it.name.as_str())
             .filter(|it| names.contains(it))

@@ -8,10 +8,12 @@ use clap::{Args, ValueEnum};
 
 use super::Failure;
 use super::command_config::CommandConfigArgs;
+use super::units::parse_seconds;
 use crate::base::compact::SortCompact;
 use crate::client::connection::host_of;
 use crate::client::connector::Connector;
 use crate::client::{Cluster, ConnectOptions, TopicInfo};
+use crate::config::units::{plain_broker_value, plain_topic_value};
 use crate::protocol::batch::Compression;
 
 /// Which cluster, and how patiently.
@@ -29,7 +31,7 @@ pub struct ConnectArgs {
     #[command(flatten)]
     pub(super) config: CommandConfigArgs,
     /// Timeout for requests to the cluster
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_timeout)]
     pub timeout: Duration,
 }
 
@@ -52,12 +54,14 @@ impl ConnectArgs {
     }
 }
 
-fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let seconds = text.trim_end_matches('s').parse().ok();
-    seconds
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_seconds(text)
+        .ok()
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
         .filter(|duration| *duration >= Duration::from_millis(1))
-        .ok_or_else(|| "give a number of seconds above 0".to_owned())
+        .ok_or_else(|| {
+            "give a number of seconds above 0, or a duration such as 500ms or 2m".to_owned()
+        })
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -106,6 +110,20 @@ pub fn parse_pair(text: &str) -> Result<(String, String), String> {
         }
         _ => Err("give NAME=VALUE".to_owned()),
     }
+}
+
+/// [`parse_pair`] for a topic's setting, whose value may have a unit.
+pub(super) fn parse_topic_setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = parse_pair(text)?;
+    let value = plain_topic_value(&name, &value).map_err(|it| it.reason)?;
+    Ok((name, value))
+}
+
+/// [`parse_pair`] for a broker's setting, whose value may have a unit.
+pub(super) fn parse_broker_setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = parse_pair(text)?;
+    let value = plain_broker_value(&name, &value).map_err(|it| it.reason)?;
+    Ok((name, value))
 }
 
 /// A key separator, in which `\t` is a tab and `\\t` is a backslash and a t. Other backslashes are literal.

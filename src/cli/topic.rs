@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::Failure;
-use super::options::{ConnectArgs, distinct, parse_pair};
+use super::options::{ConnectArgs, distinct, parse_topic_setting};
 use super::output::{
     Column, Listing, confirm, counted, print_json, print_line, print_lines, printable,
 };
@@ -72,7 +72,7 @@ struct CreateArgs {
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     /// Topic setting; can be repeated
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_pair)]
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_topic_setting)]
     config: Vec<(String, String)>,
     /// Succeed without changes if the topic already exists
     #[arg(long)]
@@ -143,7 +143,7 @@ struct AlterArgs {
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Setting to change; can be repeated
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_pair)]
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_topic_setting)]
     config: Vec<(String, String)>,
     /// Setting to reset to its default; can be repeated
     #[arg(long, value_name = "NAME")]

@@ -6,6 +6,7 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::BrokerInfo;
 use super::retry::Retry;
+use crate::config::families::identity;
 
 /// Whose dynamic settings are meant.
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +74,7 @@ impl Cluster {
             let stored = |name: &str| {
                 configs
                     .iter()
-                    .find(|it| it.name == name && it.source == scope.source())
+                    .find(|it| identity(&it.name) == identity(name) && it.source == scope.source())
             };
             match change {
                 ConfigChange::Set(name, value) => {

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::table::Setting;
+use super::families;
+use super::table::{self, Setting};
 use super::value::{InvalidValue, Kind, Value};
 use crate::base::units::{parse_bytes, parse_duration};
 
@@ -29,6 +30,16 @@ const UNITS: [(&str, Unit); 12] = [
     (".minutes", Unit::Time(Duration::from_secs(60), "minutes")),
     (".hours", Unit::Time(Duration::from_secs(3600), "hours")),
 ];
+
+/// For our commands and console, which convert for Kafka's keys too. Unknown keys are left to the broker.
+pub(crate) fn plain_topic_value(key: &str, text: &str) -> Result<String, InvalidValue> {
+    table::topic_setting(key).map_or_else(|| Ok(text.to_owned()), |it| plain(key, it, text))
+}
+
+/// As [`plain_topic_value`].
+pub(crate) fn plain_broker_value(key: &str, text: &str) -> Result<String, InvalidValue> {
+    families::setting_of(key).map_or_else(|| Ok(text.to_owned()), |it| plain(key, it, text))
+}
 
 /// `text` as a plain number if it is a size or duration with a unit, and otherwise as it is. `key` names the setting
 /// in the error.
@@ -86,10 +97,9 @@ impl Unit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::table;
 
     fn converted(key: &str, text: &str) -> Result<String, String> {
-        plain(key, table::broker_setting(key).unwrap(), text).map_err(|it| it.reason)
+        plain_broker_value(key, text).map_err(|it| it.reason)
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod bench_retries;
 mod broker_configs;
 mod commands;
 mod consume_topics;
+mod core_settings;
 mod data_directory;
 mod escaping;
 mod generated;

@@ -13,6 +13,8 @@ use crate::cli::output::{Column, Listing, print_json, print_line, print_lines};
 use crate::cli::topic::joined;
 use crate::client::broker_configs::Scope;
 use crate::client::configs::{ConfigSource, DescribedConfig};
+use crate::config::families::identity;
+use crate::config::per_core::node_wide_key;
 
 /// How similar a known name must be to be suggested for an unknown one (Jaro-Winkler).
 const SIMILARITY_MIN: f64 = 0.9;
@@ -66,7 +68,11 @@ type Settings = BTreeMap<DescribedConfig, Vec<i32>>;
 
 pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
     let settings = describe(args)?;
-    let is_known = |name: &&String| settings.keys().any(|it| it.name == **name);
+    let is_known = |name: &&String| {
+        settings
+            .keys()
+            .any(|it| identity(&it.name) == identity(name))
+    };
     if let Some(name) = args.names.iter().find(|it| !is_known(it)) {
         return Err(Failure::run(not_found(args, name, &settings)));
     }
@@ -74,7 +80,10 @@ pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
         .iter()
         .filter(|(config, _)| match args.names.is_empty() {
             true => args.all || (config.source != ConfigSource::Default && !is_overridden(config)),
-            false => args.names.contains(&config.name),
+            false => args
+                .names
+                .iter()
+                .any(|it| identity(it) == identity(&config.name)),
         })
         .map(|(config, brokers)| Row {
             name: &config.name,
@@ -130,6 +139,11 @@ fn describe(args: &GetArgs) -> Result<Settings, Failure> {
 }
 
 fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {
+    if node_wide_key(name).is_some() {
+        return format!(
+            "`{name}` is not set; `ringmain cluster status --cores` shows the values in effect on each core"
+        );
+    }
     if args.cluster_default {
         return format!(
             "`{name}` has no cluster default; `ringmain config get {name}` shows the value in effect"

@@ -8,6 +8,7 @@ use super::{CHANGE_TIMEOUT_MS, check_topic_name, find_topic, internal_topics};
 use crate::base::limits::STRING_BYTES_MAX;
 use crate::client::configs::ConfigChange;
 use crate::client::{Cluster, NewTopic};
+use crate::config::units::plain_topic_value;
 use crate::console::{ApiError, Json, Need, Path, Session};
 
 /// Several times the number of settings that a topic has.
@@ -30,13 +31,16 @@ pub(super) struct Creation {
 
 pub(super) async fn create(
     session: Session,
-    Json(body): Json<Creation>,
+    Json(mut body): Json<Creation>,
 ) -> Result<Json<Changed>, ApiError> {
     check_topic_name(&body.name)?;
     internal_topics::refuse(&body.name, "create")?;
     check_count("partitions", body.partitions)?;
     check_count("replication_factor", body.replication_factor.map(i32::from))?;
     check_configs(body.configs.iter().map(|(name, value)| (name, Some(value))))?;
+    for (name, value) in &mut body.configs {
+        convert_unit(name, value)?;
+    }
     let need = Need::Change(format!("create topic {}", body.name));
     let create = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let configs: Vec<_> = body.configs.into_iter().collect();
@@ -66,7 +70,7 @@ pub(super) struct Alteration {
 pub(super) async fn alter(
     session: Session,
     Path(name): Path<String>,
-    Json(body): Json<Alteration>,
+    Json(mut body): Json<Alteration>,
 ) -> Result<Json<Changed>, ApiError> {
     check_topic_name(&name)?;
     check_count("partitions", body.partitions)?;
@@ -79,6 +83,11 @@ pub(super) async fn alter(
         return Err(ApiError::bad_request(
             "nothing to change; give `partitions`, `configs` or both",
         ));
+    }
+    for (name, value) in &mut body.configs {
+        if let Some(value) = value {
+            convert_unit(name, value)?;
+        }
     }
     let changes = body.configs.into_iter().map(|(name, value)| match value {
         Some(value) => ConfigChange::Set(name, value),
@@ -139,6 +148,11 @@ pub(super) async fn delete(
         Ok(Json(Changed { name }))
     };
     session.kafka(need, delete).await
+}
+
+fn convert_unit(name: &str, value: &mut String) -> Result<(), ApiError> {
+    *value = plain_topic_value(name, value).map_err(|it| ApiError::bad_request(it.to_string()))?;
+    Ok(())
 }
 
 fn check_count(field: &str, count: Option<i32>) -> Result<(), ApiError> {

@@ -45,7 +45,7 @@ pub fn looking_creates_nothing(cluster: &Cluster, http: &Http) {
 }
 
 pub fn create_alter_and_delete(cluster: &Cluster, http: &Http) {
-    let body = json!({"name": "Orders", "partitions": 3, "replication_factor": 2, "configs": {"retention.ms": "7200000"}});
+    let body = json!({"name": "Orders", "partitions": 3, "replication_factor": 2, "configs": {"retention.ms": "2h"}});
     create(http, body.clone());
     assert_eq!(
         http.post("/v1/topics", body).error(409)["code"],
@@ -75,6 +75,8 @@ pub fn create_alter_and_delete(cluster: &Cluster, http: &Http) {
 
     let patch = |body| http.send("PATCH", "/v1/topics/Orders", Some(body));
     patch(json!({"partitions": 2, "configs": {"retention.ms": "1"}})).error(400);
+    patch(json!({"configs": {"retention.ms": "4GiB"}})).error(400);
+    patch(json!({"configs": {"retention.ms": "120m"}})).ok();
     patch(json!({"partitions": 9, "configs": {"retention.ms": "soon"}})).error(400);
     assert_eq!(
         config(http, "Orders", "retention.ms"),
