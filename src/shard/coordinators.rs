@@ -96,6 +96,10 @@ impl Environment for OnShard {
     }
 
     fn log(&self, key: PartitionKey) -> Result<Rc<dyn CoordinatorLog>, PartitionError> {
+        // Nobody appends to a partition that moves.
+        if self.0.is_moving(key) {
+            return Err(PartitionError::NotLeader);
+        }
         Ok(self.0.get(key)?)
     }
 

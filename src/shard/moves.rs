@@ -14,7 +14,8 @@
 //! were under way are [asked again](super::calls::retry_after_moves) where they came too late; parked fetches are woken
 //! and look again. What cannot be done in time is given up, and the partition stays.
 //!
-//! The partitions of coordinators stay where they are.
+//! A coordinator ends when the calls of its partition are held, and is loaded again by whoever owns the partition
+//! afterwards. Its clients retry, as after an election.
 //!
 //! One partition moves at a time, and no image is applied by the old owner meanwhile: a deletion finds the
 //! partition on one of the two. Whoever stops the shards lets a move end first.
@@ -73,11 +74,6 @@ impl Shard {
         if partition.log().is_damaged() {
             return Err("it is damaged".to_owned());
         }
-        let image = self.image();
-        let topic = image.topic_by_id(key.topic_id);
-        if topic.is_some_and(|topic| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)) {
-            return Err("coordinators stay where they are".to_owned());
-        }
         let from = self.router().routes().home_of(key);
         let expect = |done| Request::Expect { from, done };
         if self.ask(&[to], expect).await == 0 {
@@ -91,6 +87,9 @@ impl Shard {
         let owner = if departed.is_ok() { to } else { self.id() };
         let reason = match departed {
             Ok(departed) => {
+                if &*departed.topic.name == TRANSACTIONS_TOPIC {
+                    self.pass_on_marker_serial(to).await;
+                }
                 let adopt = |done| Request::Adopt {
                     departed: Box::new(departed),
                     done,
@@ -103,6 +102,15 @@ impl Shard {
         let release = |done| Request::Release { key, owner, done };
         self.ask(&self.all(), release).await;
         reason.map_or_else(|| Ok(begun.elapsed()), Err)
+    }
+
+    /// Ends or loads the partition's coordinator, if it has one, after its calls were held or released.
+    pub(super) fn rehost_coordinator(&self, key: PartitionKey) {
+        let image = self.image();
+        let topic = image.topic_by_id(key.topic_id);
+        if topic.is_some_and(|topic| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)) {
+            self.host_coordinators(&image);
+        }
     }
 
     /// Keeps calls away, and takes the partition apart.

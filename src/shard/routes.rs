@@ -88,6 +88,10 @@ impl Routes {
         }
     }
 
+    pub(super) fn is_held(&self, key: PartitionKey) -> bool {
+        self.held.get() == Some(key)
+    }
+
     /// How often calls were held. A call that failed while that grew may have come too late.
     pub fn holds(&self) -> u64 {
         self.holds.get()

@@ -505,6 +505,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     self.shard.drain_jobs();
                     let shard = Rc::clone(&self.shard);
                     let held = shard.router().routes().hold(key);
+                    shard.rehost_coordinator(key);
                     executor::spawn_local(async move {
                         held.await;
                         let _ = done.send_async(shard.id()).await;
@@ -514,13 +515,16 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 Request::Adopt { departed, done } => {
                     let shard = Rc::clone(&self.shard);
                     executor::spawn_local(async move {
+                        let key = departed.key;
                         shard.partitions().adopt(*departed).await;
+                        shard.rehost_coordinator(key);
                         let _ = done.send_async(shard.id()).await;
                     })
                     .detach();
                 }
                 Request::Release { key, owner, done } => {
                     self.shard.router().routes().release(key, owner);
+                    self.shard.rehost_coordinator(key);
                     let _ = done.send_async(self.shard.id()).await;
                 }
                 Request::Costs { costs } => {
@@ -581,8 +585,9 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             let accept = async move {
                 refuse_until_registered(&listener, &shard).await;
                 let security = shard.security().listener(index);
-                let acceptor = Acceptor::new(connections, service, security, console);
-                acceptor.run(listener, peer_listener == Some(index)).await;
+                let takes_peers = peer_listener == Some(index);
+                let acceptor = Acceptor::new(connections, service, security, console, takes_peers);
+                acceptor.run(listener).await;
             };
             self.background.push(executor::spawn_local(accept));
         }

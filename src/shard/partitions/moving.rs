@@ -71,6 +71,10 @@ impl Partitions {
         self.assign_roles([key]).await;
     }
 
+    pub(in crate::shard) fn is_moving(&self, key: PartitionKey) -> bool {
+        self.0.router.routes().is_held(key)
+    }
+
     /// What the partitions cost since this was asked last.
     pub fn take_costs(&self) -> ShardCosts {
         let online = self.online();

@@ -23,10 +23,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::calls::{Lane, Pending};
 use super::connections::ConsoleLink;
 use super::contacts::{Contacts, SharedQuorumContact};
 use super::core::Shard;
-use crate::base::{NodeId, TopicId};
+use crate::base::{NodeId, ShardId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use crate::io::local::{Gate, Notify, Semaphore};
@@ -129,6 +130,17 @@ impl Shard {
                 .map_or(BrokerEpoch(0), |own| own.broker_epoch),
             number: count.replace(count.get() + 1),
         }
+    }
+
+    /// Before a transaction coordinator moves to `to`. It keeps its epoch, so only their numbers tell its new markers
+    /// from those that are still on their way.
+    pub(super) async fn pass_on_marker_serial(&self, to: ShardId) {
+        let used = self.peers().marker_count.get();
+        let raise = move |shard: &Rc<Shard>| -> Pending<()> {
+            shard.peers().marker_count.update(|own| own.max(used));
+            Box::pin(std::future::ready(()))
+        };
+        self.callee(to, Lane::Marker).await.call(raise, || ()).await;
     }
 }
 
