@@ -1,10 +1,10 @@
-//! Keeps partitions on the cores where they belong: those that are pinned on theirs, the others so that no
-//! core is busy while another is idle.
+//! Keeps partitions on the cores where they belong: each on one that it may run on (`allowed_shards`), and among those
+//! so that no core is busy while another is idle.
 //!
-//! Every interval the time that each core was busy is shared out among its partitions by what they did, and
-//! [`plan`] says what should move. A partition that moved rests for a while, whatever it costs.
+//! The first follows every change of the metadata. For the second, every interval the time that each core was busy is
+//! shared out among its partitions by what they did. A partition that moved rests for a while, whatever it costs.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,17 +14,22 @@ use tracing::{debug, info, warn};
 
 use super::state::{AdminState, MovedPartition};
 use crate::base::ShardId;
-use crate::cluster::MetadataImage;
-use crate::cluster::balance::{CoreLoad, plan};
-use crate::config::{BrokerConfig, PinnedPartition};
+use crate::cluster::balance::{CoreLoad, Displaced, Placed, even_out, place};
+use crate::cluster::pools::warnings::{self, Warning};
+use crate::cluster::pools::{CoreLayout, ShardSet};
+use crate::cluster::{MetadataImage, TopicImage};
+use crate::config::{BrokerConfig, format_cores};
 use crate::observability::ShardActivity;
 use crate::shard::coordinators::OFFSETS_TOPIC;
 use crate::shard::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::shard::messages::{Cost, PartitionKey, ShardCosts};
 use crate::shard::{ShardsHandle, broker_config};
 
-/// A pin that could not be followed is tried again after as long.
+/// A partition that could not move to a core that it may run on is tried again after as long.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A series of such moves goes on for so long at most after the metadata has changed.
+const STALE_PLAN_MAX: Duration = Duration::from_millis(200);
 
 /// A partition that moved stays for so many intervals.
 const REST_INTERVALS: u32 = 30;
@@ -51,8 +56,9 @@ struct Memory {
     moved_at: HashMap<PartitionKey, Instant>,
     /// Why partitions stay that should move, as far as it was logged.
     obstacles: HashMap<PartitionKey, String>,
-    /// Pins to cores that the broker does not run on, as far as it was logged.
-    pins_without_core: BTreeSet<PinnedPartition>,
+    displaced: HashMap<PartitionKey, Displaced>,
+    layout: Arc<CoreLayout>,
+    warnings: Vec<Warning>,
 }
 
 impl Balancer {
@@ -74,7 +80,8 @@ impl Balancer {
             if let Ok(in_force) = broker_config(&image, &self.config) {
                 config = Arc::new(in_force);
             }
-            let are_all_there = self.follow_pins(&image, &config, &mut memory).await;
+            self.follow_settings(&image, &config, &mut memory);
+            let are_all_there = self.enforce(&image, &mut memory).await;
             let next_look = config
                 .placement_interval
                 .map(|interval| looked_at + interval);
@@ -82,7 +89,7 @@ impl Balancer {
                 && next_look.is_some_and(|at| at <= Instant::now())
             {
                 looked_at = Instant::now();
-                self.even_out(&image, &config, interval, &mut memory).await;
+                self.even_out(&image, interval, &mut memory).await;
                 continue;
             }
             let look = async {
@@ -105,59 +112,93 @@ impl Balancer {
         }
     }
 
-    /// False where a pinned partition is not on its core yet.
-    async fn follow_pins(
+    /// The shards that a partition may run on; never empty. Every move is to one of them.
+    fn allowed_shards(
         &self,
-        image: &MetadataImage,
-        config: &BrokerConfig,
-        memory: &mut Memory,
-    ) -> bool {
-        let mut are_all_there = true;
-        for pinned in &config.pinned_partitions {
-            let topic = image.topic(&pinned.topic);
-            let topic = topic.filter(|topic| {
-                topic
-                    .partition(pinned.partition)
-                    .is_some_and(|it| it.replicas.contains(&config.node_id))
+        layout: &CoreLayout,
+        topic: &TopicImage,
+        key: PartitionKey,
+    ) -> ShardSet {
+        layout.shards_for(topic, key.partition)
+    }
+
+    /// Takes over the pools and pins, and logs what is new about them.
+    fn follow_settings(&self, image: &MetadataImage, config: &BrokerConfig, memory: &mut Memory) {
+        let shards = self.state.metrics().shards();
+        let cores: Vec<usize> = shards.iter().map(|shard| shard.core()).collect();
+        let layout = Arc::new(CoreLayout::new(config, &cores));
+        let former = std::mem::replace(&mut memory.layout, Arc::clone(&layout));
+        for pool in layout.pools() {
+            if !former.pools().contains(pool) {
+                let of_pool = pool.shards.iter().map(|it| cores[usize::from(it.0)]);
+                let cores = format_cores(&of_pool.collect::<Vec<_>>());
+                info!(pool = pool.name, cores, listeners = ?pool.listeners, "a core pool is in effect");
+            }
+        }
+        for pool in former.pools() {
+            if layout.pools().iter().all(|it| it.name != pool.name) {
+                info!(pool = pool.name, "a core pool was removed");
+            }
+        }
+        let warnings = warnings::of_node(&layout, config, image);
+        for warning in warnings.iter().filter(|it| !memory.warnings.contains(it)) {
+            warn!("{}", warning.text);
+        }
+        memory.warnings = warnings;
+    }
+
+    /// Moves partitions to shards that they may run on. False where one is not there yet.
+    async fn enforce(&self, image: &Arc<MetadataImage>, memory: &mut Memory) -> bool {
+        let (layout, node) = (Arc::clone(&memory.layout), self.state.node_id());
+        let exists = |key: &PartitionKey| image.topic_by_id(key.topic_id).is_some();
+        memory.displaced.retain(|key, _| exists(key));
+        memory.obstacles.retain(|key, _| exists(key));
+        if layout.is_unrestricted() && memory.displaced.is_empty() {
+            return true;
+        }
+        let mut topics = Vec::with_capacity(image.topic_count());
+        for topic in image.topics() {
+            let partitions = topic.keys().zip(&topic.partitions);
+            let own = partitions.filter(|(_, it)| it.replicas.contains(&node));
+            let placed = own.map(|(key, _)| Placed {
+                partition: (&**topic, key),
+                owner: self.state.owner_of(key),
+                allowed: self.allowed_shards(&layout, topic, key),
+                displaced: memory.displaced.get(&key).cloned(),
             });
-            let shards = self.state.metrics().shards();
-            let to = shards.iter().find(|shard| shard.core() == pinned.core);
-            let Some(to) = to else {
-                if memory.pins_without_core.insert(pinned.clone()) {
-                    let cores: Vec<usize> = shards.iter().map(|shard| shard.core()).collect();
-                    warn!(
-                        partition = format!("{}-{}", pinned.topic, pinned.partition),
-                        core = pinned.core,
-                        ?cores,
-                        "a pin in ringmain.placement.pinned has no effect: the broker does not run on that core; choose one of its cores"
-                    );
-                }
-                continue;
+            topics.push(placed.collect::<Vec<_>>());
+        }
+        let mut chosen = place(&topics, self.state.metrics().shards().len());
+        // A move that fails can take seconds.
+        chosen.sort_by_key(|(placed, _)| memory.obstacles.contains_key(&placed.partition.1));
+        let (planned_at, mut are_all_there) = (Instant::now(), true);
+        for (placed, to) in chosen {
+            if planned_at.elapsed() > STALE_PLAN_MAX && !Arc::ptr_eq(image, &self.state.image()) {
+                return false;
+            }
+            let (topic, key) = placed.partition;
+            let origin = (placed.displaced.as_ref()).map_or(placed.owner, |it| it.origin);
+            let is_pinned = layout.pin_of(topic, key.partition).is_some();
+            let pool_of = |shard| layout.pool_name(layout.pool_of_shard(shard));
+            let reason = match (pool_of(placed.owner), pool_of(to)) {
+                _ if is_pinned => "it is pinned".to_owned(),
+                (_, Some(pool)) => format!("its topic is in pool `{pool}`"),
+                (Some(pool), None) => format!("its core is reserved for pool `{pool}`"),
+                (None, None) => "the pools have changed".to_owned(),
             };
-            // The topic may come later.
-            let Some(topic) = topic else {
-                continue;
-            };
-            let key = PartitionKey {
-                topic_id: topic.id,
-                partition: pinned.partition,
-            };
-            let to = ShardId(to.shard());
-            if self.state.owner_of(key) != to {
-                let reason = "it is pinned";
-                are_all_there &= self.move_partition(image, key, to, reason, memory).await;
+            if to != placed.owner && !self.move_partition(image, key, to, &reason, memory).await {
+                are_all_there = false;
+            } else if is_pinned || to == origin {
+                memory.displaced.remove(&key);
+            } else {
+                let among = Arc::clone(&placed.allowed);
+                memory.displaced.insert(key, Displaced { origin, among });
             }
         }
         are_all_there
     }
 
-    async fn even_out(
-        &self,
-        image: &MetadataImage,
-        config: &BrokerConfig,
-        interval: Duration,
-        memory: &mut Memory,
-    ) {
+    async fn even_out(&self, image: &MetadataImage, interval: Duration, memory: &mut Memory) {
         let shards = self.state.metrics().shards();
         let activity: Vec<ShardActivity> = shards.iter().map(|shard| shard.activity()).collect();
         let former = std::mem::replace(&mut memory.activity, activity.clone());
@@ -167,25 +208,25 @@ impl Balancer {
         }
         let rest = interval * REST_INTERVALS;
         memory.moved_at.retain(|_, at| at.elapsed() < rest);
-        let exists = |key: &PartitionKey| image.topic_by_id(key.topic_id).is_some();
-        memory.obstacles.retain(|key, _| exists(key));
-        let may_move = |key: &PartitionKey| {
-            let topic = image.topic_by_id(key.topic_id);
-            topic.is_some_and(|topic| {
-                let is_pinned = config.pinned_partitions.iter().any(|it| {
-                    *it.topic == *topic.name
-                        && it.partition == key.partition
-                        && shards.iter().any(|shard| shard.core() == it.core)
-                });
-                let has_coordinator = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name);
-                !is_pinned && !has_coordinator && !memory.moved_at.contains_key(key)
-            })
+        let mut movable = HashMap::new();
+        for (key, _) in costs.iter().flat_map(|it| &it.partitions) {
+            // A coordinator that moves is loaded again, which its clients notice.
+            if let Some(topic) = image.topic_by_id(key.topic_id)
+                && ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)
+                && !memory.moved_at.contains_key(key)
+            {
+                movable.insert(*key, self.allowed_shards(&memory.layout, topic, *key));
+            }
+        }
+        let may_move = |key: &PartitionKey| movable.contains_key(key);
+        let may_run = |key: &PartitionKey, place: usize| {
+            movable[key].contains(&ShardId(shards[place].shard()))
         };
         let loads: Vec<_> = (former.iter().zip(&activity).zip(costs))
             .map(|((former, now), costs)| load(former, now, costs, may_move))
             .collect();
         let busy: Vec<f64> = loads.iter().map(|core| 100.0 * core.busy).collect();
-        for advice in plan(loads) {
+        for advice in even_out(loads, may_run) {
             let reason = format!(
                 "core {} was busy for {:.0} % of the time and core {} for {:.0} %; it took {:.0} %",
                 shards[advice.from].core(),

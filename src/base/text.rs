@@ -15,6 +15,22 @@ pub(crate) fn needs_escape(character: char) -> bool {
         )
 }
 
+/// The name that `unknown` was probably meant to be. Near enough is a third of the letters: typing errors, not other words.
+pub(crate) fn nearest_name<'a>(
+    unknown: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let chars = unknown.chars().count();
+    let distance_max = (chars / 3).max(2);
+    names
+        // A lower bound of the distance, which is expensive for a client's long name.
+        .filter(|name| name.len().abs_diff(chars) <= distance_max)
+        .map(|name| (strsim::damerau_levenshtein(unknown, name), name))
+        .filter(|(distance, _)| *distance <= distance_max)
+        .min()
+        .map(|(_, name)| name)
+}
+
 /// The text on one line, with escapes such as `\n` and `\u{1b}`. Applying it again changes nothing.
 pub(crate) fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());

@@ -22,6 +22,7 @@ use super::{Broker, repeated};
 use crate::cluster::controller::group_configs::{GroupEdits, GroupRefusals};
 use crate::cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
 use crate::cluster::image::ELECTION_SETTINGS;
+use crate::cluster::pools;
 use crate::cluster::{
     Command, ConfigResource, ControllerError, ControllerErrorKind, MetadataImage, Reply,
 };
@@ -331,10 +332,12 @@ fn alter_broker(
         BrokerScope::ThisBroker => &mut config.settings.dynamic_broker_entries,
     };
     entries.clone_from(present);
-    match wish {
+    let altered = match wish {
         Wish::Replace(named) => alter::replace_broker(&config, scope, named),
         Wish::Change(changes) => alter::alter_broker(&config, scope, changes),
-    }
+    }?;
+    pools::check_change(&config, scope, &altered.entries).map_err(AlterError::InvalidRequest)?;
+    Ok(altered)
 }
 
 fn refused(error: AlterError) -> ControllerError {

@@ -9,6 +9,7 @@ use super::Failure;
 use super::serve::cores_of;
 use super::units::show_bytes;
 use crate::base::ShardId;
+use crate::cluster::pools::CoreLayout;
 use crate::config::memory::{self, COMMIT_LOG, MEMORY};
 use crate::config::{BrokerConfig, Entries};
 use crate::io::cgroup::CgroupLimits;
@@ -105,6 +106,9 @@ impl Host {
             return Err(Failure::usage(format!(
                 "{missing}; change or remove the key"
             )));
+        }
+        if let Some(error) = CoreLayout::of(config).errors().first() {
+            return Err(Failure::usage(error.clone()));
         }
         if let Some(bytes) = memory_bytes {
             derived.extend(memory::shrunk_defaults(

@@ -3,15 +3,25 @@
 //! A connection moves to the core that owns most of its produce and fetch bytes, which saves a call between cores for
 //! each request. Many connections of one partition can overload its owner with their sockets and TLS, so a connection
 //! avoids a busy core, and returns from a saturated one to the core that accepted it.
+//!
+//! All of that happens within a core pool, or among the ordinary cores. A pooled listener's connections never leave their
+//! pool. Any other connection is a *guest* of a pool for as long as all of its bytes are that pool's.
 
 use std::time::Duration;
 
+use super::pools::{CoreLayout, PoolIndex};
 use crate::base::ShardId;
 
 /// Traffic is judged in windows that last this long and have this many requests with records, at least. With fewer
 /// requests, a producer that picks partitions at random would seem to have one owner.
 const WINDOW_MIN: Duration = Duration::from_millis(250);
 const WINDOW_REQUESTS_MIN: u32 = 32;
+
+/// A window whose bytes are all one pool's is also complete after this long, so that slow clients reach their pool.
+const POOL_WINDOW_MAX: Duration = Duration::from_secs(1);
+
+/// Between two attempts to take a connection off a core that it may not use. Each one drains its pipeline.
+const EVICTION_PAUSE: Duration = Duration::from_secs(1);
 
 /// The share of a window's bytes that makes a core the connection's owner.
 const OWNED_PERCENT_MIN: u128 = 80;
@@ -30,6 +40,35 @@ const EVEN_GAP_PERCENT: u8 = 20;
 const SATURATED_PERCENT: u8 = 90;
 const RETURN_GAP_PERCENT: u8 = 40;
 
+/// Where a connection is.
+#[derive(Clone, Copy)]
+pub(crate) struct Position<'a> {
+    pub layout: &'a CoreLayout,
+    pub listener_pool: PoolIndex,
+    pub here: ShardId,
+}
+
+impl Position<'_> {
+    fn pool(self) -> PoolIndex {
+        self.layout.pool_of_shard(self.here)
+    }
+
+    fn pools_of(self, bytes: &[u64]) -> impl Iterator<Item = PoolIndex> {
+        let owners = bytes.iter().zip(0..).filter(|(bytes, _)| **bytes > 0);
+        owners.map(move |(_, shard)| self.layout.pool_of_shard(ShardId(shard)))
+    }
+
+    /// The pool that a connection on an ordinary core would be a guest of.
+    fn host_pool(self, bytes: &[u64]) -> PoolIndex {
+        if self.layout.pools().is_empty() || self.pool().is_some() {
+            return None;
+        }
+        let mut pools = self.pools_of(bytes);
+        let first = pools.next()??;
+        pools.all(|it| it == Some(first)).then_some(first)
+    }
+}
+
 /// The state of one connection. It moves with it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Affinity {
@@ -39,6 +78,8 @@ pub(crate) struct Affinity {
     streak: Option<(ShardId, u32)>,
     attempts: u32,
     attempted_at: Duration,
+    is_guest: bool,
+    evicted_at: Option<Duration>,
 }
 
 impl Affinity {
@@ -49,18 +90,49 @@ impl Affinity {
             streak: None,
             attempts: 0,
             attempted_at: now,
+            is_guest: false,
+            evicted_at: None,
         }
     }
 
-    pub fn is_window_complete(&self, requests: u32, now: Duration) -> bool {
-        requests >= WINDOW_REQUESTS_MIN && now >= self.window_start + WINDOW_MIN
+    /// Asked before each request, with the window's bytes so far by owner.
+    pub fn may_stay(&mut self, at: Position<'_>, bytes: &[u64]) -> bool {
+        let pool = at.pool();
+        let is_at_home = pool == at.listener_pool;
+        self.is_guest = self.is_guest
+            && !is_at_home
+            && at.listener_pool.is_none()
+            && at.pools_of(bytes).all(|it| it == pool);
+        is_at_home || self.is_guest
+    }
+
+    /// Where a connection that may not stay should move now. `spread` differs between connections.
+    pub fn evict(&mut self, at: Position<'_>, spread: usize, now: Duration) -> Option<ShardId> {
+        if self.evicted_at.is_some_and(|at| now < at + EVICTION_PAUSE) {
+            return None;
+        }
+        let shards = at.layout.shards_of(at.listener_pool);
+        self.accepted_by = shards[spread % shards.len()];
+        (self.evicted_at, self.window_start, self.streak) = (Some(now), now, None);
+        Some(self.accepted_by)
+    }
+
+    pub fn is_window_complete(
+        &self,
+        at: Position<'_>,
+        requests: u32,
+        bytes: &[u64],
+        now: Duration,
+    ) -> bool {
+        (requests >= WINDOW_REQUESTS_MIN && now >= self.window_start + WINDOW_MIN)
+            || (now >= self.window_start + POOL_WINDOW_MAX && at.host_pool(bytes).is_some())
     }
 
     /// Ends a window, whose `bytes` are by owner. Returns where the connection should move now; that counts as an
     /// attempt, whatever comes of it.
     pub fn end_window(
         &mut self,
-        here: ShardId,
+        at: Position<'_>,
         bytes: &[u64],
         busy_percent: impl Fn(ShardId) -> u8,
         now: Duration,
@@ -70,31 +142,49 @@ impl Affinity {
             self.attempts = 0;
         }
         let streak = self.streak.take();
-        let (to, windows_min) = self.destination(here, bytes, busy_percent)?;
-        let windows = 1 + streak.filter(|it| it.0 == to).map_or(0, |it| it.1);
+        let (to, windows_min) = self.destination(at, bytes, busy_percent)?;
+        let to_pool = at.layout.pool_of_shard(to);
+        let is_entering = to_pool != at.pool();
+        let agrees =
+            |former| former == to || (is_entering && at.layout.pool_of_shard(former) == to_pool);
+        let windows = 1 + streak.filter(|it| agrees(it.0)).map_or(0, |it| it.1);
         if windows < windows_min {
             self.streak = Some((to, windows));
             return None;
         }
         self.attempts = (self.attempts + 1).min(DOUBLINGS_MAX);
         self.attempted_at = now;
+        if is_entering {
+            (self.is_guest, self.evicted_at) = (true, None);
+        }
         Some(to)
     }
 
     /// Where one window would put the connection, and how many have to agree.
     fn destination(
         &self,
-        here: ShardId,
+        at: Position<'_>,
         bytes: &[u64],
         busy_percent: impl Fn(ShardId) -> u8,
     ) -> Option<(ShardId, u32)> {
-        let busy_here = busy_percent(here);
-        if busy_here >= SATURATED_PERCENT
-            && busy_here.saturating_sub(busy_percent(self.accepted_by)) >= RETURN_GAP_PERCENT
-        {
-            return Some((self.accepted_by, WINDOWS_MIN));
+        if let pool @ Some(_) = at.host_pool(bytes) {
+            let owner = main_owner(bytes).filter(|it| busy_percent(*it) < BUSY_PERCENT);
+            let shards = at.layout.shards_of(pool).iter().copied();
+            let to = owner.or_else(|| shards.min_by_key(|it| busy_percent(*it)))?;
+            return Some((to, WINDOWS_MIN << self.attempts));
         }
-        let owner = main_owner(bytes).filter(|owner| *owner != here)?;
+        let is_in_reach = |shard| at.layout.pool_of_shard(shard) == at.pool();
+        let busy_here = busy_percent(at.here);
+        if busy_here >= SATURATED_PERCENT {
+            // A guest was accepted outside its pool.
+            let shards = at.layout.shards_of(at.pool()).iter().copied();
+            let back = Some(self.accepted_by).filter(|it| is_in_reach(*it));
+            let back = back.or_else(|| shards.min_by_key(|it| busy_percent(*it)))?;
+            if busy_here.saturating_sub(busy_percent(back)) >= RETURN_GAP_PERCENT {
+                return Some((back, WINDOWS_MIN));
+            }
+        }
+        let owner = main_owner(bytes).filter(|it| *it != at.here && is_in_reach(*it))?;
         let busy = busy_percent(owner);
         let has_capacity =
             busy < BUSY_PERCENT || busy.saturating_sub(busy_here) <= EVEN_GAP_PERCENT;
@@ -111,17 +201,28 @@ fn main_owner(bytes: &[u64]) -> Option<ShardId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::pools::tests::layout;
+
+    fn at(layout: &CoreLayout, here: ShardId) -> Position<'_> {
+        Position {
+            layout,
+            listener_pool: layout.pool_of_listener("CLIENT"),
+            here,
+        }
+    }
 
     /// Runs a connection that shard 0 accepted. `window` gives the bytes by owner and how busy each shard is, from the
     /// window's number and the connection's shard. Returns the moves as window and destination.
     fn moves(windows: u32, window: impl Fn(u32, u16) -> ([u64; 3], [u8; 3])) -> Vec<(u32, u16)> {
         let mut here = ShardId(0);
         let mut affinity = Affinity::new(here, Duration::ZERO);
-        let mut moves = Vec::new();
+        let (mut moves, layout) = (Vec::new(), layout(&[]));
         for number in 1..=windows {
             let (bytes, busy) = window(number, here.0);
             let busy = |shard: ShardId| busy[usize::from(shard.0)];
-            if let Some(to) = affinity.end_window(here, &bytes, busy, WINDOW_MIN * number) {
+            if let Some(to) =
+                affinity.end_window(at(&layout, here), &bytes, busy, WINDOW_MIN * number)
+            {
                 here = to;
                 moves.push((number, to.0));
             }
@@ -148,9 +249,88 @@ mod tests {
     #[test]
     fn a_window_needs_both_time_and_requests() {
         let affinity = Affinity::new(ShardId(0), Duration::ZERO);
-        assert!(affinity.is_window_complete(WINDOW_REQUESTS_MIN, WINDOW_MIN));
-        assert!(!affinity.is_window_complete(WINDOW_REQUESTS_MIN - 1, BACKOFF_RESET));
-        assert!(!affinity.is_window_complete(u32::MAX, WINDOW_MIN / 2));
+        let layout = layout(&[("pool.p.cores", "7")]);
+        let is_complete = |requests, bytes: &[u64], now| {
+            affinity.is_window_complete(at(&layout, ShardId(0)), requests, bytes, now)
+        };
+        assert!(is_complete(WINDOW_REQUESTS_MIN, &[1], WINDOW_MIN));
+        assert!(!is_complete(WINDOW_REQUESTS_MIN - 1, &[1], BACKOFF_RESET));
+        assert!(!is_complete(u32::MAX, &[1], WINDOW_MIN / 2));
+        // But for one whose bytes are a pool's.
+        assert!(is_complete(1, &[0, 0, 0, 1], POOL_WINDOW_MAX));
+        assert!(!is_complete(2, &[1, 0, 0, 1], POOL_WINDOW_MAX));
+    }
+
+    /// As [`moves`], where the shards 2 and 3 are a pool and the connection begins on `start`.
+    fn moves_beside_pool(
+        listeners: &str,
+        start: u16,
+        window: impl Fn(u32) -> ([u64; 4], [u8; 4]),
+    ) -> Vec<(u32, u16)> {
+        let layout = layout(&[("pool.p.cores", "6-7"), ("pool.p.listeners", listeners)]);
+        let mut here = ShardId(start);
+        let mut affinity = Affinity::new(here, Duration::ZERO);
+        let mut moves = Vec::new();
+        for number in 1..=20 {
+            let ((bytes, busy), at, now) = (window(number), at(&layout, here), WINDOW_MIN * number);
+            let to = match affinity.may_stay(at, &bytes) {
+                true => affinity.end_window(at, &bytes, |it| busy[usize::from(it.0)], now),
+                false => affinity.evict(at, 1, now),
+            };
+            moves.extend(to.map(|to| (number, to.0)));
+            here = to.unwrap_or(here);
+        }
+        moves
+    }
+
+    #[test]
+    fn only_a_pools_own_traffic_and_listeners_run_on_its_cores() {
+        let (idle, full) = ([0; 4], [0, 0, 100, 100]);
+        for (what, listeners, start, bytes, busy, expected) in [
+            ("its bytes", "", 0, [0, 0, 0, 9], idle, &[(2, 3)][..]),
+            ("on two owners", "", 0, [0, 0, 5, 5], idle, &[(2, 2)]),
+            ("a busy pool", "", 0, [0, 0, 9, 0], full, &[(2, 2)]),
+            (
+                "a busy owner",
+                "",
+                0,
+                [0, 0, 9, 0],
+                [0, 0, 80, 0],
+                &[(2, 3)],
+            ),
+            ("99 % its bytes", "", 0, [1, 0, 0, 99], idle, &[]),
+            ("a neighbour", "", 2, [0, 9, 0, 0], idle, &[(1, 1)]),
+            ("no bytes", "", 2, [0; 4], idle, &[(1, 1)]),
+            (
+                "a saturated neighbour",
+                "",
+                2,
+                [0, 9, 0, 0],
+                [100, 100, 0, 0],
+                &[(1, 1)],
+            ),
+            ("its listener", "CLIENT", 0, [9, 0, 0, 0], full, &[(1, 3)]),
+            ("within it", "CLIENT", 3, [0, 0, 9, 0], idle, &[(2, 2)]),
+        ] {
+            let found = moves_beside_pool(listeners, start, |_| (bytes, busy));
+            assert_eq!(found, expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_guest_leaves_with_its_first_other_byte_and_takes_longer_to_return() {
+        let bytes = |number| [0, u64::from(number == 5), 0, 1000];
+        let found = moves_beside_pool("", 0, |number| (bytes(number), [0; 4]));
+        assert_eq!(found, [(2, 3), (5, 1), (9, 3)]);
+    }
+
+    #[test]
+    fn an_eviction_that_fails_is_tried_again_after_a_pause() {
+        let layout = layout(&[("pool.p.cores", "7")]);
+        let mut affinity = Affinity::new(ShardId(3), Duration::ZERO);
+        let times = [Duration::ZERO, EVICTION_PAUSE / 2, EVICTION_PAUSE];
+        let attempts = times.map(|now| affinity.evict(at(&layout, ShardId(3)), 0, now));
+        assert_eq!(attempts, [Some(ShardId(0)), None, Some(ShardId(0))]);
     }
 
     #[test]

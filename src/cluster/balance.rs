@@ -1,4 +1,11 @@
-//! Which partition should move to which core, by what both cost. Pure.
+//! Which partition should move to which core: because it may not run where it is, or to even out the load. Pure.
+//!
+//! Both take the shards that each partition may run on as given; see [`pools`](super::pools).
+
+#[allow(deprecated)]
+pub use super::compat::plan;
+use super::pools::ShardSet;
+use crate::base::ShardId;
 
 /// A core with less to do than this part of its time keeps its partitions.
 const BUSY_MIN: f64 = 0.5;
@@ -31,11 +38,85 @@ pub struct Advice<Partition> {
     pub to: usize,
 }
 
-/// The moves that are worth it, each for the load as it is after the ones before.
-pub fn plan<Partition: Copy>(mut cores: Vec<CoreLoad<Partition>>) -> Vec<Advice<Partition>> {
+/// A partition on this node.
+#[derive(Debug, Clone)]
+pub(crate) struct Placed<Partition> {
+    pub partition: Partition,
+    pub owner: ShardId,
+    /// The shards that it may run on.
+    pub allowed: ShardSet,
+    pub displaced: Option<Displaced>,
+}
+
+/// Of a partition that a pool has moved.
+#[derive(Debug, Clone)]
+pub(crate) struct Displaced {
+    /// It returns there when it may.
+    pub origin: ShardId,
+    /// Among which its owner was chosen. When they change, it is chosen again.
+    pub among: ShardSet,
+}
+
+impl<Partition> Placed<Partition> {
+    fn is_settled(&self) -> bool {
+        let is_current = |it: &Displaced| it.among == self.allowed;
+        self.allowed.contains(&self.owner) && self.displaced.as_ref().is_none_or(is_current)
+    }
+
+    fn allowed_origin(&self) -> Option<ShardId> {
+        Some(self.displaced.as_ref()?.origin).filter(|it| self.allowed.contains(it))
+    }
+}
+
+/// Chooses an owner for each partition that needs one, which may be its present one: the shard with the fewest
+/// partitions of its topic, then with the fewest of all.
+pub(crate) fn place<Partition>(
+    topics: &[Vec<Placed<Partition>>],
+    shard_count: usize,
+) -> Vec<(&Placed<Partition>, ShardId)> {
+    let count = |partitions: &mut dyn Iterator<Item = &Placed<Partition>>| {
+        let mut counts = vec![0_usize; shard_count];
+        let known = |it: &Placed<Partition>| match it.is_settled() {
+            true => Some(it.owner),
+            false => it.allowed_origin(),
+        };
+        for shard in partitions.filter_map(known) {
+            counts[usize::from(shard.0)] += 1;
+        }
+        counts
+    };
+    let mut of_all = count(&mut topics.iter().flatten());
+    let mut chosen = Vec::new();
+    for topic in topics {
+        let mut of_topic = None;
+        for placed in topic.iter().filter(|it| !it.is_settled()) {
+            if let Some(origin) = placed.allowed_origin() {
+                chosen.push((placed, origin));
+                continue;
+            }
+            let of_topic = of_topic.get_or_insert_with(|| count(&mut topic.iter()));
+            let to = placed.allowed.iter().copied().min_by_key(|shard| {
+                let index = usize::from(shard.0);
+                (of_topic[index], of_all[index], *shard != placed.owner)
+            });
+            if let Some(to) = to {
+                of_topic[usize::from(to.0)] += 1;
+                of_all[usize::from(to.0)] += 1;
+                chosen.push((placed, to));
+            }
+        }
+    }
+    chosen
+}
+
+/// The moves that are worth it, each for the load as it is after the ones before. `may_run` takes a core's place.
+pub(crate) fn even_out<Partition: Copy>(
+    mut cores: Vec<CoreLoad<Partition>>,
+    may_run: impl Fn(&Partition, usize) -> bool,
+) -> Vec<Advice<Partition>> {
     let mut moves = Vec::new();
     while moves.len() < MOVES_MAX
-        && let Some((advice, place)) = advise(&cores)
+        && let Some((advice, place)) = advise(&cores, &may_run)
     {
         // Where it comes to it may not leave again at once.
         cores[advice.from].partitions.swap_remove(place);
@@ -46,26 +127,33 @@ pub fn plan<Partition: Copy>(mut cores: Vec<CoreLoad<Partition>>) -> Vec<Advice<
     moves
 }
 
-/// The move that evens out the busiest and the idlest core best, and the partition's place.
-fn advise<Partition: Copy>(cores: &[CoreLoad<Partition>]) -> Option<(Advice<Partition>, usize)> {
-    let by_load = |a: &usize, b: &usize| cores[*a].busy.total_cmp(&cores[*b].busy);
-    let from = (0..cores.len()).max_by(by_load)?;
-    let to = (0..cores.len()).min_by(by_load)?;
-    let gap = cores[from].busy - cores[to].busy;
-    if cores[from].busy < BUSY_MIN || gap < GAP_MIN {
-        return None;
-    }
-    let gap_after = |share: f64| (gap - 2.0 * share).abs();
-    let partitions = cores[from].partitions.iter().enumerate();
-    let (place, (partition, share)) =
-        partitions.min_by(|(_, a), (_, b)| gap_after(a.1).total_cmp(&gap_after(b.1)))?;
-    let advice = Advice {
-        partition: *partition,
-        share: *share,
-        from,
-        to,
-    };
-    (gap_after(*share) <= gap - GAIN_MIN).then_some((advice, place))
+/// The best move off the busiest core that has one, to the idlest core that the partition may run on, and the
+/// partition's place.
+fn advise<Partition: Copy>(
+    cores: &[CoreLoad<Partition>],
+    may_run: &impl Fn(&Partition, usize) -> bool,
+) -> Option<(Advice<Partition>, usize)> {
+    let mut by_load: Vec<usize> = (0..cores.len()).collect();
+    by_load.sort_by(|a, b| cores[*a].busy.total_cmp(&cores[*b].busy));
+    let busiest_first = by_load.iter().copied().rev();
+    let mut busy = busiest_first.take_while(|from| cores[*from].busy >= BUSY_MIN);
+    busy.find_map(|from| {
+        let partitions = cores[from].partitions.iter().copied().enumerate();
+        let moves = partitions.filter_map(|(place, (partition, share))| {
+            let to = *by_load.iter().find(|to| may_run(&partition, **to))?;
+            let gap = cores[from].busy - cores[to].busy;
+            let gain = gap - (gap - 2.0 * share).abs();
+            let advice = Advice {
+                partition,
+                share,
+                from,
+                to,
+            };
+            (gap >= GAP_MIN && gain >= GAIN_MIN).then_some((gain, advice, place))
+        });
+        let (_, advice, place) = moves.min_by(|a, b| b.0.total_cmp(&a.0))?;
+        Some((advice, place))
+    })
 }
 
 #[cfg(test)]
@@ -107,7 +195,7 @@ mod tests {
             ("one core", vec![core(1.0, &[0.5, 0.5])], &[]),
             ("no core", vec![], &[]),
         ] {
-            let found: Vec<_> = plan(cores)
+            let found: Vec<_> = even_out(cores, |_, _| true)
                 .iter()
                 .map(|advice| (advice.partition, advice.from, advice.to))
                 .collect();
@@ -116,11 +204,79 @@ mod tests {
     }
 
     #[test]
+    fn load_is_evened_out_only_among_the_cores_that_a_partition_may_run_on() {
+        let core = |busy, partitions: &[usize]| CoreLoad {
+            busy,
+            partitions: partitions.iter().map(|it| (*it, 0.3)).collect(),
+        };
+        // Core 0 is the only ordinary one, and its partitions are those below 10.
+        let cores = vec![core(1.0, &[0, 1]), core(0.7, &[10, 11]), core(0.1, &[])];
+        let moves = even_out(cores, |partition, core| (*partition < 10) == (core == 0));
+        let moves: Vec<_> = moves.iter().map(|it| (it.from, it.to)).collect();
+        assert_eq!(moves, [(1, 2)]);
+    }
+
+    #[test]
+    fn partitions_spread_over_their_shards_and_return_when_they_may() {
+        let set = |shards: &[u16]| -> ShardSet { shards.iter().copied().map(ShardId).collect() };
+        // Four partitions that began on the shards 0 to 3, and were last placed `among` some.
+        for (what, owners, among, allowed, expected) in [
+            (
+                "no pool",
+                [0, 1, 2, 3],
+                &[][..],
+                &[0, 1, 2, 3][..],
+                [0, 1, 2, 3],
+            ),
+            ("a new pool", [0, 1, 2, 3], &[], &[2, 3], [2, 3, 2, 3]),
+            (
+                "balanced by load",
+                [3, 3, 2, 3],
+                &[2, 3],
+                &[2, 3],
+                [3, 3, 2, 3],
+            ),
+            ("a larger pool", [3; 4], &[3], &[3, 4, 5], [4, 5, 3, 3]),
+            ("a removed pool", [3; 4], &[3], &[0, 1, 2, 3], [0, 1, 2, 3]),
+        ] {
+            let placed = |origin: u16| Placed {
+                partition: usize::from(origin),
+                owner: ShardId(owners[usize::from(origin)]),
+                allowed: set(allowed),
+                displaced: (!among.is_empty() && !among.contains(&origin)).then(|| Displaced {
+                    origin: ShardId(origin),
+                    among: set(among),
+                }),
+            };
+            let (topics, mut found) = ([(0..4).map(placed).collect()], owners);
+            for (placed, to) in place(&topics, 6) {
+                found[placed.partition] = to.0;
+            }
+            assert_eq!(found, expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn topics_of_one_partition_spread_too() {
+        let topic = |partition| {
+            vec![Placed {
+                partition,
+                owner: ShardId(0),
+                allowed: [ShardId(1), ShardId(2)].into(),
+                displaced: None,
+            }]
+        };
+        let topics = [0, 1, 2, 3].map(topic);
+        let owners: Vec<u16> = place(&topics, 3).iter().map(|it| it.1.0).collect();
+        assert_eq!(owners, [1, 2, 1, 2]);
+    }
+
+    #[test]
     fn a_plan_has_an_end_and_so_have_plans() {
         let mut cores = vec![core(1.0, &[0.05; 20]), core(0.0, &[]), core(0.0, &[])];
         let mut planned = 0;
         loop {
-            let moves = plan(cores.clone());
+            let moves = even_out(cores.clone(), |_, _| true);
             assert!(moves.len() <= MOVES_MAX);
             if moves.is_empty() {
                 break;

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::balance::{Advice, CoreLoad, even_out};
 use super::control::{Batch, ControlReceiver, Request, mismatch};
 use super::controller::{
     ConfigEdit, DeleteTopicResult, NewTopic, NewTopicResult, PartitionGrowth,
@@ -21,6 +22,12 @@ use crate::base::{NodeId, TopicId};
 
 /// Operators set log levels by this name.
 const LOGGER: &str = "ringmain::cluster::control";
+
+/// The moves that are worth it, each for the load as it is after the ones before.
+#[deprecated(note = "it knows nothing of core pools; a broker balances its cores by itself")]
+pub fn plan<Partition: Copy>(cores: Vec<CoreLoad<Partition>>) -> Vec<Advice<Partition>> {
+    even_out(cores, |_, _| true)
+}
 
 /// Runs until all handles are gone, or the store fails: then the process must end, for what the
 /// disk holds is known only to recovery. Every command gets an answer.

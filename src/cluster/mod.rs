@@ -15,6 +15,7 @@ pub(crate) mod affinity;
 pub mod balance;
 pub mod controller;
 pub mod placement;
+pub(crate) mod pools;
 
 pub(crate) mod directory_check;
 pub mod identity;

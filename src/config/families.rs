@@ -2,7 +2,7 @@
 //! and describing find a key's row through this module, so a new family needs only an entry in [`FAMILIES`].
 
 use super::table::{self, Setting};
-use super::{core_keys, listener_keys};
+use super::{core_keys, listener_keys, pools};
 
 /// Each function gets a whole key that starts with `prefix`.
 pub(super) struct Family {
@@ -15,7 +15,7 @@ pub(super) struct Family {
     pub advice: fn(&str) -> &'static str,
 }
 
-const FAMILIES: &[Family] = &[listener_keys::FAMILY, core_keys::FAMILY];
+const FAMILIES: &[Family] = &[listener_keys::FAMILY, core_keys::FAMILY, pools::FAMILY];
 
 fn family_of(key: &str) -> Option<&'static Family> {
     FAMILIES.iter().find(|it| key.starts_with(it.prefix))

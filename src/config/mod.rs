@@ -36,6 +36,7 @@ pub(crate) mod network;
 pub(crate) mod observability;
 pub(crate) mod per_core;
 mod pinned;
+pub(crate) mod pools;
 mod properties;
 mod providers;
 pub(crate) mod replicas;

@@ -1,6 +1,6 @@
 //! What a connection's requests use, as far as a move to another core depends on it.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 
 use crate::base::ShardId;
 
@@ -32,6 +32,11 @@ impl ConnectionUsage {
 
     pub fn requests(&self) -> u32 {
         self.requests.get()
+    }
+
+    /// The bytes by owner so far. Must not be held across a wait.
+    pub fn bytes(&self) -> Ref<'_, Vec<u64>> {
+        self.bytes_by_owner.borrow()
     }
 
     /// The bytes by owner. Counting starts again.

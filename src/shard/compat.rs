@@ -66,8 +66,9 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
         service,
         Arc::new(ListenerSecurity::plaintext()),
         None,
+        false,
     );
-    acceptor.run(listener, false).await;
+    acceptor.run(listener).await;
 }
 
 impl<K: Kind> Coordinators<K> {

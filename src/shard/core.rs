@@ -13,6 +13,7 @@ use super::coordinators::{
     GroupCoordinators, OFFSETS_TOPIC, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat,
     TransactionCoordinators, partition_of_group,
 };
+use super::layout::Layout;
 use super::mailbox::Router;
 use super::messages::PartitionKey;
 use super::openings::Openings;
@@ -47,6 +48,7 @@ pub struct Shard {
     append_queues: AppendQueues,
     jobs: Jobs,
     acceptors: Acceptors,
+    layout: Layout,
     peers: Peers,
     security: OnceCell<Arc<NodeSecurity>>,
     metrics: Arc<ShardMetrics>,
@@ -92,6 +94,7 @@ impl Shard {
             append_queues: AppendQueues::new(budgets.queued_batches),
             jobs: Jobs::default(),
             acceptors: Acceptors::default(),
+            layout: Layout::default(),
             peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
             router,
@@ -104,6 +107,7 @@ impl Shard {
             unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
             offsets_commit_timeout: config.offsets_commit_timeout(),
         });
+        shard.update_layout();
         shard.start_jobs();
         shard
     }
@@ -123,6 +127,10 @@ impl Shard {
 
     pub(super) fn acceptors(&self) -> &Acceptors {
         &self.acceptors
+    }
+
+    pub(super) fn layout_state(&self) -> &Layout {
+        &self.layout
     }
 
     pub(super) fn peers(&self) -> &Peers {
@@ -216,6 +224,7 @@ impl Shard {
     /// hears of one too early would send several batches, of which the first could be refused alone.
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
         *self.image.borrow_mut() = own_copy(image);
+        self.update_layout();
         self.host_coordinators(image);
         let is_registered = self.partitions.own_id().is_some();
         self.peers.follow(image, is_registered);

@@ -7,7 +7,7 @@
 //! (the shard itself), `appends` (produced batches),
 //! [`openings`] (batches of transactions), `offsets` (lookups and DeleteRecords),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
-//! [`compaction`], `events` (for the event log), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
+//! [`compaction`], `events` (for the event log), `layout` (core pools), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
 //! before the start). In a cluster also: `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
 //! Consumers are served by `reads`; `snapshots` and `watermarks` feed the metrics.
@@ -26,6 +26,7 @@ pub mod coordinators;
 pub mod core;
 mod events;
 pub(crate) mod follower_reads;
+mod layout;
 pub mod mailbox;
 pub mod markers;
 pub mod messages;

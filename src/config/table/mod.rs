@@ -74,7 +74,7 @@ pub struct Setting {
     pub importance: Importance,
     pub update: UpdateMode,
     pub support: Support,
-    summary: &'static str,
+    pub(super) summary: &'static str,
 }
 
 impl Setting {
@@ -82,6 +82,7 @@ impl Setting {
     pub fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
         let value = Value::parse(self.name, self.kind, text)?;
         self.validator.check(self.name, &value)?;
+        super::pools::check_value(self.name, &value)?;
         Ok(value)
     }
 
@@ -281,25 +282,11 @@ pub fn nearest_topic_setting(unknown: &str) -> Option<&'static str> {
     }
 }
 
-/// Near enough is a third of the letters: typing errors, not other words.
 fn nearest(
     unknown: &str,
     settings: impl Iterator<Item = &'static Setting>,
 ) -> Option<&'static str> {
-    let chars = unknown.chars().count();
-    let distance_max = (chars / 3).max(2);
-    settings
-        // A lower bound of the distance, which is expensive for a client's long key.
-        .filter(|setting| setting.name.len().abs_diff(chars) <= distance_max)
-        .map(|setting| {
-            (
-                strsim::damerau_levenshtein(unknown, setting.name),
-                setting.name,
-            )
-        })
-        .filter(|(distance, _)| *distance <= distance_max)
-        .min()
-        .map(|(_, name)| name)
+    crate::base::text::nearest_name(unknown, settings.map(|setting| setting.name))
 }
 
 type Index = BTreeMap<&'static str, &'static Setting>;

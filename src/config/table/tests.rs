@@ -100,6 +100,7 @@ fn only_settings_of_topics_alone_have_no_synonym() {
             "remote.log.copy.disable",
             "remote.log.delete.on.disable",
             "remote.storage.enable",
+            "ringmain.pool",
         ]
     );
 }
@@ -119,7 +120,8 @@ fn a_family_of_stand_ins_is_the_same_from_each_of_its_names() {
 
 #[test]
 fn every_topic_setting_of_kafka_4_1_is_there() {
-    let names: Vec<&str> = topic_settings().map(|setting| setting.name).collect();
+    let names = topic_settings().map(|setting| setting.name);
+    let names: Vec<&str> = names.filter(|it| !it.starts_with("ringmain.")).collect();
     let kafka = "cleanup.policy compression.gzip.level compression.lz4.level compression.type \
         compression.zstd.level delete.retention.ms file.delete.delay.ms flush.messages flush.ms \
         follower.replication.throttled.replicas index.interval.bytes \

@@ -81,6 +81,9 @@ pub(super) const ROWS: &[Setting] = settings! {
        limit."],
     ["retention.ms", Long, "604800000", AtLeast(-1), Medium, ClusterWide, Effective,
       "The age beyond which segments are removed, in milliseconds; -1 keeps them for ever."],
+    ["ringmain.pool", String, "", Any, Medium, ClusterWide, Effective,
+      "The pool of cores that the topic's partitions run on; see `ringmain.pool.NAME.cores`. If empty, \
+       and on a broker without that pool, they run on the cores that are in no pool."],
     ["segment.bytes", Int, "1073741824", AtLeast(1048576), Medium, ClusterWide, Effective,
       "The size at which a segment is rolled, in bytes."],
     ["segment.index.bytes", Int, "10485760", AtLeast(4), Medium, ClusterWide, Effective,

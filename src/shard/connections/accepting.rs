@@ -38,6 +38,8 @@ pub(in crate::shard) struct Acceptor<S> {
     next_handshake: Semaphore,
     login_budget: RequestBudget,
     console: Option<Rc<ConsoleServer<S>>>,
+    /// Whether it is the inter-broker listener.
+    takes_peers: bool,
 }
 
 impl<S: Service<File>> Acceptor<S> {
@@ -46,6 +48,7 @@ impl<S: Service<File>> Acceptor<S> {
         service: Rc<S>,
         security: Arc<ListenerSecurity>,
         console: Option<Rc<ConsoleServer<S>>>,
+        takes_peers: bool,
     ) -> Rc<Self> {
         Rc::new(Self {
             admission: Admission::new(security.name(), connections.pending_connections_max()),
@@ -55,27 +58,22 @@ impl<S: Service<File>> Acceptor<S> {
             security,
             login_budget: login_budget(),
             console,
+            takes_peers,
         })
     }
 
-    pub async fn run(self: Rc<Self>, listener: Listener, takes_peers: bool) {
+    pub async fn run(self: Rc<Self>, listener: Listener) {
         /// After a failure such as EMFILE: time for connections to close.
         const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-        let is_secured = self.security.protocol() != SecurityProtocol::Plaintext;
         let (acceptors, this) = (self.connections.shard.acceptors(), Rc::downgrade(&self));
         acceptors.register(self.security.name(), this);
+        let mut turn = usize::from(self.connections.shard.id().0);
         loop {
             match listener.accept().await {
                 Ok(socket) => {
-                    let (this, socket) = (Rc::clone(&self), Rc::new(socket));
-                    if takes_peers {
-                        let ticket = self.admit(&socket).await;
-                        executor::spawn_local(this.accept_peer_or_client(socket, ticket)).detach();
-                    } else if is_secured {
-                        let ticket = self.admit(&socket).await;
-                        this.accept_client(socket, None, Some(ticket)).await;
-                    } else {
-                        this.accept_client(socket, None, None).await;
+                    turn = turn.wrapping_add(1);
+                    if !self.pass_to_own_cores(&socket, turn).await {
+                        Rc::clone(&self).open(Rc::new(socket)).await;
                     }
                     // Others have their turn while a thousand connect.
                     executor::yield_if_needed().await;
@@ -91,6 +89,19 @@ impl<S: Service<File>> Acceptor<S> {
                     executor::sleep(PAUSE_AFTER_FAILURE).await;
                 }
             }
+        }
+    }
+
+    /// Begins to serve a socket that nothing was read from. Waits while the limits ask for it.
+    pub(super) async fn open(self: Rc<Self>, socket: Rc<Socket>) {
+        if self.takes_peers {
+            let ticket = self.admit(&socket).await;
+            executor::spawn_local(self.accept_peer_or_client(socket, ticket)).detach();
+        } else if self.security.protocol() != SecurityProtocol::Plaintext {
+            let ticket = self.admit(&socket).await;
+            self.accept_client(socket, None, Some(ticket)).await;
+        } else {
+            self.accept_client(socket, None, None).await;
         }
     }
 

@@ -46,11 +46,26 @@ pub(in crate::shard) struct ConsoleServer<S> {
 }
 
 impl<S: Service<File>> ConsoleServer<S> {
-    /// Serves this node's console.
+    /// Serves this node's console, while this core is in no pool.
     pub async fn accept_local(self: Rc<Self>) {
-        self.connections.shard.peers().registered.pass().await;
-        while let Ok((descriptor, user)) = across_threads(self.link.connections.recv_async()).await
-        {
+        let shard = &self.connections.shard;
+        shard.peers().registered.pass().await;
+        loop {
+            let changed = shard.layout_state().changed.notified();
+            if shard.layout().pool_of_shard(shard.id()).is_some() {
+                changed.await;
+                continue;
+            }
+            let changed = async {
+                changed.await;
+                None
+            };
+            let next = async { Some(across_threads(self.link.connections.recv_async()).await) };
+            let (descriptor, user) = match futures_lite::future::or(changed, next).await {
+                Some(Ok(connection)) => connection,
+                Some(Err(_)) => return,
+                None => continue,
+            };
             let Ok(socket) = Socket::of_pair(descriptor, SocketAddr::new(user.address, 0)) else {
                 continue;
             };

@@ -3,6 +3,9 @@
 //! The old core stops reading between two requests and sends all responses. Only then does the new core read on, so
 //! requests keep their order. The connection keeps its place in the node's limits throughout. A core that cannot take
 //! it sends it back, and one that has stopped drops it, which closes it.
+//!
+//! Every core accepts on every listener. One that a listener may not use, because of the core pools, passes the socket
+//! on before anything is read from it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,12 +21,14 @@ use super::sasl::SaslLogin;
 use super::session::{File, Session};
 use super::{Connection, Slot};
 use crate::base::ShardId;
-use crate::cluster::affinity::Affinity;
+use crate::cluster::affinity::{Affinity, Position};
 use crate::io::executor;
+use crate::io::socket::Socket;
 use crate::net::connection::{ServiceState, serve_until_paused};
 use crate::net::frame_reader::{DetachedReader, FrameReader};
 use crate::net::{ConnectionContext, ConnectionUnsent, FrameError, Service};
 use crate::observability::request_log;
+use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 
 /// A connection that has logged in, on the core that serves it.
@@ -42,6 +47,8 @@ pub(super) struct Moving {
     listener: String,
     /// Where it goes if it is refused. `None` on that way back.
     fallback: Option<ShardId>,
+    /// It may not stay where it was, so it is never refused. Its client opens new fetch sessions if need be.
+    is_evicted: bool,
     reader: DetachedReader,
     principal: String,
     login: Option<SaslLogin>,
@@ -63,6 +70,9 @@ struct Departure {
 pub(super) trait Adopt {
     /// Returns the connection if it is refused.
     fn adopt(self: Rc<Self>, moving: Box<Moving>) -> Option<Box<Moving>>;
+
+    /// As [`Acceptor::open`].
+    fn open_passed(self: Rc<Self>, socket: Socket) -> Pending<()>;
 }
 
 /// The acceptors of one core, by the name of their listener.
@@ -80,6 +90,35 @@ impl Acceptors {
 }
 
 impl<S: Service<File>> Acceptor<S> {
+    /// True if this core is not one of the listener's, and one of those has taken the socket; `turn` picks it. Waits for
+    /// that core, so that its limits slow this one's accepting.
+    pub(super) async fn pass_to_own_cores(&self, socket: &Socket, turn: usize) -> bool {
+        let (shard, listener) = (&self.connections.shard, self.security.name());
+        let layout = shard.layout();
+        let pool = layout.pool_of_listener(listener);
+        if layout.pool_of_shard(shard.id()) == pool {
+            return false;
+        }
+        let Ok(descriptor) = socket.as_fd().try_clone_to_owned() else {
+            return false;
+        };
+        let (listener, peer) = (listener.to_owned(), socket.peer());
+        let open = move |shard: &Rc<Shard>| -> Pending<bool> {
+            let acceptor = shard.acceptors().get(&listener);
+            Box::pin(async move {
+                let Some((acceptor, socket)) = acceptor.zip(Socket::of_pair(descriptor, peer).ok())
+                else {
+                    return false;
+                };
+                acceptor.open_passed(socket).await;
+                true
+            })
+        };
+        let shards = layout.shards_of(pool);
+        let callee = shard.callee(shards[turn % shards.len()], Lane::Request);
+        callee.await.call(open, || false).await
+    }
+
     /// Resolves when the connection has ended, or has left this core.
     pub(super) async fn serve(self: Rc<Self>, mut client: Client<S>) {
         let (id, socket) = (client.id, Rc::clone(client.reader.transport().socket()));
@@ -90,7 +129,7 @@ impl<S: Service<File>> Acceptor<S> {
                 &client.context,
                 Rc::clone(&client.session),
                 unsent,
-                |now| self.destination(affinity, unsent, now),
+                |now| self.destination(id, affinity, unsent, now),
             );
             let to = match served.await {
                 Ok(to) => to,
@@ -123,16 +162,28 @@ impl<S: Service<File>> Acceptor<S> {
 
     fn destination(
         &self,
+        id: u64,
         affinity: &mut Affinity,
         unsent: &ConnectionUnsent,
         now: Duration,
     ) -> Option<ShardId> {
         let (shard, usage) = (&self.connections.shard, unsent.usage());
-        if !self.connections.may_move || !affinity.is_window_complete(usage.requests(), now) {
+        let layout = shard.layout();
+        let at = Position {
+            layout: &layout,
+            listener_pool: layout.pool_of_listener(self.security.name()),
+            here: shard.id(),
+        };
+        if !affinity.may_stay(at, &usage.bytes()) {
+            return affinity.evict(at, id as usize, now);
+        }
+        if !self.connections.may_move
+            || !affinity.is_window_complete(at, usage.requests(), &usage.bytes(), now)
+        {
             return None;
         }
         let busy_percent = |of| shard.router().address(of).busy_percent();
-        affinity.end_window(shard.id(), &usage.take(), busy_percent, now)
+        affinity.end_window(at, &usage.take(), busy_percent, now)
     }
 
     /// `None` during a re-authentication, without a free descriptor, or if the service objects.
@@ -158,7 +209,11 @@ impl<S: Service<File>> Acceptor<S> {
         let (shard, to) = (&self.connections.shard, departure.to);
         let reader = client.reader.detach(departure.descriptor)?;
         let connection = self.connections.open.borrow_mut().remove(&client.id);
+        let layout = shard.layout();
+        let from_pool = layout.pool_of_shard(shard.id());
         let moving = Moving {
+            is_evicted: from_pool != layout.pool_of_listener(self.security.name())
+                && from_pool != layout.pool_of_shard(to),
             listener: self.security.name().to_owned(),
             fallback: Some(shard.id()),
             reader,
@@ -192,12 +247,16 @@ fn send(shard: &Shard, to: ShardId, moving: Box<Moving>) {
 }
 
 impl<S: Service<File>> Adopt for Acceptor<S> {
+    fn open_passed(self: Rc<Self>, socket: Socket) -> Pending<()> {
+        Box::pin(self.open(Rc::new(socket)))
+    }
+
     fn adopt(self: Rc<Self>, mut moving: Box<Moving>) -> Option<Box<Moving>> {
         let (connections, shard) = (&self.connections, &self.connections.shard);
         let unsent = ConnectionUnsent::new(Rc::clone(shard.unsent()));
         let is_returning = moving.fallback.is_none();
         let is_attached = self.service.attach_connection(&unsent, &mut moving.service);
-        if !is_attached && !is_returning {
+        if !is_attached && !is_returning && !moving.is_evicted {
             return Some(moving);
         }
         let moving = *moving;

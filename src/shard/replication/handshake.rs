@@ -116,7 +116,14 @@ pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
             .next::<Hello>()
             .await?;
         let detached = transport.detach()?;
-        let owner = ShardId(hello.shard % shard.shard_count());
+        let layout = shard.layout();
+        let owner = match layout.pool_of_listener(security.inter_broker().name()) {
+            None => ShardId(hello.shard % shard.shard_count()),
+            pool => {
+                let shards = layout.shards_of(pool);
+                shards[usize::from(hello.shard) % shards.len()]
+            }
+        };
         let job = move |shard: &Rc<Shard>| {
             executor::spawn_local(serve(Rc::clone(shard), detached, hello)).detach()
         };

@@ -1,0 +1,213 @@
+//! The cores that each partition and each listener's connections may run on: a node's pools and pins, applied to its
+//! shards. Pure.
+//!
+//! A core is in one pool or is *ordinary*. A pool's cores run its topics and listeners, and the ordinary cores run
+//! everything else. Settings for all brokers reach nodes that never checked them, so nothing here fails: a pool or a pin
+//! that does not fit the node has no effect, and is reported.
+
+#[cfg(test)]
+pub(crate) mod tests;
+pub(crate) mod warnings;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::TopicImage;
+use crate::base::compact::CollectCompact;
+use crate::base::{PartitionIndex, ShardId};
+use crate::config::alter::BrokerScope;
+use crate::config::pools::{PINNED, PoolSettings, pool_of_topic};
+use crate::config::{BrokerConfig, Entries, format_cores};
+
+/// Ascending.
+pub(crate) type ShardSet = Arc<[ShardId]>;
+
+/// The index of a pool in its [`CoreLayout`]; `None` stands for the ordinary cores.
+pub(crate) type PoolIndex = Option<usize>;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Pool {
+    pub name: String,
+    pub shards: ShardSet,
+    pub listeners: Vec<String>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct CoreLayout {
+    /// By shard.
+    cores: Vec<usize>,
+    pool_by_shard: Vec<PoolIndex>,
+    /// Those in effect, by name.
+    pools: Vec<Pool>,
+    ordinary: ShardSet,
+    pins: BTreeMap<String, BTreeMap<PartitionIndex, ShardId>>,
+    errors: Vec<String>,
+}
+
+impl CoreLayout {
+    /// On the cores that startup has recorded in the settings.
+    pub fn of(config: &BrokerConfig) -> Self {
+        let cores = config.settings.running_cores();
+        cores.map_or_else(Self::default, |cores| Self::new(config, &cores))
+    }
+
+    /// `cores` are by shard.
+    pub fn new(config: &BrokerConfig, cores: &[usize]) -> Self {
+        let (pools, pins) = (config.settings.pools(), &config.pinned_partitions);
+        let mut layout = Self {
+            cores: cores.to_vec(),
+            pool_by_shard: vec![None; cores.len()],
+            ..Self::default()
+        };
+        for (name, pool) in pools.into_iter().filter(|(_, it)| !it.cores.is_empty()) {
+            if let Err(error) = layout.add_pool(name, pool) {
+                layout.errors.push(error);
+            }
+        }
+        let ordinary = (0..).map(ShardId).zip(&layout.pool_by_shard);
+        let ordinary = ordinary.filter(|(_, pool)| pool.is_none());
+        layout.ordinary = ordinary.map(|(shard, _)| shard).collect();
+        for pin in pins {
+            match layout.shard_on(pin.core) {
+                Ok(shard) => {
+                    let of_topic = layout.pins.entry(pin.topic.clone()).or_default();
+                    of_topic.insert(pin.partition, shard);
+                }
+                Err(error) => layout.errors.push(format!(
+                    "`{PINNED}`: `{}-{}:{}`: {error}",
+                    pin.topic.escape_debug(),
+                    pin.partition,
+                    pin.core
+                )),
+            }
+        }
+        layout
+    }
+
+    fn add_pool(&mut self, name: String, settings: PoolSettings) -> Result<(), String> {
+        let refuse = |key, reason| format!("`ringmain.pool.{name}.{key}`: {reason}");
+        let mut shards = Vec::new();
+        for core in settings.cores {
+            let shard = self.shard_on(core).map_err(|it| refuse("cores", it))?;
+            if let Some(other) = self.pool_name(self.pool_of_shard(shard)) {
+                let reason = format!(
+                    "core {core} is also in pool `{other}`; a core can be in one pool only"
+                );
+                return Err(refuse("cores", reason));
+            }
+            shards.push(shard);
+        }
+        if shards.len() == self.pool_by_shard.iter().filter(|it| it.is_none()).count() {
+            let reason = format!(
+                "pools would take all of the broker's cores ({}); leave at least one for the other topics and listeners",
+                format_cores(&self.cores)
+            );
+            return Err(refuse("cores", reason));
+        }
+        for listener in &settings.listeners {
+            if let Some(other) = self.pool_name(self.pool_of_listener(listener)) {
+                let reason = format!(
+                    "listener `{}` is also in pool `{other}`; a listener can be in one pool only",
+                    listener.escape_debug()
+                );
+                return Err(refuse("listeners", reason));
+            }
+        }
+        for shard in &shards {
+            self.pool_by_shard[usize::from(shard.0)] = Some(self.pools.len());
+        }
+        self.pools.push(Pool {
+            name,
+            shards: shards.into(),
+            listeners: settings.listeners,
+        });
+        Ok(())
+    }
+
+    fn shard_on(&self, core: usize) -> Result<ShardId, String> {
+        let mut shards = self.cores.iter().zip((0..).map(ShardId));
+        let found = shards.find(|(it, _)| **it == core);
+        found.map(|(_, shard)| shard).ok_or_else(|| {
+            let cores = format_cores(&self.cores);
+            format!("the broker has no core {core}; choose among its cores, {cores}")
+        })
+    }
+
+    /// The shards that a partition may run on; never empty.
+    pub fn shards_for(&self, topic: &TopicImage, partition: PartitionIndex) -> ShardSet {
+        match self.pin_of(topic, partition) {
+            Some(shard) => Arc::new([shard]),
+            None => Arc::clone(self.shards_of(self.pool_of_topic(topic))),
+        }
+    }
+
+    /// A pin counts only within the topic's pool.
+    pub fn pin_of(&self, topic: &TopicImage, partition: PartitionIndex) -> Option<ShardId> {
+        let shard = *self.pins.get(&*topic.name)?.get(&partition)?;
+        (self.pool_of_shard(shard) == self.pool_of_topic(topic)).then_some(shard)
+    }
+
+    pub fn shards_of(&self, pool: PoolIndex) -> &ShardSet {
+        pool.map_or(&self.ordinary, |index| &self.pools[index].shards)
+    }
+
+    pub fn pool_of_topic(&self, topic: &TopicImage) -> PoolIndex {
+        let name = pool_of_topic(&topic.overrides)?;
+        self.pools.iter().position(|pool| pool.name == name)
+    }
+
+    /// `name` is in upper case.
+    pub fn pool_of_listener(&self, name: &str) -> PoolIndex {
+        let has_it = |pool: &Pool| pool.listeners.iter().any(|it| it == name);
+        self.pools.iter().position(has_it)
+    }
+
+    pub fn pool_of_shard(&self, shard: ShardId) -> PoolIndex {
+        *self.pool_by_shard.get(usize::from(shard.0))?
+    }
+
+    pub fn pool_name(&self, pool: PoolIndex) -> Option<&str> {
+        Some(&self.pools[pool?].name)
+    }
+
+    pub fn pools(&self) -> &[Pool] {
+        &self.pools
+    }
+
+    /// Whether every partition may run on every shard.
+    pub fn is_unrestricted(&self) -> bool {
+        self.pools.is_empty() && self.pins.is_empty()
+    }
+
+    /// Why pools and pins have no effect on this node, whatever topics there are. A change that adds one is refused.
+    pub fn errors(&self) -> &[String] {
+        &self.errors
+    }
+}
+
+/// Refuses dynamic `entries` that add an error on this node. One that is there already must not block other changes.
+pub(crate) fn check_change(
+    config: &BrokerConfig,
+    scope: BrokerScope,
+    entries: &Entries,
+) -> Result<(), String> {
+    let settings = &config.settings;
+    let (for_all, for_this) = (
+        &settings.dynamic_default_entries,
+        &settings.dynamic_broker_entries,
+    );
+    let errors = |for_all: &Entries, for_this: &Entries| {
+        let config = config.with_dynamic(for_all.clone(), for_this.clone());
+        config.map_or_else(|_| Vec::new(), |it| CoreLayout::of(&it).errors)
+    };
+    let (after, advice) = match scope {
+        BrokerScope::ThisBroker => (errors(for_all, entries), String::new()),
+        BrokerScope::ClusterDefault => (
+            errors(entries, for_this),
+            format!(" (checked on broker {})", config.node_id),
+        ),
+    };
+    let before: BTreeSet<String> = errors(for_all, for_this).into_iter().collect_compact();
+    let added = after.into_iter().find(|it| !before.contains(it));
+    added.map_or(Ok(()), |error| Err(error + &advice))
+}
