@@ -11,6 +11,7 @@ use super::cluster::{ClusterStatus, QuorumSummary};
 use super::stats::History;
 use crate::base::sync::lock;
 use crate::base::{NodeId, ShardId, TimestampMs};
+use crate::cluster::log_dirs::LogDirs;
 use crate::cluster::{ControlHandle, MetadataImage, shard_of};
 use crate::config::BrokerConfig;
 use crate::observability::{Health, MetricsRegistry};
@@ -42,6 +43,7 @@ struct Inner {
     quorum_reported: Notify,
     control: OnceLock<ControlHandle>,
     security: OnceLock<Arc<NodeSecurity>>,
+    log_dirs: OnceLock<Arc<LogDirs>>,
     replica_lag: Mutex<Vec<ReplicaLag>>,
     history: History,
     /// Without the dynamic settings.
@@ -110,6 +112,7 @@ impl AdminState {
             quorum_reported: Notify::new(),
             control: OnceLock::new(),
             security: OnceLock::new(),
+            log_dirs: OnceLock::new(),
             replica_lag: Mutex::default(),
             history: History::default(),
             config: OnceLock::new(),
@@ -217,8 +220,21 @@ impl AdminState {
     /// The shard that has the partition.
     pub(super) fn owner_of(&self, key: PartitionKey) -> ShardId {
         let moved = lock(&self.0.moves).owners.get(&key).copied();
-        let shard_count = u16::try_from(self.0.metrics.shards().len()).unwrap_or(u16::MAX);
-        moved.unwrap_or_else(|| shard_of(key.topic_id, key.partition, shard_count))
+        let Some(homes) = self.log_dirs().map(|dirs| dirs.homes()) else {
+            let shard_count = u16::try_from(self.0.metrics.shards().len()).unwrap_or(u16::MAX);
+            return moved.unwrap_or_else(|| shard_of(key.topic_id, key.partition, shard_count));
+        };
+        let moved = moved.filter(|owner| homes.shards_of(key).contains(owner));
+        moved.unwrap_or_else(|| homes.home_of(key))
+    }
+
+    pub(crate) fn set_log_dirs(&self, dirs: Arc<LogDirs>) {
+        let _ = self.0.log_dirs.set(dirs);
+    }
+
+    /// `None` until the node has joined its cluster.
+    pub(crate) fn log_dirs(&self) -> Option<Arc<LogDirs>> {
+        self.0.log_dirs.get().cloned()
     }
 
     /// Newest first.

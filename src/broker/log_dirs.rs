@@ -1,7 +1,7 @@
-//! DescribeLogDirs and AlterReplicaLogDirs: where partitions lie on the disk. There is one directory.
+//! DescribeLogDirs and AlterReplicaLogDirs: where partitions lie on the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -13,51 +13,57 @@ use kafka_protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest,
     DescribeLogDirsResponse, TopicName,
 };
-use tracing::warn;
+use tracing::debug;
 
 use super::Broker;
 use super::errors::{ResponseError, text};
 use crate::base::PartitionIndex;
 use crate::base::compact::CollectCompact;
+use crate::io::disk::Disk;
+use crate::io::real_disk::RealDisk;
 use crate::partition::Partition;
 use crate::shard::messages::PartitionKey;
 use crate::shard::offsets::Inspect;
-
-/// The data directory as clients see it.
-fn log_dir(broker: &Broker) -> PathBuf {
-    let data_dir = &broker.config().data_dir;
-    std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone())
-}
 
 pub async fn describe_log_dirs(
     broker: &Broker,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let dir = log_dir(broker);
-    let described = DescribeLogDirsResult::default().with_log_dir(text(&dir.to_string_lossy()));
-    // What is still free then is the reserve, which no new replica may use.
-    let is_full = broker.image().is_disk_full(broker.config().node_id);
-    let described = match broker.shard().partitions().space().await {
-        Ok(space) => described
-            .with_total_bytes(saturated(space.total_bytes))
-            .with_usable_bytes(if is_full {
-                0
-            } else {
-                saturated(space.free_bytes)
-            })
-            .with_topics(partition_sizes(broker, request).await),
-        Err(error) => {
-            warn!(%error, dir = %dir.display(), "cannot ask for the free space");
-            described.with_error_code(ResponseError::KafkaStorageError.code())
-        }
-    };
-    DescribeLogDirsResponse::default().with_results(vec![described])
+    let homes = broker.shard().partitions().log_dirs().homes();
+    let mut results = Vec::new();
+    for (index, dir) in homes.dirs.iter() {
+        let path = dir.absolute_path();
+        let described =
+            DescribeLogDirsResult::default().with_log_dir(text(&path.to_string_lossy()));
+        let space = match dir.failure() {
+            Some(reason) => Err(std::io::Error::other(reason)),
+            None => RealDisk::probed_elsewhere().space(&dir.path).await,
+        };
+        // What is still free then is the reserve, which no new replica may use.
+        let is_full = match homes.dirs.has_map() {
+            true => dir.space().is_some_and(|it| it.is_full),
+            false => broker.image().is_disk_full(broker.config().node_id),
+        };
+        let is_here = |key| homes.dir_of(key) == Some(index);
+        results.push(match space {
+            Ok(space) => described
+                .with_total_bytes(saturated(space.total_bytes))
+                .with_usable_bytes(saturated(if is_full { 0 } else { space.free_bytes }))
+                .with_topics(partition_sizes(broker, request.clone(), is_here).await),
+            Err(error) => {
+                debug!(%error, dir = %path.display(), "cannot ask for the free space");
+                described.with_error_code(ResponseError::KafkaStorageError.code())
+            }
+        });
+    }
+    DescribeLogDirsResponse::default().with_results(results)
 }
 
 /// The partitions that the request names, or all; those that are not here are left out.
 async fn partition_sizes(
     broker: &Broker,
     request: DescribeLogDirsRequest,
+    is_here: impl Fn(PartitionKey) -> bool,
 ) -> Vec<DescribeLogDirsTopic> {
     let image = broker.image();
     let mut wanted: Vec<(TopicName, PartitionKey)> = Vec::new();
@@ -86,6 +92,7 @@ async fn partition_sizes(
             }
         }
     }
+    wanted.retain(|(_, key)| is_here(*key));
     let keys = || wanted.iter().map(|(_, key)| *key).collect();
     let call = Inspect(Partition::size_bytes);
     let sizes = broker.shard().call_retrying(call, keys).await;
@@ -120,17 +127,20 @@ pub fn alter_replica_log_dirs(
     broker: &Broker,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let dir = log_dir(broker);
+    let homes = broker.shard().partitions().log_dirs().homes();
     let mut topics: BTreeMap<TopicName, BTreeMap<PartitionIndex, i16>> = BTreeMap::new();
     for asked in request.dirs {
-        let is_here = Path::new(asked.path.as_str()) == dir;
+        let mut dirs = homes.dirs.iter();
+        let dir = dirs.find(|(_, it)| it.absolute_path() == Path::new(asked.path.as_str()));
+        let dir = dir.map(|(index, _)| index);
         for topic in asked.topics {
             let results = topics.entry(topic.name.clone()).or_default();
             for partition in topic.partitions {
                 let code = match broker.key_by_name(&topic.name, partition) {
-                    _ if !is_here => ResponseError::LogDirNotFound.code(),
+                    _ if dir.is_none() => ResponseError::LogDirNotFound.code(),
                     None => ResponseError::UnknownTopicOrPartition.code(),
-                    Some(_) => 0,
+                    Some(key) if homes.dir_of(key).is_none_or(|it| Some(it) == dir) => 0,
+                    Some(_) => ResponseError::InvalidRequest.code(),
                 };
                 results.insert(partition, code);
             }

@@ -59,11 +59,25 @@ enum Refusal {
 /// Accepts a directory that is missing, holds no broker's data, or is Ringmain's and has its
 /// identity and metadata.
 pub(crate) fn check_directory(path: &Path) -> Result<(), DataDirectoryError> {
-    inspect(path).map_err(|refusal| DataDirectoryError::Io {
-        action: "use the data directory",
-        path: path.to_owned(),
-        error: io::Error::other(refusal),
-    })
+    inspect(path).map_err(|refusal| refusal.of(path))
+}
+
+/// The same for one of several directories, which need not have the metadata.
+pub(crate) fn check_further_directory(path: &Path) -> Result<(), DataDirectoryError> {
+    match inspect(path) {
+        Ok(()) | Err(Refusal::NoMetadata(_)) => Ok(()),
+        Err(refusal) => Err(refusal.of(path)),
+    }
+}
+
+impl Refusal {
+    fn of(self, path: &Path) -> DataDirectoryError {
+        DataDirectoryError::Io {
+            action: "use the data directory",
+            path: path.to_owned(),
+            error: io::Error::other(self),
+        }
+    }
 }
 
 fn inspect(path: &Path) -> Result<(), Refusal> {
@@ -97,7 +111,7 @@ fn inspect(path: &Path) -> Result<(), Refusal> {
 }
 
 /// The canonical form that `path` will have once its missing components are created.
-fn resolve(path: &Path) -> io::Result<PathBuf> {
+pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     let mut resolved = PathBuf::new();
     for component in &std::path::absolute(path)? {
         if component == ".." {

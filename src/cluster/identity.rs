@@ -30,6 +30,8 @@ pub use super::compat::DataDirectory;
 pub const DATA_FORMAT_VERSION: u32 = 2;
 /// Format 2 with backlog files. A directory gets it before its first one.
 pub(crate) const BACKLOG_FORMAT_VERSION: u32 = 3;
+/// Format 3 for one of a node's several directories, of which only one has the metadata.
+pub(crate) const SEVERAL_DIRS_FORMAT_VERSION: u32 = 4;
 pub(super) const IDENTITY_FILE_NAME: &str = "ringmain.json";
 pub(super) const LOCK_FILE_NAME: &str = ".lock";
 
@@ -77,7 +79,7 @@ pub enum DataDirectoryError {
     )]
     Unreadable { path: PathBuf, reason: String },
     #[error(
-        "{} is of format {found}, and this version knows formats up to {BACKLOG_FORMAT_VERSION}; start \
+        "{} is of format {found}, and this version knows formats up to {SEVERAL_DIRS_FORMAT_VERSION}; start \
          the version that wrote it",
         path.display()
     )]
@@ -102,8 +104,7 @@ pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDi
         // An unreadable identity is refused before the lock file is written.
         read_identity(path)?;
     }
-    create_directory(path)?;
-    let lock = lock_directory(path)?;
+    let lock = lock_checked(path)?;
     if let Some(identity) = read_identity(path)?
         && identity.node_id != node_id
     {
@@ -114,6 +115,12 @@ pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDi
         });
     }
     Ok(lock)
+}
+
+/// Creates and locks a directory that the caller has checked.
+pub(crate) fn lock_checked(path: &Path) -> Result<File, DataDirectoryError> {
+    create_directory(path)?;
+    lock_directory(path)
 }
 
 fn create_directory(path: &Path) -> Result<(), DataDirectoryError> {
@@ -199,10 +206,15 @@ pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectory
 
 /// Makes releases that know no backlog refuse the directory. Blocks.
 pub(crate) fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
+    // It had that format before its shards started. The lock below must not tie disks together.
+    let found = read_identity_file(&RealFiles, directory).map_err(io::Error::other)?;
+    if matches!(found, Some((_, SEVERAL_DIRS_FORMAT_VERSION))) {
+        return Ok(());
+    }
     // Several cores may ask at once.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    match read_identity_file(&RealFiles, directory).map_err(io::Error::other)? {
+    match found {
         // Also if it has that format: a killed process may have left it unflushed.
         Some((identity, DATA_FORMAT_VERSION..)) => {
             write_identity(&RealFiles, directory, &identity, BACKLOG_FORMAT_VERSION)
@@ -232,7 +244,7 @@ pub(super) fn read_identity_on(
     Ok(found.map(|(identity, format)| (identity, format.min(DATA_FORMAT_VERSION))))
 }
 
-pub(super) fn read_identity_file(
+pub(crate) fn read_identity_file(
     files: &impl MetadataFiles,
     directory: &Path,
 ) -> Result<Option<(Identity, u32)>, DataDirectoryError> {
@@ -256,7 +268,7 @@ pub(super) fn read_identity_file(
     let value: serde_json::Value =
         serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
-        Some(found) if (1..=u64::from(BACKLOG_FORMAT_VERSION)).contains(&found) => {}
+        Some(found) if (1..=u64::from(SEVERAL_DIRS_FORMAT_VERSION)).contains(&found) => {}
         Some(found) => {
             return Err(DataDirectoryError::UnknownFormat {
                 path: path.to_owned(),
@@ -281,7 +293,7 @@ pub(super) fn read_identity_file(
     )))
 }
 
-pub(super) fn write_identity(
+pub(crate) fn write_identity(
     files: &impl MetadataFiles,
     directory: &Path,
     identity: &Identity,
@@ -362,8 +374,8 @@ mod tests {
             (good[..40].to_owned(), "cannot be read"),
             ("[]".to_owned(), "no format number"),
             (
-                good.replace("\"format\": 1", "\"format\": 4"),
-                "is of format 4",
+                good.replace("\"format\": 1", "\"format\": 5"),
+                "is of format 5",
             ),
             (good.replace("ODw\"}", "\"}"), "not a Kafka UUID"),
             (good.replace("node.id", "node"), "unknown field `node`"),

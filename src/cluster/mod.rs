@@ -19,6 +19,7 @@ pub(crate) mod pools;
 
 pub(crate) mod directory_check;
 pub mod identity;
+pub(crate) mod log_dirs;
 pub(crate) mod quorum;
 pub mod store;
 

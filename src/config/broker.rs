@@ -190,6 +190,24 @@ impl BrokerConfig {
         Ok(changed)
     }
 
+    /// One for each disk; never empty. `data_dir` is the first, and in a running node the one with the metadata.
+    pub(crate) fn log_dirs(&self) -> Vec<PathBuf> {
+        let text = self.settings.static_entries.get("log.dirs");
+        // From the command line it is one path, commas and all.
+        let is_one_path = text.is_some_and(|it| **it == *self.data_dir.to_string_lossy());
+        match log_dirs(&self.settings) {
+            Ok(directories) if directories.len() > 1 && !is_one_path => directories,
+            _ => vec![self.data_dir.clone()],
+        }
+    }
+
+    pub(crate) fn metadata_log_dir(&self) -> Option<PathBuf> {
+        let text = Reader(|name: &str| self.settings.value(name)).text("metadata.log.dir")?;
+        Some(text.trim())
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    }
+
     /// In the order of `listeners`; never empty.
     pub(crate) fn client_listeners(&self) -> Vec<ClientListener> {
         client_listeners(&self.settings).expect("`from_settings` checked the listeners")
@@ -285,7 +303,15 @@ fn with_broker_id(mut settings: BrokerSettings, node_id: NodeId) -> BrokerSettin
     settings
 }
 
-pub(super) fn data_dir(settings: &BrokerSettings) -> Result<PathBuf, Problem> {
+const LOG_DIRS_MAX: usize = 256;
+
+/// The first of them.
+fn data_dir(settings: &BrokerSettings) -> Result<PathBuf, Problem> {
+    log_dirs(settings).map(|mut directories| directories.swap_remove(0))
+}
+
+/// Never empty.
+pub(super) fn log_dirs(settings: &BrokerSettings) -> Result<Vec<PathBuf>, Problem> {
     let reader = Reader(|name: &str| settings.value(name));
     let key = if settings.is_explicit("log.dirs") {
         "log.dirs"
@@ -293,13 +319,14 @@ pub(super) fn data_dir(settings: &BrokerSettings) -> Result<PathBuf, Problem> {
         "log.dir"
     };
     let text = reader.text(key).unwrap_or_default();
-    let directories: Vec<&str> = text.split(',').map(str::trim).collect();
-    match directories.as_slice() {
-        [""] => Err(Problem::unusable(key, "is empty; name the data directory")),
-        [directory] => Ok(PathBuf::from(directory)),
-        _ => Err(Problem::unusable(
+    let entries = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let directories: Vec<PathBuf> = entries.map(PathBuf::from).collect();
+    match directories.len() {
+        0 => Err(Problem::unusable(key, "is empty; name the data directory")),
+        1..=LOG_DIRS_MAX => Ok(directories),
+        count => Err(Problem::unusable(
             key,
-            format!("names {} directories; one is supported", directories.len()),
+            format!("names {count} directories; the most is {LOG_DIRS_MAX}"),
         )),
     }
 }

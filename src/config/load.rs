@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::broker::{BrokerConfig, data_dir, node_id};
+use super::broker::{BrokerConfig, log_dirs, node_id};
 use super::error::{ConfigError, Located, Problem};
 use super::layers::{BrokerSettings, Entries};
 use super::table::{self, Setting};
@@ -298,7 +298,13 @@ impl Loading {
         is_single_node: impl Fn(&Path) -> bool,
     ) {
         let settings = BrokerSettings::from_static(self.entries.clone());
-        let directory = overrides.data_dir.clone().or(data_dir(&settings).ok());
+        let mut directories = match &overrides.data_dir {
+            Some(directory) => vec![directory.clone()],
+            None => log_dirs(&settings).unwrap_or_default(),
+        };
+        if directories.len() > 1 {
+            directories.extend(self.entries.get("metadata.log.dir").map(PathBuf::from));
+        }
         let mut alone = settings.clone();
         let mut ignored = Vec::new();
         if bootstrap::leads_to_one_other_node(&settings) {
@@ -308,7 +314,7 @@ impl Loading {
         if node_id(&alone).is_ok_and(|node| cluster::joins_one_voter(&alone, node)) {
             ignored.push(cluster::VOTERS);
         }
-        if ignored.is_empty() || !directory.is_some_and(|it| is_single_node(&it)) {
+        if ignored.is_empty() || !directories.iter().any(|it| is_single_node(it)) {
             return;
         }
         for key in ignored {

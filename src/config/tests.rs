@@ -208,8 +208,8 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
             "ringmain.toml:1: `advertised.listeners` holds a wildcard address, which no client can connect to; name this host's own",
         ),
         (
-            "log.dirs = \"/a,/b\"",
-            "ringmain.toml:1: `log.dirs` names 2 directories; one is supported",
+            "log.dirs = \" , \"",
+            "ringmain.toml:1: `log.dirs` is empty; name the data directory",
         ),
         (
             "controller.quorum.bootstrap.servers = \"1@a:9093,2@b:9093\"",

@@ -22,6 +22,7 @@ pub mod sim_disk;
 pub mod sim_executor;
 pub mod socket;
 pub mod splice;
+pub(crate) mod topology;
 pub(crate) mod workers;
 
 /// A directory beside the test's executable, since the system's temporary one may lack direct I/O.

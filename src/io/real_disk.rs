@@ -16,7 +16,7 @@ use super::disk::{Disk, OpenMode, Space, is_gone};
 use super::workers::{self, Lane};
 use super::{executor, ring};
 use crate::base::TimestampMs;
-pub(super) use file::check_direct_io;
+pub(crate) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile, RealShared};
 use removed::Removed;
 

@@ -13,16 +13,19 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::listeners::Listeners;
+use super::log_dirs::{HeldDirs, Joined};
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, security};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
-use crate::base::TopicId;
 use crate::base::compact::CollectCompact;
+use crate::base::{NodeId, TopicId};
 use crate::broker::Broker;
 use crate::broker::dispatch::BrokerService;
 use crate::cluster::MetadataImage;
+use crate::cluster::identity::Identity;
+use crate::cluster::log_dirs::LogDirs;
 use crate::cluster::plane::{BrokerIdentity, Event};
 use crate::cluster::reports::{BrokerEpoch, Incarnation};
 use crate::config::cluster::ClusterConfig;
@@ -32,7 +35,6 @@ use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
-use crate::shard::sweep::{mark_dropped, sweep_data_dir};
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
 
 /// How long a stop waits for a partition that moves to another core.
@@ -60,6 +62,7 @@ pub(super) struct Lifecycle {
 impl Lifecycle {
     pub async fn run(
         mut self,
+        held: &HeldDirs,
         open_files: OpenFiles,
         mut signals: Signals,
     ) -> Result<(), NodeError> {
@@ -76,17 +79,26 @@ impl Lifecycle {
         };
         self.state.set_image(Arc::clone(&image));
         let data_dir = self.config.data_dir.clone();
-        let previous_epoch =
-            mark_dropped(&data_dir, &image, &self.deleted_topics, self.config.node_id)
-                .and_then(|()| sweep_data_dir(&data_dir, &image))
-                .and_then(|()| clean_stop::take(&data_dir))
-                .map_err(|error| {
-                    NodeError::run(format!(
-                        "cannot read the data directory {}: {error}",
-                        data_dir.display()
-                    ))
-                })?;
-        let shards = self.spawn_shards(&image, open_files)?;
+        let joined = Joined {
+            identity: Identity {
+                node_id: self.config.node_id,
+                cluster_id: image.cluster_id().to_string(),
+                directory_id: directory_id.clone(),
+            },
+            image: &image,
+            deleted_topics: &self.deleted_topics,
+            cores: &self.cores(),
+            is_pinned: self.config.unpinned_shards().is_none(),
+        };
+        let log_dirs = held.prepare(&joined).map_err(NodeError::Run)?;
+        self.state.set_log_dirs(Arc::clone(&log_dirs));
+        let previous_epoch = clean_stop::take(&data_dir).map_err(|error| {
+            NodeError::run(format!(
+                "cannot read the data directory {}: {error}",
+                data_dir.display()
+            ))
+        })?;
+        let shards = self.spawn_shards(&image, &log_dirs, open_files)?;
         let handle = shards.handle();
         // A signal stays pending until the shards have started: one that was stopped earlier would never respond.
         let (is_open, shards) = spawn_blocking(move || (shards.wait_ready(), shards))
@@ -106,7 +118,7 @@ impl Lifecycle {
                     report: status.report,
                 })
                 .await;
-            self.spawn_tasks(&shards, &moving);
+            self.spawn_tasks(&shards, &log_dirs, &moving);
             epoch = self.serve(&mut signals).await;
             info!("stopping: flushing and closing all partitions");
         }
@@ -159,6 +171,7 @@ impl Lifecycle {
     fn spawn_shards(
         &mut self,
         image: &Arc<MetadataImage>,
+        log_dirs: &Arc<LogDirs>,
         open_files: OpenFiles,
     ) -> Result<Shards, NodeError> {
         let setup = ShardsSetup {
@@ -181,6 +194,7 @@ impl Lifecycle {
             security: Arc::clone(&self.security),
             console: self.console.clone(),
             deleted_topics: Arc::clone(&self.deleted_topics),
+            log_dirs: Arc::clone(log_dirs),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {
@@ -191,11 +205,13 @@ impl Lifecycle {
         .map_err(NodeError::run)
     }
 
-    fn spawn_tasks(&self, shards: &Shards, moving: &MoveTurn) {
+    fn spawn_tasks(&self, shards: &Shards, log_dirs: &Arc<LogDirs>, moving: &MoveTurn) {
         let bridge = Bridge {
             quorum: self.quorum.clone(),
             shards: shards.handle(),
             state: self.state.clone(),
+            log_dirs: Arc::clone(log_dirs),
+            node: self.config.node_id,
         };
         if self.cluster.is_clustered() {
             tokio::spawn(
@@ -238,13 +254,16 @@ impl Lifecycle {
 
     /// The one line on stdout.
     fn announce(&self) {
+        let dirs = self.state.log_dirs();
+        let paths = dirs.iter().flat_map(|dirs| dirs.iter());
+        let paths: Vec<_> = paths.map(|(_, dir)| dir.path.to_string_lossy()).collect();
         let line = format!(
             "ringmain ready kafka={} admin={} node={} cores={} data={}",
             self.listeners.bound[0],
             self.admin_address,
             self.config.node_id,
             format_cores(&self.cores()),
-            self.config.data_dir.display()
+            paths.join(",")
         );
         // Whoever waits for this line finds the whole startup in the log.
         logging::flush();
@@ -264,6 +283,8 @@ struct Bridge {
     quorum: QuorumLink,
     shards: ShardsHandle,
     state: AdminState,
+    log_dirs: Arc<LogDirs>,
+    node: NodeId,
 }
 
 impl Bridge {
@@ -278,9 +299,34 @@ impl Bridge {
             if let Some(settings) = defaults.apply(&image) {
                 update_connection_limits(&quotas, &settings).await;
             }
+            let former = self.state.image();
+            self.place_new_replicas(&former, &image).await;
             self.shards.publish(Arc::clone(&image)).await;
+            (self.log_dirs).forget(former.topics_gone_in(&image).map(|it| it.id));
             self.state.set_image(image);
             self.quorum.send(Event::Published).await;
+        }
+    }
+
+    /// No folder may be made before the map durably says where it is.
+    async fn place_new_replicas(&self, former: &Arc<MetadataImage>, image: &Arc<MetadataImage>) {
+        while self.log_dirs.has_map() {
+            let (dirs, node) = (Arc::clone(&self.log_dirs), self.node);
+            let (former, image) = (Arc::clone(former), Arc::clone(image));
+            let placed = spawn_blocking(move || dirs.place_new(&former, &image, node)).await;
+            match placed.unwrap_or_else(|error| Err(io::Error::other(error))) {
+                Ok(()) => return,
+                Err(error) if is_out_of_space(&error) => {
+                    warn!(%error, "cannot write metadata/replica-dirs, so changes of the metadata wait; free some space");
+                    sleep(Duration::from_secs(1)).await;
+                }
+                Err(error) => logging::exit(
+                    1,
+                    &format!(
+                        "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
+                    ),
+                ),
+            }
         }
     }
 
@@ -299,6 +345,13 @@ impl Bridge {
             sleep(interval).await;
         }
     }
+}
+
+fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 pub(super) struct Signals {

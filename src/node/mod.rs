@@ -14,6 +14,7 @@
 mod clean_stop;
 mod lifecycle;
 mod listeners;
+mod log_dirs;
 mod quorum_thread;
 mod security;
 mod settings;
@@ -28,7 +29,7 @@ use std::time::{Duration, Instant};
 use tracing::info;
 
 use crate::admin::{self, AdminState};
-use crate::cluster::identity::{lock_for_node, read_identity};
+use crate::cluster::identity::read_identity;
 use crate::cluster::plane::{ControlPlane, PlaneSettings};
 use crate::cluster::quorum::{Quorum, QuorumSettings};
 use crate::cluster::reports::Incarnation;
@@ -42,6 +43,7 @@ use crate::security::node::NodeSecurity;
 use crate::shard::broker_config;
 use lifecycle::{Lifecycle, Signals};
 use listeners::{Listeners, cannot_listen};
+use log_dirs::HeldDirs;
 use quorum_thread::QuorumThread;
 use settings::{InForce, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};
@@ -59,7 +61,7 @@ impl NodeError {
     }
 }
 
-/// A broker whose directory is held and whose ports are bound, not yet running.
+/// A broker whose directories are held and whose ports are bound, not yet running.
 pub(crate) struct Node {
     config: Arc<BrokerConfig>,
     /// Ascending.
@@ -71,21 +73,21 @@ pub(crate) struct Node {
     controller: Option<TcpListener>,
     admin: TcpListener,
     security: Arc<NodeSecurity>,
-    directory_lock: std::fs::File,
+    dirs: HeldDirs,
     runtime: tokio::runtime::Runtime,
     signals: Signals,
 }
 
 impl Node {
     /// Blocks while a name does not resolve or an OAuth issuer is down. `None` if a signal ends that wait.
-    pub fn open(config: BrokerConfig, cores: Vec<usize>) -> Result<Option<Self>, NodeError> {
+    pub fn open(mut config: BrokerConfig, cores: Vec<usize>) -> Result<Option<Self>, NodeError> {
         let names = BindNames::new(&config)?;
         let runtime = runtime().map_err(NodeError::run)?;
         let mut signals = runtime
             .block_on(async { Signals::new() })
             .map_err(|error| NodeError::run(format!("cannot handle signals: {error}")))?;
-        let directory_lock =
-            lock_for_node(&config.data_dir, config.node_id).map_err(NodeError::run)?;
+        let dirs = HeldDirs::open(&config)?;
+        config.data_dir = dirs.metadata_dir.clone();
         // Before the quorum is opened, so that a refused start migrates nothing.
         let security = NodeSecurity::load(&stored_config(&config)?)
             .map(Arc::new)
@@ -128,7 +130,7 @@ impl Node {
             config: Arc::new(config),
             cores,
             security,
-            directory_lock,
+            dirs,
             runtime,
             signals,
         }))
@@ -202,11 +204,11 @@ impl Node {
             console: console_link,
             deleted_topics,
         };
-        let result = runtime.block_on(lifecycle.run(open_files, self.signals));
+        let result = runtime.block_on(lifecycle.run(&self.dirs, open_files, self.signals));
         // Drops the tasks, and with them the last links to the quorum thread.
         runtime.shutdown_background();
         let _ = quorum_thread.join();
-        drop(self.directory_lock);
+        drop(self.dirs);
         result
     }
 }

@@ -209,11 +209,13 @@ impl QuorumThread {
             .topics_gone_in(newest)
             .map(|it| it.id)
             .collect_compact();
-        if !deleted.is_empty()
-            && let Err(error) =
-                mark_dropped(&self.config.data_dir, newest, &deleted, self.config.node_id)
-        {
-            tracing::warn!(%error, "cannot remove a deleted topic; the next start removes it or puts it aside");
+        let Some(dirs) = self.state.log_dirs().filter(|_| !deleted.is_empty()) else {
+            return;
+        };
+        for (_, dir) in dirs.online() {
+            if let Err(error) = mark_dropped(&dir.path, newest, &deleted, self.config.node_id) {
+                tracing::warn!(%error, "cannot remove a deleted topic; the next start removes it or puts it aside");
+            }
         }
     }
 

@@ -444,7 +444,7 @@ pub struct ShardActivity {
 }
 
 /// See [`ShardMetrics::set_commit_log`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct CommitLogUsage {
     /// Groups written and flushed.
     pub groups: u64,

@@ -53,7 +53,7 @@ pub(crate) struct BacklogSnapshot {
     pub deferred_bytes: u64,
     pub fetched_bytes: u64,
     pub written_back_bytes: u64,
-    /// Of the whole node, as are the files and the spans.
+    /// Of the data directories whose first core this is, as are the files and the spans.
     pub node_bytes: u64,
     pub node_files: u64,
     pub node_spans: u64,

@@ -128,7 +128,7 @@ impl Partitions {
     /// One line that says what could not be written.
     #[deprecated(note = "the shards do this at startup")]
     pub async fn keep_carried(&self) -> Result<(), String> {
-        self.logs().keep_carried().await
+        self.stores()[0].logs.keep_carried().await
     }
 
     /// Keeps what the commit logs hold of partitions that are offline, for the start that opens them,
@@ -140,7 +140,7 @@ impl Partitions {
     /// One line that says what could not be written.
     #[deprecated(note = "the shards do this at startup")]
     pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
-        self.logs().quarantine(logged).await
+        self.stores()[0].logs.quarantine(logged).await
     }
 
     /// Closes all partitions and writes the last checkpoint.

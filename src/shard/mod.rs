@@ -41,6 +41,7 @@ mod replication;
 pub mod routes;
 pub mod runtime;
 mod snapshots;
+mod startup;
 pub mod sweep;
 mod verification;
 mod watermarks;

@@ -74,6 +74,9 @@ impl Shard {
         if partition.log().is_damaged() {
             return Err("it is damaged".to_owned());
         }
+        if !partitions.log_dirs().homes().shards_of(key).contains(&to) {
+            return Err("that core does not serve its disk".to_owned());
+        }
         let from = self.router().routes().home_of(key);
         let expect = |done| Request::Expect { from, done };
         if self.ask(&[to], expect).await == 0 {

@@ -9,6 +9,7 @@ mod producers;
 mod repair;
 mod roles;
 mod settings;
+mod store;
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -17,15 +18,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{error, info, warn};
+use futures_lite::future::zip;
+use tracing::{error, info};
 
 use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
-use super::removal::Doomed;
 use crate::base::{LeaderEpoch, TimestampMs};
-use crate::cluster::identity::raise_format_for_backlog;
+use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::cluster::reports::Incarnation;
-use crate::cluster::{MetadataImage, TopicImage, placement};
+use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::per_core::CoreConfig;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
@@ -33,14 +34,11 @@ use crate::io::executor;
 use crate::observability::traffic::CoreTraffic;
 use crate::observability::{CommitLogUsage, ShardMetrics};
 use crate::partition::admission::Admission;
-use crate::partition::repair::Repairs;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
-use crate::storage::backlog::BacklogSetup;
-use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
-use crate::storage::log_manager::{LogManager, ManagedLog, ManagerSetup, Slot};
+use crate::storage::log_manager::{ManagedLog, Slot};
 use crate::storage::{CoreStorage, Log};
-use offsets_file::OffsetsFile;
+pub(super) use store::Store;
 
 pub use crate::storage::log_manager::Found;
 
@@ -59,7 +57,8 @@ pub struct Partitions(Rc<Inner>);
 struct Inner {
     core_config: Cell<CoreConfig>,
     commit_log_bytes: usize,
-    storage: Rc<CoreStorage<ShardDisk>>,
+    dirs: Arc<LogDirs>,
+    stores: Vec<Rc<Store>>,
     /// In force by the newest image. This core's own copy, so that requests share no reference count with other cores.
     config: RefCell<Arc<BrokerConfig>>,
     /// The image whose topics the slots follow.
@@ -67,25 +66,20 @@ struct Inner {
     router: Rc<Router>,
     metrics: Arc<ShardMetrics>,
     traffic: CoreTraffic,
-    logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
-    repairs: Repairs<ShardDisk>,
     admission: RefCell<Admission>,
     /// Of this process. Without one, every partition is opened as its own sole leader.
     incarnation: Cell<Option<Incarnation>>,
     /// Replicas that had records, and no folder at startup.
     lost: RefCell<Vec<PartitionKey>>,
     watchers: Watchers,
-    /// Files that are to be removed.
-    doomed: Doomed,
-    high_watermarks: OffsetsFile,
-    expired_producers: OffsetsFile,
-    /// What that file had, until startup has opened the partitions.
-    saved_expiry: RefCell<SavedOffsets>,
 }
 
 /// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
 /// indexes and folders.
 pub const OTHER_RESERVE_BYTES: u64 = 16 << 20;
+
+/// A replica that is to be opened.
+type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);
 
 type Watchers = Rc<RefCell<HashMap<PartitionKey, Vec<Watcher>>>>;
 
@@ -98,31 +92,32 @@ impl Partitions {
         metrics: Arc<ShardMetrics>,
         generation: u64,
     ) -> Self {
+        let (path, shard_count) = (config.data_dir.clone(), router.shard_count());
+        let dirs = Arc::new(LogDirs::single(String::new(), path, shard_count));
+        let store = Store::new(
+            &dirs,
+            DirIndex(0),
+            router.shard(),
+            storage,
+            &config,
+            generation,
+        );
+        Self::with_stores(dirs, vec![store], config, router, metrics)
+    }
+
+    pub(super) fn with_stores(
+        dirs: Arc<LogDirs>,
+        stores: Vec<Rc<Store>>,
+        config: Arc<BrokerConfig>,
+        router: Rc<Router>,
+        metrics: Arc<ShardMetrics>,
+    ) -> Self {
         let core_config = config.of_core(metrics.core());
         let mut admission = Admission::default();
         admission.update(0, core_config.producer_state_bytes, TimestampMs::now());
-        let commit_logs_bytes = config.commit_log_bytes * u64::from(router.shard_count());
-        let setup = ManagerSetup {
-            data_dir: config.data_dir.clone(),
-            shard: router.shard(),
-            shard_count: router.shard_count(),
-            placement: placement::shard_of,
-            generation,
-            commit_log_bytes: config.commit_log_bytes,
-            reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
-            backlog: BacklogSetup::new(
-                config.backlog_bytes(),
-                config.commit_log_bytes,
-                router.shard_count(),
-                raise_format_for_backlog,
-            ),
-            yield_point: || Box::pin(executor::yield_if_needed()),
-        };
-        let logs = LogManager::new(Rc::clone(&storage), setup);
         Self(Rc::new(Inner {
-            repairs: Repairs::new(config.node_id, Rc::clone(&logs)),
-            logs,
-            storage,
+            dirs,
+            stores,
             core_config: Cell::new(core_config),
             commit_log_bytes: config.commit_log_bytes as usize,
             config: RefCell::new(Arc::new(BrokerConfig::clone(&config))),
@@ -134,10 +129,6 @@ impl Partitions {
             incarnation: Cell::new(None),
             lost: RefCell::default(),
             watchers: Watchers::default(),
-            doomed: Doomed::default(),
-            high_watermarks: OffsetsFile::new(HIGH_WATERMARKS),
-            expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS),
-            saved_expiry: RefCell::default(),
         }))
     }
 
@@ -154,45 +145,52 @@ impl Partitions {
     /// # Errors
     /// The partition is not here, or offline.
     pub fn get(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
-        match self.0.logs.get(key) {
+        match self.slot(key) {
             Some(Slot::Online(partition)) => Ok(partition),
             Some(Slot::Offline(offline)) => Err(PartitionError::Offline {
                 reason: offline.reason.clone(),
             }),
-            None if self.exists(key) => Err(PartitionError::NotLeader),
-            None => Err(PartitionError::NotHere),
+            None if !self.exists(key) => Err(PartitionError::NotHere),
+            None => Err(match self.failure_of(key) {
+                Some(reason) => PartitionError::Offline { reason },
+                None => PartitionError::NotLeader,
+            }),
         }
     }
 
-    /// How large the file system of the data is.
+    fn slot(&self, key: PartitionKey) -> Option<Slot<Rc<Partition<ShardDisk>>>> {
+        self.stores().iter().find_map(|store| store.logs.get(key))
+    }
+
+    /// Why the directory of a replica of this node has failed, if it has.
+    fn failure_of(&self, key: PartitionKey) -> Option<String> {
+        let dir = self.0.dirs.get(self.0.router.routes().dir_of(key)?);
+        let reason = dir.failure().filter(|_| !self.is_assigned_elsewhere(key))?;
+        Some(format!(
+            "its data directory {} has failed: {reason}",
+            dir.path.display()
+        ))
+    }
+
+    /// How large the file system of the data is; of several, the first that this shard uses.
     ///
     /// # Errors
     /// It does not say.
     pub async fn space(&self) -> io::Result<Space> {
-        let data_dir = self.config().data_dir.clone();
-        self.0.storage.disk.space(&data_dir).await
+        let store = &self.stores()[0];
+        store.disk().space(&store.path).await
     }
 
-    pub(super) fn disk(&self) -> &ShardDisk {
-        &self.0.storage.disk
-    }
-
-    pub(super) fn logs(&self) -> &Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>> {
-        &self.0.logs
-    }
-
-    /// Files that are to be removed.
-    pub(super) fn doomed(&self) -> &Doomed {
-        &self.0.doomed
-    }
-
-    /// Whether what is not needed should go now rather than later.
-    pub(super) fn is_short_of_space(&self) -> bool {
-        self.0.storage.is_short_of_space()
+    pub(crate) fn log_dirs(&self) -> &Arc<LogDirs> {
+        &self.0.dirs
     }
 
     pub(super) fn online(&self) -> Vec<(PartitionKey, Rc<Partition<ShardDisk>>)> {
-        self.0.logs.online()
+        let mut online = self.stores()[0].logs.online();
+        for store in &self.stores()[1..] {
+            online.extend(store.logs.online());
+        }
+        online
     }
 
     // --- metadata ----------------------------------------------------------------------------
@@ -204,6 +202,12 @@ impl Partitions {
     /// Only topics that changed are looked at: with thousands of them, each new one would hold up the
     /// core's clients.
     pub async fn apply(&self, image: &MetadataImage, found: &mut Found) {
+        self.apply_with(image, std::slice::from_mut(found)).await;
+    }
+
+    /// [`Self::apply`] with what a startup found for each store.
+    pub(super) async fn apply_with(&self, image: &MetadataImage, found: &mut [Found]) {
+        self.0.router.routes().follow_dirs(&self.0.dirs);
         let former_id = self.own_id();
         let mut former = self.0.image.replace(image.clone());
         self.drop_deleted(&former, image).await;
@@ -229,7 +233,7 @@ impl Partitions {
                     continue;
                 }
                 changed.push(key);
-                match self.0.logs.get(key) {
+                match self.slot(key) {
                     Some(Slot::Online(partition)) => partition.set_config(config.clone()),
                     Some(Slot::Offline(_)) => {}
                     None => missing.push((key, Arc::clone(topic), config.clone())),
@@ -269,39 +273,58 @@ impl Partitions {
         }
     }
 
-    async fn open_all(
-        &self,
-        missing: Vec<(PartitionKey, Arc<TopicImage>, TopicConfig)>,
-        found: &mut Found,
-    ) {
+    /// Opens each in the store of its directory. One whose directory has failed stays closed.
+    async fn open_all(&self, mut missing: Vec<Missing>, found: &mut [Found]) {
+        if missing.is_empty() {
+            return;
+        }
+        let routes = self.0.router.routes();
+        let rests = self.for_each_store(|this, store, index| {
+            let own = missing.extract_if(.., |(key, ..)| routes.dir_of(*key) == Some(store.dir));
+            let own: Vec<_> = own.collect();
+            let mut found = found.get_mut(index).map(std::mem::take).unwrap_or_default();
+            async move {
+                this.open_in(&store, own, &mut found).await;
+                found
+            }
+        });
+        let rests = rests.await;
+        found
+            .iter_mut()
+            .zip(rests)
+            .for_each(|(it, rest)| *it = rest);
+    }
+
+    async fn open_in(&self, store: &Rc<Store>, missing: Vec<Missing>, found: &mut Found) {
         let logs = missing.into_iter().map(|(key, topic, config)| {
-            let this = self.clone();
+            let (this, store) = (self.clone(), Rc::clone(store));
             let folder = format!("{}-{}", topic.name, key.partition);
             let name = folder.clone();
             let open = async move |checkpoint, logged| {
                 let mut setup = PartitionSetup {
                     checkpoint,
                     logged,
-                    ..this.setup(key, &topic, config, 0)
+                    ..this.setup(&store, key, &topic, config, 0)
                 };
                 let opened = async {
-                    setup.identity = this.0.logs.prepare_assigned(key, &setup.dir).await?;
-                    this.open(key, setup).await
+                    setup.identity = store.logs.prepare_assigned(key, &setup.dir).await?;
+                    this.open(&store, key, setup).await
                 };
                 opened
                     .await
-                    .inspect(|partition| this.producers_recovered(partition))
+                    .inspect(|partition| this.producers_recovered(&store, partition))
                     .map(Rc::new)
                     .inspect_err(|reason| this.0.metrics.partition_offline(&name, reason))
             };
             (key, folder, open)
         });
-        self.0.logs.open_all(logs, found).await;
+        store.logs.open_all(logs, found).await;
     }
 
     /// What a partition is opened with that has moved so often in this run.
     fn setup(
         &self,
+        store: &Store,
         key: PartitionKey,
         topic: &TopicImage,
         config: TopicConfig,
@@ -316,10 +339,8 @@ impl Partitions {
         };
         let image = topic.partition(key.partition);
         PartitionSetup {
-            dir: broker
-                .data_dir
-                .join(format!("{}-{}", topic.name, key.partition)),
-            identity: self.0.logs.identity(key, moves),
+            dir: store.path.join(format!("{}-{}", topic.name, key.partition)),
+            identity: store.logs.identity(key, moves),
             node: broker.node_id,
             leader_epoch: image.map_or(LeaderEpoch::UNKNOWN, |image| image.leader_epoch),
             config,
@@ -333,27 +354,53 @@ impl Partitions {
 
     // --- the commit log ---------------------------------------------------------------------
 
-    /// Restores the high watermarks, then [`LogManager::finish_recovery`].
-    pub(super) async fn finish_recovery(&self, mut found: Found) -> Result<(), String> {
-        found.logged.partitions.retain(|&(topic_id, partition), _| {
-            !self.is_assigned_elsewhere(PartitionKey {
-                topic_id,
-                partition,
-            })
+    /// Restores the high watermarks, and saves what only the old commit logs hold. `found` is by store.
+    pub(super) async fn finish_recovery(&self, mut found: Vec<Found>) -> Result<(), String> {
+        let finished = self.for_each_store(|this, store, index| {
+            let mut found = std::mem::take(&mut found[index]);
+            async move {
+                found.logged.partitions.retain(|&(topic_id, partition), _| {
+                    let key = PartitionKey {
+                        topic_id,
+                        partition,
+                    };
+                    let dir = this.0.router.routes().dir_of(key);
+                    !this.is_assigned_elsewhere(key) && dir.is_none_or(|dir| dir == store.dir)
+                });
+                store.saved_expiry.take();
+                this.restore_high_watermarks(&store).await;
+                store.logs.finish_recovery(found).await
+            }
         });
-        self.0.saved_expiry.take();
-        self.restore_high_watermarks().await;
-        self.0.logs.finish_recovery(found).await
+        finished.await.into_iter().collect()
+    }
+
+    /// The first error, which names its directory.
+    async fn try_each_store<F>(&self, work: impl Fn(Rc<Store>) -> F) -> io::Result<()>
+    where
+        F: Future<Output = io::Result<()>> + 'static,
+    {
+        let results = self.for_each_store(|_, store, _| {
+            let (path, work) = (store.path.clone(), work(store));
+            async move {
+                let named = |error: io::Error| {
+                    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+                };
+                work.await.map_err(named)
+            }
+        });
+        results.await.into_iter().collect()
     }
 
     /// Writes the first checkpoint of this run beside the one of the last. To be called when all
     /// shards have opened their partitions: what former commit logs held is in flushed segments
-    /// then, or [kept](LogManager::keep_carried).
+    /// then, or in spill files.
     ///
     /// # Errors
     /// The device failed or is full.
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
-        self.0.logs.save_first_checkpoint().await
+        self.try_each_store(|store| async move { store.logs.save_first_checkpoint().await })
+            .await
     }
 
     /// Begins a commit log of this run. To be called when all shards have saved their first
@@ -363,16 +410,20 @@ impl Partitions {
     /// The device failed or is full.
     pub async fn start_commit_log(&self) -> io::Result<()> {
         self.check_producer_budget(TimestampMs::now());
-        self.0.logs.start_commit_log().await
+        self.try_each_store(|store| async move { store.logs.start_commit_log().await })
+            .await
     }
 
     /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;
     /// beyond that, producers are faster than the device.
     pub(super) async fn wait_for_room(&self) {
         const PAUSE: Duration = Duration::from_millis(1);
-        let storage = &self.0.storage;
         let bytes_max = || self.core_config().network_in_bytes + self.0.commit_log_bytes;
-        while storage.unwritten_bytes() > bytes_max() && !storage.refuses_appends() {
+        let is_behind = |store: &Rc<Store>| {
+            let storage = &store.storage;
+            storage.unwritten_bytes() > bytes_max() && !storage.refuses_appends()
+        };
+        while self.stores().iter().any(is_behind) {
             // A task of its own: who waits is not polled while a peer reads no replies, and a timer that is due
             // and not polled keeps the executor from waiting in its ring.
             executor::spawn_local(executor::sleep(PAUSE)).await;
@@ -385,7 +436,7 @@ impl Partitions {
     /// have another owner, or none.
     pub fn watch(&self, watcher: Watcher, keys: impl Iterator<Item = PartitionKey>) {
         let mut watchers = self.0.watchers.borrow_mut();
-        for key in keys.filter(|key| self.0.logs.get(*key).is_some()) {
+        for key in keys.filter(|key| self.slot(*key).is_some()) {
             let waiting = watchers.entry(key).or_default();
             if !waiting.contains(&watcher) {
                 waiting.push(watcher);
@@ -420,28 +471,36 @@ impl Partitions {
     /// # Errors
     /// The file could not be written; the former one is still in place.
     pub async fn write_checkpoint(&self) -> io::Result<()> {
-        self.0.logs.write_checkpoint().await
+        self.try_each_store(|store| async move { store.logs.write_checkpoint().await })
+            .await
     }
 
     /// What is due now and then: flushes that were postponed, writes that had no space, gauges, memory
     /// that nobody uses.
     pub fn tick(&self, now: TimestampMs) {
-        let router = &self.0.router;
+        self.stores().iter().for_each(|store| store.tick(now));
+        self.tick_shared(now);
+    }
+
+    /// The part of [`Self::tick`] that belongs to no store.
+    fn tick_shared(&self, now: TimestampMs) {
         let metrics = &self.0.metrics;
-        metrics.set_parked_fetches(router.parked_count() as u64);
-        self.0.logs.tick(now);
+        metrics.set_parked_fetches(self.0.router.parked_count() as u64);
         self.check_producer_budget(now);
-        if let Some(commit_log) = self.0.storage.commit_log() {
+        let mut usage = CommitLogUsage::default();
+        for commit_log in self
+            .stores()
+            .iter()
+            .filter_map(|it| it.storage.commit_log())
+        {
             let counters = commit_log.counters();
-            metrics.set_commit_log(CommitLogUsage {
-                groups: counters.groups.get(),
-                entries: counters.entries.get(),
-                bytes: counters.bytes.get(),
-                write_time: counters.write_time.get(),
-                used_bytes: commit_log.used_bytes(),
-            });
+            usage.groups += counters.groups.get();
+            usage.entries += counters.entries.get();
+            usage.bytes += counters.bytes.get();
+            usage.write_time += counters.write_time.get();
+            usage.used_bytes += commit_log.used_bytes();
         }
-        self.0.storage.tail.pool().trim();
+        metrics.set_commit_log(usage);
     }
 
     pub fn expire_producers(&self, now: TimestampMs) {
@@ -458,46 +517,50 @@ impl Partitions {
 
     /// Has the commit log try again what a full device kept it from; so does the upkeep each second.
     pub fn retry_commit_log(&self) {
-        if let Some(commit_log) = self.0.storage.commit_log() {
+        for commit_log in self
+            .stores()
+            .iter()
+            .filter_map(|it| it.storage.commit_log())
+        {
             commit_log.retry();
         }
     }
 
     /// Closes all partitions and writes the last checkpoint. True if every log was flushed and closed.
     pub(super) async fn close_all(&self) -> io::Result<bool> {
-        // After a failed startup, the core's folder and its partitions may be missing.
-        if self.0.storage.commit_log().is_some() {
-            self.save_high_watermarks().await;
-            self.save_producer_expiry().await;
-        }
-        Ok(self.0.logs.close().await?.is_empty())
+        let closed = self.for_each_store(|this, store, _| async move {
+            // After a failed startup, the core's folder and its partitions may be missing.
+            if store.storage.commit_log().is_some() {
+                this.save_high_watermarks(&store).await;
+                this.save_producer_expiry(&store).await;
+            }
+            store.logs.close().await
+        });
+        let mut closed = closed.await.into_iter();
+        closed.try_fold(true, |is_clean, unclosed| {
+            Ok(unclosed?.is_empty() && is_clean)
+        })
     }
 
     /// Keeps the background work going until the task is dropped.
     pub async fn keep_up(self, config: Arc<BrokerConfig>) {
-        const TICK_MS: u64 = 1000;
         /// The default of Kafka's internal `producer.id.expiration.check.interval.ms`.
         const PRODUCER_EXPIRY_CHECK_MS: u64 = 600_000;
-        let mut elapsed_ms = 0_u64;
-        let mut next_checkpoint_ms = config.checkpoint_interval_ms;
-        let mut next_expiry_ms = PRODUCER_EXPIRY_CHECK_MS;
-        loop {
-            executor::sleep(Duration::from_millis(TICK_MS)).await;
-            elapsed_ms += TICK_MS;
-            self.0.storage.check_space(&config.data_dir, 0).await;
-            self.tick(TimestampMs::now());
-            if elapsed_ms >= next_expiry_ms {
-                next_expiry_ms = elapsed_ms + PRODUCER_EXPIRY_CHECK_MS;
-                self.expire_producers(TimestampMs::now());
-            }
-            self.start_saving_producer_expiry();
-            if elapsed_ms >= next_checkpoint_ms {
-                next_checkpoint_ms = elapsed_ms + config.checkpoint_interval_ms;
-                if let Err(error) = self.write_checkpoint().await {
-                    warn!(%error, "cannot write the checkpoint; the next start will scan more");
+        let interval_ms = config.checkpoint_interval_ms;
+        let stores = self.for_each_store(|this, store, _| this.keep_store_up(store, interval_ms));
+        let shared = async {
+            let mut since_expiry_ms = 0;
+            loop {
+                executor::sleep(Duration::from_millis(store::TICK_MS)).await;
+                since_expiry_ms += store::TICK_MS;
+                self.tick_shared(TimestampMs::now());
+                if since_expiry_ms >= PRODUCER_EXPIRY_CHECK_MS {
+                    since_expiry_ms = 0;
+                    self.expire_producers(TimestampMs::now());
                 }
             }
-        }
+        };
+        zip(stores, shared).await;
     }
 }
 

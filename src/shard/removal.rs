@@ -5,17 +5,19 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tracing::{info, warn};
 
 use super::events;
 use super::messages::PartitionKey;
-use super::partitions::Partitions;
+use super::partitions::{Partitions, Store};
 use crate::base::time::monotonic_now;
 use crate::base::{Offset, TimestampMs};
 use crate::io::disk::Disk;
 use crate::io::executor;
+use crate::storage::log_manager::Slot;
 
 /// Kafka looks so long after the start, whatever the interval.
 const FIRST_LOOK_MS: u64 = 30_000;
@@ -66,16 +68,21 @@ impl Doomed {
 /// Removes again and again what the topics need not keep, until the task is dropped. It may wait for
 /// writes, which [`Partitions::keep_up`] keeps going.
 pub async fn keep_short(partitions: Partitions) {
+    let each = |partitions, store, _| keep_store_short(partitions, store);
+    partitions.for_each_store(each).await;
+}
+
+async fn keep_store_short(partitions: Partitions, store: Rc<Store>) {
     let interval_ms = partitions.config().retention_check_interval_ms;
     let mut wait_ms = interval_ms.min(FIRST_LOOK_MS);
     loop {
         let step_ms = wait_ms.min(STEP_MS);
         executor::sleep(Duration::from_millis(step_ms)).await;
         wait_ms -= step_ms;
-        let is_urgent = partitions.is_short_of_space();
+        let is_urgent = store.storage.is_short_of_space();
         if wait_ms == 0 || is_urgent {
             wait_ms = interval_ms;
-            if let Err(error) = partitions.apply_retention(TimestampMs::now()).await {
+            if let Err(error) = partitions.apply_retention(&store, TimestampMs::now()).await {
                 warn!(%error, "cannot write the checkpoint; old segments stay for now");
             }
         }
@@ -83,17 +90,17 @@ pub async fn keep_short(partitions: Partitions) {
             true => Duration::MAX,
             false => monotonic_now(),
         };
-        partitions.remove_doomed(now).await;
+        partitions.remove_doomed(&store, now).await;
     }
 }
 
 impl Partitions {
     /// # Errors
     /// No checkpoint could be written: nothing is to be removed.
-    async fn apply_retention(&self, now: TimestampMs) -> io::Result<()> {
-        let known = self.doomed().segments();
+    async fn apply_retention(&self, store: &Store, now: TimestampMs) -> io::Result<()> {
+        let known = store.doomed.segments();
         let mut due = Vec::new();
-        for (key, partition) in self.online() {
+        for (key, partition) in store.logs.online() {
             match partition.apply_retention(now).await {
                 Ok(None) => {}
                 Ok(Some(expiry)) => events::log_expiry(self, key, &expiry),
@@ -106,7 +113,7 @@ impl Partitions {
             }
             executor::yield_if_needed().await;
         }
-        self.give_up_segments(&due).await
+        store.give_up_segments(&due).await
     }
 
     /// Has the segments removed that lie whole below the partitions' starts. When it resolves, a checkpoint
@@ -115,31 +122,20 @@ impl Partitions {
     /// # Errors
     /// The checkpoint could not be written: nothing is to be removed.
     pub async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let online = keys
-            .iter()
-            .filter_map(|key| Some((*key, self.get(*key).ok()?)));
-        let starts: Vec<_> = online
-            .filter(|(_, partition)| partition.has_old_segments())
-            .map(|(key, partition)| (key, partition.log_start(), partition.file_delete_delay_ms()))
-            .collect();
-        self.write_checkpoint().await?;
-        for (key, below, delay_ms) in starts {
-            self.doomed()
-                .add(Remains::Segments { key, below }, delay_ms);
-        }
-        Ok(())
+        let given_up = self.for_each_store(|_, store, _| {
+            let keys = keys.to_vec();
+            async move { store.give_up_segments(&keys).await }
+        });
+        given_up.await.into_iter().collect()
     }
 
     /// Removes the files that are due at `now`, by the monotonic clock.
-    async fn remove_doomed(&self, now: Duration) {
-        for remains in self.doomed().take_due(now) {
+    async fn remove_doomed(&self, store: &Store, now: Duration) {
+        for remains in store.doomed.take_due(now) {
             match remains {
                 Remains::Segments { key, below } => self.remove_segments(key, below).await,
                 Remains::Folder(dir) => {
-                    if let Err(error) = self.disk().remove_dir_all(&dir).await {
+                    if let Err(error) = store.disk().remove_dir_all(&dir).await {
                         warn!(%error, dir = %dir.display(),
                             "cannot remove the files of a deleted partition; they go at the next start");
                     }
@@ -161,5 +157,31 @@ impl Partitions {
             Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                 "cannot remove old segments; they go at the next start"),
         }
+    }
+}
+
+impl Store {
+    /// [`Partitions::give_up_segments`] for those that are here.
+    async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
+        let (mut is_any_here, mut starts) = (false, Vec::new());
+        for key in keys {
+            if let Some(Slot::Online(partition)) = self.logs.get(*key) {
+                is_any_here = true;
+                if partition.has_old_segments() {
+                    starts.push((
+                        *key,
+                        partition.log_start(),
+                        partition.file_delete_delay_ms(),
+                    ));
+                }
+            }
+        }
+        if is_any_here {
+            self.logs.write_checkpoint().await?;
+        }
+        for (key, below, delay_ms) in starts {
+            self.doomed.add(Remains::Segments { key, below }, delay_ms);
+        }
+        Ok(())
     }
 }

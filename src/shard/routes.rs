@@ -3,15 +3,19 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::messages::PartitionKey;
 use crate::base::ShardId;
+use crate::cluster::log_dirs::{DirIndex, Homes, LogDirs};
 use crate::cluster::placement;
 use crate::io::local::{Gate, Notify, Semaphore};
 
-/// Partitions are where [`placement`] puts them at the start, but for those that moved.
+/// Partitions are where [`placement`] puts them among the cores of their disk, but for those that moved.
 pub struct Routes {
     shard_count: u16,
+    /// `None` with one data directory.
+    homes: RefCell<Option<Homes>>,
     moved: RefCell<HashMap<PartitionKey, ShardId>>,
     /// The partition that moves now; there is one at a time.
     held: Cell<Option<PartitionKey>>,
@@ -41,6 +45,7 @@ impl Routes {
     pub fn new(shard_count: u16) -> Self {
         Self {
             shard_count,
+            homes: RefCell::default(),
             moved: RefCell::default(),
             held: Cell::new(None),
             holds: Cell::new(0),
@@ -52,7 +57,30 @@ impl Routes {
 
     /// Where the partition was at the start.
     pub fn home_of(&self, key: PartitionKey) -> ShardId {
-        placement::shard_of(key.topic_id, key.partition, self.shard_count)
+        match &*self.homes.borrow() {
+            None => placement::shard_of(key.topic_id, key.partition, self.shard_count),
+            Some(homes) => homes.home_of(key),
+        }
+    }
+
+    pub(crate) fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
+        match &*self.homes.borrow() {
+            None => Some(DirIndex(0)),
+            Some(homes) => homes.dir_of(key),
+        }
+    }
+
+    /// Takes the node's present map of replicas. A partition with another directory is on its home shard there.
+    pub(crate) fn follow_dirs(&self, dirs: &Arc<LogDirs>) {
+        if !dirs.has_map() {
+            return;
+        }
+        let homes = dirs.homes();
+        let is_in_same_dir = |key: PartitionKey| self.dir_of(key) == homes.dir_of(key);
+        self.moved
+            .borrow_mut()
+            .retain(|key, _| is_in_same_dir(*key));
+        self.homes.replace(Some(homes));
     }
 
     pub fn owner_of(&self, key: PartitionKey) -> ShardId {

@@ -21,9 +21,11 @@ use super::partitions::Partitions;
 use super::removal::keep_short;
 use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
-use super::snapshots::{publish_disk_space, publish_snapshots};
+use super::snapshots::publish_snapshots;
+use super::startup::{DirReaders, StoreSetup};
 use crate::base::ShardId;
-use crate::cluster::{MetadataImage, placement};
+use crate::cluster::MetadataImage;
+use crate::cluster::log_dirs::LogDirs;
 use crate::config::BrokerConfig;
 use crate::io::disk::Disk;
 use crate::io::executor::{
@@ -31,19 +33,12 @@ use crate::io::executor::{
 };
 use crate::io::local::Semaphore;
 use crate::io::open_files::OpenFiles;
-use crate::io::real_disk::RealDisk;
 use crate::io::ring::{self, across_threads};
 use crate::io::socket::BoundListener;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{CoreTime, ShardMetrics};
-use crate::partition::repair::folders_of;
 use crate::security::node::NodeSecurity;
-use crate::storage::CoreStorage;
-use crate::storage::log_manager::StartupReader;
-
-/// A commit log entry has 24 bits for the generation. A clean stop writes the one after its run's.
-const GENERATION_MAX: u64 = (1 << 24) - 1;
 
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
@@ -195,8 +190,15 @@ impl Shards {
         let places = Places::with_settings(setup.open_files.connections_max, settings);
         let compaction_share = Arc::new(DiskShare::default());
         let shard_count = u16::try_from(cores.len()).expect("there are at most 65,535 cores");
-        let reader = StartupReader::new(&setup.config.data_dir, shard_count, placement::shard_of);
-        let reader = Arc::new(reader);
+        let log_dirs = match &link {
+            Some(link) => Arc::clone(&link.log_dirs),
+            None => Arc::new(LogDirs::single(
+                String::new(),
+                setup.config.data_dir.clone(),
+                shard_count,
+            )),
+        };
+        let readers = DirReaders::new(log_dirs);
         let is_pinned = setup.config.unpinned_shards().is_none();
         let mut handles = Vec::new();
         let mut sockets: Vec<Vec<_>> = cores.iter().map(|_| Vec::new()).collect();
@@ -226,7 +228,7 @@ impl Shards {
                 link: link.clone(),
                 config: Arc::clone(&setup.config),
                 image: Arc::clone(&setup.image),
-                reader: Arc::clone(&reader),
+                readers: readers.clone(),
                 addresses: addresses.clone(),
                 inbox,
                 listeners,
@@ -316,7 +318,7 @@ struct ShardSeed {
     link: Option<ClusterLink>,
     config: Arc<BrokerConfig>,
     image: Arc<MetadataImage>,
-    reader: Arc<StartupReader>,
+    readers: DirReaders,
     addresses: Vec<Address>,
     inbox: Inbox,
     listeners: Vec<BoundListener>,
@@ -338,47 +340,34 @@ impl ShardSeed {
                 "TLS, SASL and ACLs need a whole node, as `ringmain serve` runs it".to_owned(),
             );
         }
-        let disk = RealDisk::probed_elsewhere();
         // Here, so that too little locked memory is not reported as the failure of some file.
         ring::current().map_err(|error| error.to_string())?;
-        let replicas = config
-            .cluster()
-            .is_clustered()
-            .then(|| folders_of(&self.image, config.node_id));
-        let mut found = across_threads(self.reader.read(&disk, self.shard, replicas)).await?;
-        let backlog = self.reader.backlog();
-        drop(self.reader);
-        let generation = found.generation().checked_add(1).filter(|it| *it < GENERATION_MAX).ok_or_else(|| {
-            "a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()
-        })?;
-        let budgets = config.internal_budgets(self.addresses.len());
-        let core_config = config.of_core(self.metrics.core());
-        let storage = CoreStorage::new(
-            disk.clone(),
-            Rc::new(|task| executor::spawn_local(task).detach()),
-            core_config.tail_cache_bytes,
-            budgets.index_cache,
-            self.open_segments_max,
-        );
-        storage.backlog.attach(backlog);
-        storage.set_noted_keys_bytes_max(budgets.noted_keys);
-        storage.set_direct_bytes_min(core_config.direct_bytes);
-        storage.set_compaction_pace(self.compaction_share.pace());
+        let setup = StoreSetup {
+            shard: self.shard,
+            config: Arc::clone(&config),
+            image: Arc::clone(&self.image),
+            core_config: config.of_core(self.metrics.core()),
+            budgets: config.internal_budgets(self.addresses.len()),
+            open_segments_max: self.open_segments_max,
+            compaction_share: Arc::clone(&self.compaction_share),
+        };
+        let log_dirs = Arc::clone(&self.readers.dirs);
+        let (stores, mut found) = self.readers.open_stores(setup).await?;
         let router = Rc::new(Router::new(self.shard, self.addresses));
-        let partitions = Partitions::new(
-            storage,
+        let partitions = Partitions::with_stores(
+            log_dirs,
+            stores,
             Arc::clone(&config),
             Rc::clone(&router),
             Arc::clone(&self.metrics),
-            generation,
         );
         if let Some(link) = &self.link {
             partitions.set_incarnation(link.incarnation);
-            let logged = &mut found.logged.partitions;
-            logged.retain(|(topic_id, _), _| !link.deleted_topics.contains(topic_id));
+            for logged in found.iter_mut().map(|it| &mut it.logged.partitions) {
+                logged.retain(|(topic_id, _), _| !link.deleted_topics.contains(topic_id));
+            }
         }
-        partitions.read_producer_expiry().await;
-        partitions.apply(&self.image, &mut found).await;
+        partitions.apply_with(&self.image, &mut found).await;
         partitions.finish_recovery(found).await?;
         let shard = Shard::new(
             Rc::clone(&router),
@@ -473,10 +462,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 }
                 Request::Save { saved } => {
                     let partitions = self.shard.partitions().clone();
-                    partitions.save_first_checkpoint().await.map_err(|error| {
-                        let data_dir = self.config.data_dir.display();
-                        format!("cannot write a checkpoint in {data_dir}: {error}")
-                    })?;
+                    partitions
+                        .save_first_checkpoint()
+                        .await
+                        .map_err(|error| format!("cannot write a checkpoint in {error}"))?;
                     let _ = saved.send_async(self.shard.id()).await;
                 }
                 Request::Start { started } => {
@@ -541,9 +530,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         let partitions = self.shard.partitions().clone();
         partitions.start_commit_log().await.map_err(|error| {
             format!(
-                "cannot make the commit log of core {} in {}: {error}; free some space, or make it smaller with ringmain.commit.log.bytes",
+                "cannot make the commit log of core {} in {error}; free some space, or make it smaller with ringmain.commit.log.bytes",
                 self.shard.id(),
-                self.config.data_dir.display()
             )
         })?;
         self.shard.coordinators().start(self.shard.image());
@@ -605,8 +593,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.background.push(executor::spawn_local(snapshots));
         let lag = publish_lag(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(lag));
-        if self.shard.id() == ShardId(0) {
-            let space = publish_disk_space(Rc::clone(&self.shard));
+        for store in partitions.stores().iter().filter(|it| it.is_first()) {
+            let space = partitions.clone().keep_measuring_space(Rc::clone(store));
             self.background.push(executor::spawn_local(space));
         }
         let removal = keep_short(partitions.clone());

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::core::Shard;
 use crate::io::executor;
-use crate::observability::snapshot::{DiskSpace, MemoryUse, ShardSnapshot};
+use crate::observability::snapshot::{MemoryUse, ShardSnapshot};
 use crate::observability::traffic::Traffic;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -53,23 +53,6 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             partitions: partitions.snapshots().await,
         };
         metrics.snapshots().publish(snapshot);
-        executor::sleep(INTERVAL).await;
-    }
-}
-
-/// Runs on one shard. It is a task of its own, since a slow file system must not hold up the snapshots.
-pub(super) async fn publish_disk_space(shard: Rc<Shard>) {
-    loop {
-        let space = shard
-            .partitions()
-            .space()
-            .await
-            .ok()
-            .map(|space| DiskSpace {
-                free_bytes: space.free_bytes,
-                total_bytes: space.total_bytes,
-            });
-        shard.metrics().node().set_disk_space(space);
         executor::sleep(INTERVAL).await;
     }
 }

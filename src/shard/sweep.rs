@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tracing::{info, warn};
 
 use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::storage::core_folders;
+use crate::storage::log_manager::PartitionKey;
 use crate::storage::log_manager::damaged::key_of_copy;
 use crate::storage::names::{folder_aside, is_folder_aside, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
@@ -81,6 +82,27 @@ pub(crate) fn mark_dropped(
         }
     }
     Ok(())
+}
+
+/// The folders of the replicas that the node has by `image`.
+pub(crate) fn replica_folders(
+    data_dir: &Path,
+    image: &MetadataImage,
+    node: NodeId,
+) -> io::Result<Vec<(PartitionKey, PathBuf)>> {
+    let mut folders = Vec::new();
+    for entry in std::fs::read_dir(data_dir)? {
+        let path = entry?.path();
+        if let Some(name) = path.file_name().and_then(|name| name.to_str())
+            && let Some((topic, index)) = parse_partition_folder(name)
+            && let Some(topic) = image.topic(topic)
+            && (topic.partition(index)).is_some_and(|it| it.replicas.contains(&node))
+            && topic_id_in(&path) == Some(topic.id)
+        {
+            folders.push((topic.key(index), path));
+        }
+    }
+    Ok(folders)
 }
 
 fn topic_id_in(folder: &Path) -> Option<TopicId> {

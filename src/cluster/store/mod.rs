@@ -160,7 +160,7 @@ pub fn read_image(data_dir: &Path, cluster_id: &str) -> Result<MetadataImage, St
 }
 
 /// Whether the store of a data directory has a log or snapshot that is longer than its header.
-pub(super) fn has_records(data_dir: &Path) -> io::Result<bool> {
+pub(crate) fn has_records(data_dir: &Path) -> io::Result<bool> {
     if quorum::file::path_in(data_dir).exists() {
         return Ok(true);
     }

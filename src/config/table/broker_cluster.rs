@@ -62,8 +62,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["leader.replication.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium,
       ClusterWide, Effective,
       "The most that throttled replicas may take from this broker as leader, in bytes a second."],
-    ["metadata.log.dir", String, null, Any, High, ReadOnly, Inert(METADATA),
-      "Where the metadata log lives."],
+    ["metadata.log.dir", String, null, Any, High, ReadOnly, Effective,
+      "Where a new node with several `log.dirs` keeps its metadata, instead of in the first of them."],
     ["metadata.log.max.record.bytes.between.snapshots", Long, "20971520", AtLeast(1), High,
       ReadOnly, Effective,
       "Metadata log size that triggers a snapshot, in bytes; capped at 4 MiB, but never less \

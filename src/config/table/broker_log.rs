@@ -68,7 +68,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How long a broker with a failed data directory waits for the controller to hear of it, \
        in milliseconds."],
     ["log.dirs", String, null, Any, High, ReadOnly, Effective,
-      "The data directory; only one is supported. `--data-dir` overrides it."],
+      "The data directories, one for each disk, separated by commas. `--data-dir` overrides it."],
     ["log.flush.interval.messages", Long, "1", AtLeast(1), High, ClusterWide, Effective,
       "Default of the topic setting `flush.messages`. Ringmain's default of 1 means fsync before \
        every acknowledgement."],

@@ -53,7 +53,7 @@ impl RealFile {
 }
 
 /// Fails unless the file exists and can be read directly. Blocks.
-pub(in crate::io) fn check_direct_io(path: &Path) -> io::Result<()> {
+pub(crate) fn check_direct_io(path: &Path) -> io::Result<()> {
     bypass_page_cache(&std::fs::File::open(path)?.into())
 }
 

@@ -7,6 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{Sources, gauge, gauges};
+use crate::observability::snapshot::BacklogSnapshot;
 
 #[derive(Debug)]
 pub(super) struct Resources(pub Sources);
@@ -15,20 +16,24 @@ impl Collector for Resources {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let Sources { shards, node } = &self.0;
         if let Some(space) = node.disk_space() {
-            let help = "Free space on the file system of the data directory";
+            let help =
+                "Free space on the file system of the data directory; of several, the fullest";
             gauge(&mut encoder, "disk_free_bytes", help, space.free_bytes)?;
-            let help = "Size of the file system of the data directory";
+            let help = "Size of the file system of the data directory; of several, the fullest";
             gauge(&mut encoder, "disk_size_bytes", help, space.total_bytes)?;
         }
-        if let Some(shard) = shards.first() {
-            let backlog = shard.snapshots().latest().backlog;
+        if !shards.is_empty() {
+            let sum = |of: fn(&BacklogSnapshot) -> u64| -> u64 {
+                let each = shards.iter().map(|it| of(&it.snapshots().latest().backlog));
+                each.sum()
+            };
             let help = "Size of the backlog files; ringmain.backlog.bytes is its limit";
-            gauge(&mut encoder, "backlog_bytes", help, backlog.node_bytes)?;
+            gauge(&mut encoder, "backlog_bytes", help, sum(|it| it.node_bytes))?;
             let help = "Backlog files";
-            gauge(&mut encoder, "backlog_files", help, backlog.node_files)?;
+            gauge(&mut encoder, "backlog_files", help, sum(|it| it.node_files))?;
             let help =
                 "Ranges of segments that are in a backlog file; each takes 16 bytes of memory";
-            gauge(&mut encoder, "backlog_spans", help, backlog.node_spans)?;
+            gauge(&mut encoder, "backlog_spans", help, sum(|it| it.node_spans))?;
         }
         let mut used = BTreeMap::from([("history", node.history_bytes())]);
         let mut limits = BTreeMap::<&str, u64>::new();

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use tracing::warn;
 
-use super::Partitions;
+use super::{Partitions, Store};
 use crate::base::TopicId;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::cluster::MetadataImage;
@@ -22,7 +22,7 @@ impl Partitions {
         let keys = former.topics_gone_in(image).flat_map(|topic| topic.keys());
         self.drop_all(keys.inspect(|key| {
             self.0.router.routes().forget(*key);
-            self.0.logs.forget_unassigned(*key);
+            (self.stores().iter()).for_each(|store| store.logs.forget_unassigned(*key));
         }))
         .await;
     }
@@ -56,16 +56,19 @@ impl Partitions {
         let permits = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
         let mut tasks = Vec::new();
         for key in keys {
-            let deletion = self.0.logs.forget_departed(key);
-            tasks.extend(deletion.map(executor::spawn_local));
-            let Some(slot) = self.0.logs.remove(key) else {
+            for store in self.stores() {
+                let deletion = store.logs.forget_departed(key);
+                tasks.extend(deletion.map(executor::spawn_local));
+            }
+            let remove = |store: &Rc<Store>| Some((Rc::clone(store), store.logs.remove(key)?));
+            let Some((store, slot)) = self.stores().iter().find_map(remove) else {
                 continue; // another core's
             };
             // Parked fetches learn that the partition is gone by reading it again.
             self.wake_all(key);
             let (this, permit) = (self.clone(), permits.acquire(1).await);
             tasks.push(executor::spawn_local(async move {
-                this.drop_slot(key, slot).await;
+                this.drop_slot(&store, key, slot).await;
                 drop(permit);
             }));
         }
@@ -74,24 +77,29 @@ impl Partitions {
         }
     }
 
-    pub(super) async fn drop_slot(&self, key: PartitionKey, slot: Slot<Rc<Partition<ShardDisk>>>) {
+    pub(super) async fn drop_slot(
+        &self,
+        store: &Store,
+        key: PartitionKey,
+        slot: Slot<Rc<Partition<ShardDisk>>>,
+    ) {
         match &slot {
-            Slot::Online(partition) => self.retire(partition, key).await,
+            Slot::Online(partition) => self.retire(store, partition, key).await,
             Slot::Offline(offline) => {
                 self.0.metrics.partition_not_offline(&offline.folder);
-                self.put_aside(&offline.folder, key.topic_id).await;
+                self.put_aside(store, &offline.folder, key.topic_id).await;
             }
         }
         if self.exists(key) {
-            self.0.logs.remember_unassigned(key, &slot);
+            store.logs.remember_unassigned(key, &slot);
         }
     }
 
     /// Frees the folder name of a partition that was offline. Its files stay: somebody may want to mend them.
-    async fn put_aside(&self, folder: &str, topic_id: TopicId) {
-        let data_dir = &self.config().data_dir;
+    async fn put_aside(&self, store: &Store, folder: &str, topic_id: TopicId) {
+        let data_dir = &store.path;
         let (dir, aside) = (data_dir.join(folder), data_dir.join(stray_name(folder)));
-        let disk = &self.0.storage.disk;
+        let disk = store.disk();
         // The folder may be another topic's: that may be why the partition was offline.
         let owner = disk.read_file(&dir.join(PARTITION_METADATA)).await;
         let owner = owner.map(|text| decode_partition_metadata(&String::from_utf8_lossy(&text)));
@@ -116,10 +124,10 @@ impl Partitions {
     }
 
     /// Frees the partition's folder name, and has the files removed later.
-    async fn retire(&self, partition: &Partition<ShardDisk>, key: PartitionKey) {
+    async fn retire(&self, store: &Store, partition: &Partition<ShardDisk>, key: PartitionKey) {
         match partition.retire().await {
-            Ok(dir) => self
-                .doomed()
+            Ok(dir) => store
+                .doomed
                 .add_folder(dir, partition.file_delete_delay_ms()),
             Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                 "cannot remove the files of a deleted partition; the next start puts them aside"),

@@ -1,15 +1,18 @@
 //! Saves the high watermarks of replicated partitions, so that a restarted leader serves committed records
 //! before its followers are back.
 
-use super::Partitions;
+use std::rc::Rc;
+
+use super::{Partitions, Store};
 use crate::io::executor;
 use crate::storage::high_watermarks::SavedOffsets;
+use crate::storage::log_manager::Slot;
 
 impl Partitions {
     /// For startup, when the partitions are open and have no roles yet.
-    pub(super) async fn restore_high_watermarks(&self) {
-        for (key, saved) in self.0.high_watermarks.read(self).await {
-            if let Ok(partition) = self.get(key) {
+    pub(super) async fn restore_high_watermarks(&self, store: &Store) {
+        for (key, saved) in store.high_watermarks.read(store).await {
+            if let Some(Slot::Online(partition)) = store.logs.get(key) {
                 partition.restore_high_watermark(saved);
             }
         }
@@ -20,19 +23,25 @@ impl Partitions {
         let interval = self.config().cluster().high_watermark_checkpoint_interval;
         loop {
             executor::sleep(interval).await;
-            if self.0.high_watermarks.is_busy() {
-                continue;
+            for store in self
+                .stores()
+                .iter()
+                .filter(|it| !it.high_watermarks.is_busy())
+            {
+                // Detached, so that a write in progress ends before the one at shutdown begins.
+                let (this, store) = (self.clone(), Rc::clone(store));
+                executor::spawn_local(async move { this.save_high_watermarks(&store).await })
+                    .detach();
             }
-            // Detached, so that a write in progress ends before the one at shutdown begins.
-            let this = self.clone();
-            executor::spawn_local(async move { this.save_high_watermarks().await }).detach();
         }
     }
 
-    pub(super) async fn save_high_watermarks(&self) {
+    pub(super) async fn save_high_watermarks(&self, store: &Store) {
         let current = || -> SavedOffsets {
             let image = self.image();
-            self.online()
+            store
+                .logs
+                .online()
                 .into_iter()
                 .filter(|(key, _)| {
                     image
@@ -42,6 +51,6 @@ impl Partitions {
                 .map(|(key, partition)| (key, partition.high_watermark_to_save()))
                 .collect()
         };
-        self.0.high_watermarks.save(self, current).await;
+        store.high_watermarks.save(store, current).await;
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::MutexGuard;
 
-use super::Partitions;
+use super::{Partitions, Store};
 use crate::io::executor;
 use crate::observability::snapshot::{BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot};
 use crate::observability::traffic::{Traffic, TrafficTotals};
@@ -78,46 +78,57 @@ impl Partitions {
     }
 
     pub(in crate::shard) fn disk_writes(&self) -> DiskWrites {
-        let mut writes = self.0.storage.segment_writes();
-        writes.bytes += self.0.storage.backlog.written_back_bytes.get();
-        if let Some(commit_log) = self.0.storage.commit_log() {
-            let counters = commit_log.counters();
-            writes.bytes += counters.bytes.get();
-            writes.flushes += counters.groups.get();
-            writes.flush_time += counters.write_time.get();
+        let mut writes = DiskWrites::default();
+        for storage in self.stores().iter().map(|it| &it.storage) {
+            let segments = storage.segment_writes();
+            writes.bytes += segments.bytes + storage.backlog.written_back_bytes.get();
+            writes.flushes += segments.flushes;
+            writes.flush_time += segments.flush_time;
+            if let Some(commit_log) = storage.commit_log() {
+                let counters = commit_log.counters();
+                writes.bytes += counters.bytes.get();
+                writes.flushes += counters.groups.get();
+                writes.flush_time += counters.write_time.get();
+            }
         }
         writes
     }
 
     pub(in crate::shard) fn backlog(&self) -> BacklogSnapshot {
-        let (storage, backlog) = (&self.0.storage, &self.0.storage.backlog);
-        let usage = backlog.node().map(|node| node.usage()).unwrap_or_default();
-        BacklogSnapshot {
-            is_overloaded: storage.commit_log().is_some_and(|it| it.is_overloaded()),
-            deferred_bytes: backlog.deferred_bytes.get(),
-            fetched_bytes: backlog.fetched_bytes.get(),
-            written_back_bytes: backlog.written_back_bytes.get(),
-            node_bytes: usage.bytes,
-            node_files: usage.files,
-            node_spans: usage.spans,
+        let mut snapshot = BacklogSnapshot::default();
+        for store in self.stores() {
+            let (storage, backlog) = (&store.storage, &store.storage.backlog);
+            snapshot.is_overloaded |= storage.commit_log().is_some_and(|it| it.is_overloaded());
+            snapshot.deferred_bytes += backlog.deferred_bytes.get();
+            snapshot.fetched_bytes += backlog.fetched_bytes.get();
+            snapshot.written_back_bytes += backlog.written_back_bytes.get();
+            if let Some(files) = backlog.node().filter(|_| store.is_first()) {
+                let usage = files.usage();
+                snapshot.node_bytes += usage.bytes;
+                snapshot.node_files += usage.files;
+                snapshot.node_spans += usage.spans;
+            }
         }
+        snapshot
     }
 
     pub(in crate::shard) fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
-        let (storage, config) = (&self.0.storage, self.core_config());
+        let config = self.core_config();
+        let sum =
+            |of: fn(&Store) -> usize| -> usize { self.stores().iter().map(|it| of(it)).sum() };
         let producer_state_bytes = self.admission().used_bytes();
         [
             MemoryUse::new(
                 "tail_cache",
-                storage.tail.used_bytes(),
+                sum(|it| it.storage.tail.used_bytes()),
                 Some(config.tail_cache_bytes),
             ),
             MemoryUse::new(
                 "index_cache",
-                storage.indexes.used(),
+                sum(|it| it.storage.indexes.used()),
                 Some(index_cache_bytes),
             ),
-            MemoryUse::new("unwritten", storage.unwritten_bytes(), None),
+            MemoryUse::new("unwritten", sum(|it| it.storage.unwritten_bytes()), None),
             MemoryUse::new(
                 "producer_state",
                 producer_state_bytes,

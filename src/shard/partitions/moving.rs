@@ -17,7 +17,12 @@ impl Partitions {
     /// # Errors
     /// The checkpoint could not be written.
     pub async fn expect_guests(&self, from: ShardId) -> std::io::Result<()> {
-        self.0.logs.expect_guests(from).await
+        for store in self.stores() {
+            if let Some(position) = self.0.dirs.get(store.dir).position_of(from) {
+                store.logs.expect_guests(position).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Takes a partition out, with all its records in flushed segments. Nobody appends to it any more, and its
@@ -29,12 +34,13 @@ impl Partitions {
         let partition = self.get(key).map_err(|error| error.to_string())?;
         let topic = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
         let topic = topic.ok_or("its topic is gone")?;
+        let store = self.store_with(key).ok_or("it is not here")?;
         let next = moves_of(partition.log())
             .checked_add(1)
             .ok_or("it moved too often since the start")?;
         let parts = partition.take_apart().await;
         let parts = parts.map_err(|error| error.to_string())?;
-        self.0.logs.depart(key);
+        store.logs.depart(key);
         self.wake_all(key);
         Ok(Departed {
             key,
@@ -57,13 +63,15 @@ impl Partitions {
         let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
         let topic = known.unwrap_or(topic);
         let config = TopicConfig::from_overrides(&self.config().topic_defaults, &topic.overrides);
-        let setup = self.setup(key, &topic, config, moves);
-        let partition = Rc::new(Partition::of_parts(&self.0.storage, setup, parts));
+        // Only cores that share a disk exchange partitions, and these have one store.
+        let store = self.store_for(key).unwrap_or(&self.stores()[0]);
+        let setup = self.setup(store, key, &topic, config, moves);
+        let partition = Rc::new(Partition::of_parts(&store.storage, setup, parts));
         if is_gone {
-            self.drop_slot(key, Slot::Online(partition)).await;
+            self.drop_slot(store, key, Slot::Online(partition)).await;
             return;
         }
-        self.0.logs.adopt(key, Rc::clone(&partition));
+        store.logs.adopt(key, Rc::clone(&partition));
         self.producers_added(&partition, partition.producer_count());
         let router = &self.0.router;
         router.routes().release(key, router.shard());

@@ -1,10 +1,10 @@
-//! A shard's [file of offsets](crate::storage::high_watermarks), written only when they have changed.
+//! A store's [file of offsets](crate::storage::high_watermarks), written only when they have changed.
 
 use std::cell::RefCell;
 
 use tracing::warn;
 
-use super::Partitions;
+use super::Store;
 use crate::io::local::Semaphore;
 use crate::storage::high_watermarks::{self, SavedOffsets};
 
@@ -25,9 +25,8 @@ impl OffsetsFile {
     }
 
     /// What all cores of the last run have saved.
-    pub async fn read(&self, partitions: &Partitions) -> SavedOffsets {
-        let data_dir = &partitions.config().data_dir;
-        let saved = high_watermarks::read_all(partitions.disk(), data_dir, self.name).await;
+    pub async fn read(&self, store: &Store) -> SavedOffsets {
+        let saved = high_watermarks::read_all(store.disk(), &store.path, self.name).await;
         if !saved.is_empty() {
             self.written.take();
         }
@@ -38,15 +37,14 @@ impl OffsetsFile {
         self.writing.free() == 0
     }
 
-    pub async fn save(&self, partitions: &Partitions, current: impl FnOnce() -> SavedOffsets) {
+    pub async fn save(&self, store: &Store, current: impl FnOnce() -> SavedOffsets) {
         let _permit = self.writing.acquire(1).await;
         let current = current();
         if self.written.borrow().as_ref() == Some(&current) {
             return;
         }
-        let (data_dir, shard) = (&partitions.config().data_dir, partitions.0.router.shard());
-        match high_watermarks::write(partitions.disk(), data_dir, shard, self.name, &current).await
-        {
+        let (data_dir, shard) = (&store.path, store.position);
+        match high_watermarks::write(store.disk(), data_dir, shard, self.name, &current).await {
             Ok(()) => *self.written.borrow_mut() = Some(current),
             Err(error) => {
                 warn!(file = self.name, %error, "cannot save offsets; a restart will begin with older ones")

@@ -3,10 +3,11 @@
 
 use std::cell::{RefCell, RefMut};
 use std::cmp::Reverse;
+use std::rc::Rc;
 
 use tracing::warn;
 
-use super::Partitions;
+use super::{Partitions, Store};
 use crate::base::TimestampMs;
 use crate::base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
 use crate::io::executor;
@@ -112,35 +113,29 @@ impl Partitions {
             .report_producer_state(used_bytes, refused, evicted);
     }
 
-    /// For startup, before the partitions are opened.
-    pub(in crate::shard) async fn read_producer_expiry(&self) {
-        let saved = self.0.expired_producers.read(self).await;
-        self.0.saved_expiry.replace(saved);
-    }
-
     /// For a partition whose log was just replayed.
-    pub(super) fn producers_recovered(&self, partition: &Partition<ShardDisk>) {
-        if let Some(saved) = self.0.saved_expiry.borrow_mut().remove(&partition.key()) {
+    pub(super) fn producers_recovered(&self, store: &Store, partition: &Partition<ShardDisk>) {
+        if let Some(saved) = store.saved_expiry.borrow_mut().remove(&partition.key()) {
             partition.restore_producer_expiry(saved);
         }
         self.producers_added(partition, partition.producer_count());
     }
 
     /// Detached, so that a write in progress ends before the one at shutdown begins.
-    pub(super) fn start_saving_producer_expiry(&self) {
-        if !self.0.expired_producers.is_busy() {
-            let this = self.clone();
-            executor::spawn_local(async move { this.save_producer_expiry().await }).detach();
+    pub(super) fn start_saving_producer_expiry(&self, store: &Rc<Store>) {
+        if !store.expired_producers.is_busy() {
+            let (this, store) = (self.clone(), Rc::clone(store));
+            executor::spawn_local(async move { this.save_producer_expiry(&store).await }).detach();
         }
     }
 
-    pub(super) async fn save_producer_expiry(&self) {
+    pub(super) async fn save_producer_expiry(&self, store: &Store) {
         let current = || {
-            let online = self.online().into_iter();
+            let online = store.logs.online().into_iter();
             online
                 .filter_map(|(key, it)| Some((key, it.producer_expiry_to_save()?)))
                 .collect()
         };
-        self.0.expired_producers.save(self, current).await;
+        store.expired_producers.save(store, current).await;
     }
 }

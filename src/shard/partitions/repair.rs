@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 
-use super::{Found, Partitions};
+use super::{Partitions, Store};
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::base::time::monotonic_now;
 use crate::cluster::reports::ReplicaReport;
@@ -22,24 +22,48 @@ const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
 impl Partitions {
     /// Without the log ends. Updates the metrics of repairs.
     pub(crate) fn report(&self) -> ReplicaReport {
-        let (repairs, mut report) = (
-            &self.0.repairs,
-            ReplicaReport {
-                lost: self.lost(),
-                ..ReplicaReport::default()
-            },
-        );
-        repairs.report(&mut report, monotonic_now());
-        self.0.metrics.set_repair_state(
-            repairs.unrepaired_count(&report) as u64,
-            report.is_disk_full,
-        );
+        let mut report = ReplicaReport {
+            lost: self.lost(),
+            offline: self.replicas_without_store(),
+            ..ReplicaReport::default()
+        };
+        let mut unrepaired = report.offline.len();
+        for store in self.stores() {
+            let mut own = ReplicaReport::default();
+            store.repairs.report(&mut own, monotonic_now());
+            unrepaired += store.repairs.unrepaired_count(&own);
+            report.offline.extend(own.offline);
+            report.damaged.extend(own.damaged);
+            report.is_disk_full |= own.is_disk_full;
+        }
+        (self.0.metrics).set_repair_state(unrepaired as u64, report.is_disk_full);
         report
+    }
+
+    /// Those that this shard answers for in directories that had failed at startup.
+    fn replicas_without_store(&self) -> Vec<PartitionKey> {
+        if self.0.dirs.iter().all(|(_, dir)| !dir.shards.is_empty()) {
+            return Vec::new();
+        }
+        let homes = self.0.dirs.homes();
+        let keys = homes.replicas.iter().map(|(key, _)| key);
+        keys.filter(|key| {
+            homes.shards_of(*key).is_empty()
+                && homes.home_of(*key) == self.0.router.shard()
+                && self.exists(*key)
+                && !self.is_assigned_elsewhere(*key)
+        })
+        .collect()
     }
 
     /// For a registered node of a cluster. Runs until it is dropped. `image_lock` keeps images, moves and the shutdown out.
     pub(crate) async fn keep_repairing(&self, image_lock: Semaphore) {
-        let repairs = &self.0.repairs;
+        self.for_each_store(|this, store, _| this.keep_store_repaired(store, image_lock.clone()))
+            .await;
+    }
+
+    async fn keep_store_repaired(self, store: Rc<Store>, image_lock: Semaphore) {
+        let repairs = &store.repairs;
         repairs.resume().await;
         let repairing = async {
             loop {
@@ -49,33 +73,34 @@ impl Partitions {
                 self.0
                     .metrics
                     .count_repairs(repairs.release_copies(&self.image()).await);
-                if !self.start_rebuilds(&image_lock).await {
+                if !self.start_rebuilds(&store, &image_lock).await {
                     executor::sleep(INTERVAL).await;
                 }
             }
         };
-        zip(repairing, self.keep_scrubbing()).await;
+        zip(repairing, self.keep_scrubbing(&store)).await;
     }
 
-    async fn keep_scrubbing(&self) {
+    async fn keep_scrubbing(&self, store: &Store) {
         let config = self.config();
-        let rate = config.scrub_bytes_per_second() as f64 / f64::from(self.0.router.shard_count());
+        let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
+        let rate = config.scrub_bytes_per_second() as f64 / stores as f64;
         if rate > 0.0 {
             loop {
-                self.0.repairs.scrub(paced(rate)).await;
+                store.repairs.scrub(paced(rate)).await;
                 executor::sleep(config.scrub_interval()).await;
             }
         }
     }
 
     /// A few at a time, because elections wait meanwhile. False if none is due.
-    async fn start_rebuilds(&self, image_lock: &Semaphore) -> bool {
+    async fn start_rebuilds(&self, store: &Rc<Store>, image_lock: &Semaphore) -> bool {
         let lock = Rc::new(image_lock.acquire(1).await);
-        let due = self.0.repairs.due(&self.image(), monotonic_now());
+        let due = store.repairs.due(&self.image(), monotonic_now());
         for &key in due.iter().take(PARTITIONS_OPENED_AT_A_TIME) {
-            let (this, lock) = (self.clone(), lock.clone());
+            let (this, store, lock) = (self.clone(), Rc::clone(store), lock.clone());
             executor::spawn_local(async move {
-                this.rebuild(key).await;
+                this.rebuild(&store, key).await;
                 drop(lock);
             })
             .detach();
@@ -83,10 +108,9 @@ impl Partitions {
         !due.is_empty()
     }
 
-    async fn rebuild(&self, key: PartitionKey) {
+    async fn rebuild(&self, store: &Store, key: PartitionKey) {
         if let Some(topic) = self.image().topic_by_id(key.topic_id)
-            && self
-                .0
+            && store
                 .repairs
                 .set_aside(key, &topic.name, monotonic_now())
                 .await
@@ -96,11 +120,8 @@ impl Partitions {
                 .partition_not_offline(&format!("{}-{}", topic.name, key.partition));
             let config =
                 TopicConfig::from_overrides(&self.config().topic_defaults, &topic.overrides);
-            self.open_all(
-                vec![(key, Arc::clone(topic), config)],
-                &mut Found::default(),
-            )
-            .await;
+            self.open_all(vec![(key, Arc::clone(topic), config)], &mut [])
+                .await;
             self.assign_roles([key]).await;
             self.wake_all(key);
         }

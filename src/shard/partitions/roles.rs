@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::Partitions;
+use super::{Partitions, Store};
 use crate::storage::lost;
 
 use crate::base::time::monotonic_now;
@@ -53,11 +53,12 @@ impl Partitions {
 
     pub(super) async fn open(
         &self,
+        store: &Store,
         key: PartitionKey,
         setup: PartitionSetup,
     ) -> Result<Partition<ShardDisk>, String> {
         if self.0.incarnation.get().is_none() {
-            return Partition::open(&self.0.storage, setup).await;
+            return Partition::open(&store.storage, setup).await;
         }
         let is_replicated = self
             .0
@@ -68,7 +69,7 @@ impl Partitions {
             .is_some_and(|it| it.replicas.len() > 1);
         if is_replicated {
             let is_lost = lost::detect(
-                self.disk(),
+                store.disk(),
                 &setup.dir,
                 key.topic_id,
                 setup.checkpoint.as_ref(),
@@ -83,14 +84,15 @@ impl Partitions {
         let mut budget = self.producer_budget();
         // One too many shows that the replay has exceeded the budget.
         budget.count_max += 1;
-        Partition::open_replica(&self.0.storage, setup, ReplayBound::Budget(budget)).await
+        Partition::open_replica(&store.storage, setup, ReplayBound::Budget(budget)).await
     }
 
     /// The registration has told the controller.
     async fn forget_lost(&self) {
         for key in self.0.lost.take() {
             if let Ok(partition) = self.get(key)
-                && let Err(error) = lost::clear(self.disk(), partition.log().dir()).await
+                && let Some(store) = self.store_with(key)
+                && let Err(error) = lost::clear(store.disk(), partition.log().dir()).await
             {
                 warn!(%error, dir = %partition.log().dir().display(), "cannot remove the file `lost`; remove it, or this replica will not be elected after the next start");
             }

@@ -22,7 +22,9 @@ impl Partitions {
             executor::set_polling_time(config.poll);
         }
         if config.direct_bytes != former.direct_bytes {
-            self.0.storage.set_direct_bytes_min(config.direct_bytes);
+            for store in self.stores() {
+                store.storage.set_direct_bytes_min(config.direct_bytes);
+            }
             for (_, partition) in self.online() {
                 partition.log().set_direct_bytes_min(config.direct_bytes);
             }
@@ -31,14 +33,16 @@ impl Partitions {
             self.check_producer_budget(TimestampMs::now());
         }
         if config.tail_cache_bytes != former.tail_cache_bytes {
-            let tail = &self.0.storage.tail;
-            let mut budget_bytes = tail.used_bytes();
-            while budget_bytes > config.tail_cache_bytes + EVICTION_STEP_BYTES {
-                budget_bytes -= EVICTION_STEP_BYTES;
-                tail.resize(budget_bytes);
-                executor::yield_if_needed().await;
+            let share_bytes = config.tail_cache_bytes / self.stores().len();
+            for tail in self.stores().iter().map(|it| &it.storage.tail) {
+                let mut budget_bytes = tail.used_bytes();
+                while budget_bytes > share_bytes + EVICTION_STEP_BYTES {
+                    budget_bytes -= EVICTION_STEP_BYTES;
+                    tail.resize(budget_bytes);
+                    executor::yield_if_needed().await;
+                }
+                tail.resize(share_bytes);
             }
-            tail.resize(config.tail_cache_bytes);
         }
     }
 }

@@ -29,6 +29,7 @@ use super::contacts::{Contacts, SharedQuorumContact};
 use super::core::Shard;
 use crate::base::{NodeId, ShardId, TopicId};
 use crate::cluster::MetadataImage;
+use crate::cluster::log_dirs::LogDirs;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use crate::io::local::{Gate, Notify, Semaphore};
 use crate::observability::rate_limit::RateLimit;
@@ -58,6 +59,7 @@ pub(crate) struct ClusterLink {
     pub console: ConsoleLink,
     /// Startup drops what the commit logs still have of these.
     pub deleted_topics: Arc<BTreeSet<TopicId>>,
+    pub log_dirs: Arc<LogDirs>,
 }
 
 /// One shard's relations to other brokers.

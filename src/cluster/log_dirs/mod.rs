@@ -1,0 +1,266 @@
+//! A node's data directories (`log.dirs`), one for each disk: which cores serve each, and which replicas lie in it.
+//!
+//! Each directory is complete in itself, with the commit logs and checkpoints of its replicas. The controller knows
+//! nothing of them.
+//!
+//! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
+//! disk), [`survey`] (the configured directories against the known ones). All but [`LogDirs::update`] is pure.
+
+pub(crate) mod binding;
+pub(crate) mod file;
+pub(crate) mod replicas;
+pub(crate) mod survey;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use serde::{Deserialize, Serialize};
+
+use super::placement::shard_of;
+use super::store::RealFiles;
+use super::{MetadataImage, TopicImage};
+use crate::base::sync::lock;
+use crate::base::{NodeId, ShardId, TopicId};
+use crate::storage::log_manager::PartitionKey;
+use file::KnownDir;
+use replicas::Candidate;
+pub(crate) use replicas::ReplicaDirs;
+
+/// A directory by its position in `log.dirs` in this run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct DirIndex(pub u16);
+
+/// The file system of a directory, as of the last look.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct DirSpace {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+    /// Only the reserve is free, so appends are refused.
+    pub is_full: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct LogDir {
+    /// As in its `ringmain.json`.
+    pub id: String,
+    /// As configured.
+    pub path: PathBuf,
+    pub has_metadata: bool,
+    /// Ascending. Empty if it had failed before startup.
+    pub shards: Vec<ShardId>,
+    failure: OnceLock<String>,
+    space: Mutex<Option<DirSpace>>,
+}
+
+impl LogDir {
+    pub fn new(id: String, path: PathBuf, has_metadata: bool, shards: Vec<ShardId>) -> Self {
+        Self {
+            id,
+            path,
+            has_metadata,
+            shards,
+            failure: OnceLock::new(),
+            space: Mutex::default(),
+        }
+    }
+
+    /// As clients see it.
+    pub fn absolute_path(&self) -> PathBuf {
+        absolute(&self.path)
+    }
+
+    /// Takes the directory out of service for the rest of this run. True for the first caller.
+    pub fn fail(&self, reason: String) -> bool {
+        self.failure.set(reason).is_ok()
+    }
+
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+
+    pub fn space(&self) -> Option<DirSpace> {
+        *lock(&self.space)
+    }
+
+    pub fn set_space(&self, space: Option<DirSpace>) {
+        *lock(&self.space) = space;
+    }
+
+    /// What the directory's files call a shard: they know only its own cores.
+    pub fn position_of(&self, shard: ShardId) -> Option<ShardId> {
+        let position = self.shards.binary_search(&shard).ok()?;
+        Some(ShardId(position as u16))
+    }
+
+    pub fn shard_count(&self) -> u16 {
+        self.shards.len() as u16
+    }
+}
+
+/// Without `.` components or a trailing slash. Symbolic links stay.
+pub(crate) fn absolute(path: &Path) -> PathBuf {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    absolute.components().collect()
+}
+
+/// Shared by all threads of a node. Shards route by their own copy of the map, so no request takes its locks.
+#[derive(Debug)]
+pub(crate) struct LogDirs {
+    dirs: Vec<LogDir>,
+    shard_count: u16,
+    /// Where the map is stored. `None` if the only directory has the metadata too: it then has all replicas.
+    metadata_dir: Option<PathBuf>,
+    replicas: Mutex<Arc<ReplicaDirs>>,
+    updating: Mutex<()>,
+}
+
+impl LogDirs {
+    pub fn single(id: String, path: PathBuf, shard_count: u16) -> Self {
+        let shards = (0..shard_count).map(ShardId).collect();
+        Self {
+            dirs: vec![LogDir::new(id, path, true, shards)],
+            shard_count,
+            metadata_dir: None,
+            replicas: Mutex::default(),
+            updating: Mutex::default(),
+        }
+    }
+
+    pub fn several(
+        dirs: Vec<LogDir>,
+        shard_count: u16,
+        metadata_dir: PathBuf,
+        replicas: ReplicaDirs,
+    ) -> Self {
+        Self {
+            dirs,
+            shard_count,
+            metadata_dir: Some(metadata_dir),
+            replicas: Mutex::new(Arc::new(replicas)),
+            updating: Mutex::default(),
+        }
+    }
+
+    pub fn has_map(&self) -> bool {
+        self.metadata_dir.is_some()
+    }
+
+    pub fn get(&self, dir: DirIndex) -> &LogDir {
+        &self.dirs[usize::from(dir.0)]
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (DirIndex, &LogDir)> {
+        (0..).map(DirIndex).zip(&self.dirs)
+    }
+
+    /// Those that have not failed.
+    pub fn online(&self) -> impl Iterator<Item = (DirIndex, &LogDir)> {
+        self.iter().filter(|(_, dir)| dir.failure().is_none())
+    }
+
+    /// The map as it is now.
+    pub fn homes(self: &Arc<Self>) -> Homes {
+        Homes {
+            dirs: Arc::clone(self),
+            replicas: Arc::clone(&lock(&self.replicas)),
+        }
+    }
+
+    /// Changes the map durably, and only then for [`Self::homes`]. Blocks.
+    ///
+    /// # Errors
+    /// The file could not be written; it may have either version then.
+    pub fn update<T>(&self, change: impl FnOnce(&mut ReplicaDirs) -> T) -> io::Result<T> {
+        let _turn = lock(&self.updating);
+        let mut replicas = ReplicaDirs::clone(&lock(&self.replicas));
+        let result = change(&mut replicas);
+        if let Some(metadata_dir) = &self.metadata_dir {
+            let known = self.dirs.iter().map(|dir| KnownDir {
+                id: dir.id.clone(),
+                path: dir.absolute_path().to_string_lossy().into_owned(),
+                has_metadata: dir.has_metadata,
+            });
+            file::write(&RealFiles, metadata_dir, known.collect(), &replicas)?;
+        }
+        *lock(&self.replicas) = Arc::new(replicas);
+        Ok(result)
+    }
+
+    /// Gives a directory to each replica that `image` adds to the node. Must precede the shards' seeing it. Blocks.
+    ///
+    /// # Errors
+    /// As [`Self::update`].
+    pub fn place_new(
+        self: &Arc<Self>,
+        former: &MetadataImage,
+        image: &MetadataImage,
+        node: NodeId,
+    ) -> io::Result<()> {
+        if !self.has_map() {
+            return Ok(());
+        }
+        let has_failed = |dir| self.get(dir).failure().is_some();
+        let unplaced = (self.homes().replicas).unplaced(former, image, node, has_failed);
+        if unplaced.is_empty() {
+            return Ok(());
+        }
+        self.update(|replicas| replicas.place(&unplaced, |topic| self.candidates(topic)))
+    }
+
+    /// For deleted topics, once all shards have dropped them. The file has them until its next write. Blocks.
+    pub fn forget(&self, topics: impl IntoIterator<Item = TopicId>) {
+        let mut topics = topics.into_iter().peekable();
+        if self.has_map() && topics.peek().is_some() {
+            let _turn = lock(&self.updating);
+            let mut replicas = lock(&self.replicas);
+            let replicas = Arc::make_mut(&mut replicas);
+            topics.for_each(|topic| replicas.remove_topic(topic));
+        }
+    }
+
+    fn candidates(&self, _topic: &TopicImage) -> Vec<Candidate> {
+        let candidates = self.online().map(|(index, dir)| {
+            let space = dir.space().unwrap_or_default();
+            Candidate {
+                dir: index,
+                shard_count: dir.shard_count(),
+                is_full: space.is_full,
+                free_bytes: space.free_bytes,
+            }
+        });
+        candidates.collect()
+    }
+}
+
+/// Where replicas lie, and which shard opens them, by one version of the map.
+#[derive(Debug, Clone)]
+pub(crate) struct Homes {
+    pub dirs: Arc<LogDirs>,
+    pub replicas: Arc<ReplicaDirs>,
+}
+
+impl Homes {
+    /// `None` for a partition that has had no replica here.
+    pub fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
+        match self.dirs.has_map() {
+            true => self.replicas.get(key),
+            false => Some(DirIndex(0)),
+        }
+    }
+
+    /// The shards that may own the partition. Empty if it has no directory, or that has no cores.
+    pub fn shards_of(&self, key: PartitionKey) -> &[ShardId] {
+        self.dir_of(key)
+            .map_or(&[], |dir| &self.dirs.get(dir).shards)
+    }
+
+    /// The shard that opens the partition, or else answers for it.
+    pub fn home_of(&self, key: PartitionKey) -> ShardId {
+        let among = |count| shard_of(key.topic_id, key.partition, count);
+        match self.shards_of(key) {
+            [] => among(self.dirs.shard_count),
+            shards => shards[usize::from(among(shards.len() as u16).0)],
+        }
+    }
+}

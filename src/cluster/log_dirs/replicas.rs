@@ -1,0 +1,157 @@
+//! The map from a node's replicas to its directories, and the choice of one for a new replica.
+//!
+//! A replica that is reassigned to other nodes keeps its entry until the next startup. If it returns, it must go to the
+//! core that dropped it (`storage::log_manager::unassigned`).
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::DirIndex;
+use crate::base::{NodeId, PartitionIndex, TopicId};
+use crate::cluster::placement::shard_of;
+use crate::cluster::{MetadataImage, TopicImage};
+use crate::storage::log_manager::PartitionKey;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaDirs(BTreeMap<TopicId, Vec<Option<DirIndex>>>);
+
+/// A directory that may get a new replica.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Candidate {
+    pub dir: DirIndex,
+    pub shard_count: u16,
+    /// It is chosen only if all are.
+    pub is_full: bool,
+    pub free_bytes: u64,
+}
+
+/// Partitions of one topic.
+pub(crate) type Unplaced = (Arc<TopicImage>, Vec<PartitionIndex>);
+
+impl ReplicaDirs {
+    pub fn get(&self, key: PartitionKey) -> Option<DirIndex> {
+        let partitions = self.0.get(&key.topic_id)?;
+        *partitions.get(usize::try_from(key.partition).ok()?)?
+    }
+
+    pub fn set(&mut self, key: PartitionKey, dir: DirIndex) {
+        let Ok(index) = usize::try_from(key.partition) else {
+            return;
+        };
+        let partitions = self.0.entry(key.topic_id).or_default();
+        partitions.resize(partitions.len().max(index + 1), None);
+        partitions[index] = Some(dir);
+    }
+
+    pub fn remove_topic(&mut self, topic: TopicId) {
+        self.0.remove(&topic);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (PartitionKey, DirIndex)> {
+        self.0.keys().flat_map(|topic| self.of_topic(*topic))
+    }
+
+    fn of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = (PartitionKey, DirIndex)> {
+        let partitions = self.0.get(&topic_id).into_iter().flatten();
+        (0..).zip(partitions).filter_map(move |(partition, dir)| {
+            let key = PartitionKey {
+                topic_id,
+                partition,
+            };
+            Some((key, (*dir)?))
+        })
+    }
+
+    /// Gives each replica the directory that `change` returns, or none.
+    pub fn remap(&mut self, change: impl Fn(PartitionKey, DirIndex) -> Option<DirIndex>) {
+        for (key, dir) in std::mem::take(self).iter() {
+            if let Some(dir) = change(key, dir) {
+                self.set(key, dir);
+            }
+        }
+    }
+
+    /// The replicas that `image` gives the node and that need a directory. One that stays assigned keeps its directory
+    /// even if that has failed: elsewhere it would come back empty.
+    pub fn unplaced(
+        &self,
+        former: &MetadataImage,
+        image: &MetadataImage,
+        node: NodeId,
+        has_failed: impl Fn(DirIndex) -> bool,
+    ) -> Vec<Unplaced> {
+        let needs_dir = |key: &PartitionKey| match self.get(*key) {
+            _ if image.is_assigned_elsewhere(*key, node) => false,
+            None => true,
+            Some(dir) => has_failed(dir) && former.is_assigned_elsewhere(*key, node),
+        };
+        let topics = image.topics_changed_since(former).map(|topic| {
+            let keys = topic.keys().filter(needs_dir);
+            (Arc::clone(topic), keys.map(|it| it.partition).collect())
+        });
+        topics.filter(|it: &Unplaced| !it.1.is_empty()).collect()
+    }
+
+    /// Each replica goes to the directory with the fewest of its topic. Ties go to the one where its core has the fewest
+    /// of its topic, then to the one with the fewest replicas, then to the one with the most free space.
+    pub fn place(
+        &mut self,
+        unplaced: &[Unplaced],
+        candidates_for: impl Fn(&TopicImage) -> Vec<Candidate>,
+    ) {
+        let mut totals = Counts::default();
+        self.iter().for_each(|(_, dir)| totals.add(dir));
+        for (topic, partitions) in unplaced {
+            let candidates = candidates_for(topic);
+            let core_of = |key: PartitionKey, it: &Candidate| {
+                let position = shard_of(key.topic_id, key.partition, it.shard_count);
+                (it.dir, position.0)
+            };
+            let (mut of_dir, mut of_core) = (Counts::default(), Counts::default());
+            for (key, dir) in self.of_topic(topic.id) {
+                if let Some(candidate) = candidates.iter().find(|it| it.dir == dir) {
+                    of_dir.add(dir);
+                    of_core.add(core_of(key, candidate));
+                }
+            }
+            for key in partitions.iter().map(|it| topic.key(*it)) {
+                let best = candidates.iter().min_by_key(|it| {
+                    (
+                        it.is_full,
+                        of_dir.get(it.dir),
+                        of_core.get(core_of(key, it)),
+                        totals.get(it.dir),
+                        Reverse(it.free_bytes),
+                    )
+                });
+                if let Some(best) = best {
+                    of_dir.add(best.dir);
+                    of_core.add(core_of(key, best));
+                    totals.add(best.dir);
+                    self.set(key, best.dir);
+                }
+            }
+        }
+    }
+}
+
+struct Counts<K>(HashMap<K, usize>);
+
+impl<K> Default for Counts<K> {
+    fn default() -> Self {
+        Self(HashMap::new())
+    }
+}
+
+impl<K: Eq + std::hash::Hash> Counts<K> {
+    fn add(&mut self, key: K) {
+        *self.0.entry(key).or_default() += 1;
+    }
+
+    fn get(&self, key: K) -> usize {
+        self.0.get(&key).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,298 @@
+//! Finds out what each configured directory is, and refuses a list that could lose data. Writes nothing.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use tracing::warn;
+
+use super::{HeldDirs, Listed};
+use crate::cluster::directory_check::{check_further_directory, resolve};
+use crate::cluster::identity::{
+    DataDirectoryError, Identity, SEVERAL_DIRS_FORMAT_VERSION, read_identity_file,
+};
+use crate::cluster::log_dirs::absolute;
+use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
+use crate::cluster::log_dirs::survey::{Content, Role, survey};
+use crate::cluster::store::{RealFiles, has_records, read_image};
+use crate::config::BrokerConfig;
+use crate::storage::names::parse_partition_folder;
+
+/// What is at a path.
+enum Seen {
+    Blank,
+    Unreadable(String),
+    Ours {
+        identity: Identity,
+        is_one_of_several: bool,
+        has_metadata: bool,
+        has_replicas: bool,
+    },
+}
+
+/// # Errors
+/// One line that says what to do.
+pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
+    let paths = config.log_dirs();
+    if let [path] = paths.as_slice()
+        && !is_one_of_several(path)
+    {
+        return Ok(HeldDirs {
+            metadata_dir: path.clone(),
+            listed: vec![Listed {
+                path: path.clone(),
+                content: Content::Metadata,
+                role: Role::New,
+            }],
+            stored: None,
+            _locks: Vec::new(),
+        });
+    }
+    inspect_several(config, paths).map_err(|problem| format!("{problem}. Nothing was changed"))
+}
+
+fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<HeldDirs, String> {
+    let count = paths.len();
+    let wanted = config.metadata_log_dir().map(|wanted| {
+        let listed = paths.iter().position(|it| is_same(it, &wanted));
+        listed.unwrap_or_else(|| {
+            paths.push(wanted);
+            count
+        })
+    });
+    check_apart(&paths[..count])?;
+    let mut seen = Vec::new();
+    for (index, path) in paths.iter().enumerate() {
+        // Unless it is needed, `metadata.log.dir` may be anything, such as Kafka's.
+        if index == count && seen.iter().any(Seen::has_metadata) {
+            break;
+        }
+        seen.push(look(path, config)?);
+    }
+    let at = find_metadata(&paths, &seen, wanted)?;
+    if at == count {
+        check_apart(&paths)?;
+    }
+    let metadata_dir = paths[at].clone();
+    if wanted.is_some_and(|wanted| wanted != at) {
+        warn!(dir = %metadata_dir.display(), "`metadata.log.dir` has no effect: the metadata stays where it is");
+    }
+    let stored = match &seen[at] {
+        Seen::Ours {
+            is_one_of_several: true,
+            ..
+        } => Some(file::read(&RealFiles, &metadata_dir)?),
+        _ => None,
+    };
+    let content_of = |(index, seen): (usize, &Seen)| match seen {
+        _ if index == at => Content::Metadata,
+        Seen::Blank => Content::Blank,
+        Seen::Unreadable(reason) => Content::Unreadable(reason.clone()),
+        Seen::Ours {
+            identity,
+            has_replicas,
+            ..
+        } => Content::Data {
+            id: identity.directory_id.clone(),
+            has_replicas: *has_replicas,
+        },
+    };
+    let contents = seen[..count].iter().enumerate().map(content_of);
+    let texts = paths.iter().map(|it| absolute(it));
+    let texts = texts.map(|it| it.to_string_lossy().into_owned());
+    let contents: Vec<_> = texts.zip(contents).collect();
+    let roles = match (&stored, &seen[at]) {
+        (Some(stored), Seen::Ours { identity, .. }) => {
+            let counts = replica_counts(stored, &metadata_dir, identity);
+            survey(&contents, &stored.directories, &counts)?
+        }
+        (
+            _,
+            Seen::Ours {
+                identity,
+                has_replicas: true,
+                ..
+            },
+        ) if at == count => {
+            let only = KnownDir {
+                id: identity.directory_id.clone(),
+                path: metadata_dir.to_string_lossy().into_owned(),
+                has_metadata: true,
+            };
+            survey(&contents, &[only], &[1])?
+        }
+        _ => survey(&contents, &[], &[])?,
+    };
+    let listed = paths.into_iter().zip(contents).zip(roles);
+    let listed = listed.map(|((path, (_, content)), role)| Listed {
+        path,
+        content,
+        role,
+    });
+    Ok(HeldDirs {
+        metadata_dir,
+        listed: listed.collect(),
+        stored,
+        _locks: Vec::new(),
+    })
+}
+
+impl Seen {
+    fn has_metadata(&self) -> bool {
+        matches!(self, Self::Ours { has_metadata, .. } if *has_metadata)
+    }
+}
+
+fn is_one_of_several(path: &Path) -> bool {
+    matches!(
+        read_identity_file(&RealFiles, path),
+        Ok(Some((_, SEVERAL_DIRS_FORMAT_VERSION)))
+    )
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    let inode = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    resolved(one) == resolved(other) || inode(one).is_some_and(|it| Some(it) == inode(other))
+}
+
+fn resolved(path: &Path) -> PathBuf {
+    resolve(path).unwrap_or_else(|_| path.to_owned())
+}
+
+fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
+    for (index, one) in paths.iter().enumerate() {
+        for other in &paths[..index] {
+            let (shown, other_shown) = (one.display(), other.display());
+            if is_same(one, other) {
+                return Err(format!(
+                    "`log.dirs` has the same directory twice, as {other_shown} and as {shown}; list it once"
+                ));
+            }
+            for (inner, outer) in [(one, other), (other, one)] {
+                if resolved(inner).starts_with(resolved(outer)) {
+                    return Err(format!(
+                        "the data directory {} is inside {}; choose directories that are beside each other",
+                        inner.display(),
+                        outer.display()
+                    ));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// An I/O error is no refusal: the disk may have failed.
+fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
+    let names = fs::read_dir(path).and_then(|entries| {
+        let names = entries.map(|entry| Ok(entry?.file_name()));
+        names.collect::<std::io::Result<Vec<_>>>()
+    });
+    let names = match names {
+        Ok(names) => names,
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        Err(error) => return Ok(Seen::Unreadable(error.to_string())),
+    };
+    let found = match read_identity_file(&RealFiles, path) {
+        Ok(found) => found,
+        Err(DataDirectoryError::Io { error, .. }) => {
+            return Ok(Seen::Unreadable(error.to_string()));
+        }
+        Err(DataDirectoryError::Unreadable { reason, .. }) => {
+            return Ok(Seen::Unreadable(format!(
+                "its ringmain.json is damaged: {reason}"
+            )));
+        }
+        Err(error) => return Err(for_log_dirs(&error)),
+    };
+    check_further_directory(path).map_err(|error| for_log_dirs(&error))?;
+    let Some((identity, format)) = found else {
+        return Ok(Seen::Blank);
+    };
+    if identity.node_id != config.node_id {
+        return Err(format!(
+            "the data directory {} is of node {}, but node.id is {}; take it out of `log.dirs`, or correct node.id",
+            path.display(),
+            identity.node_id,
+            config.node_id
+        ));
+    }
+    let mut names = names.iter().filter_map(|it| it.to_str());
+    let has_replicas = names.any(|name| parse_partition_folder(name).is_some());
+    let is_one_of_several = format == SEVERAL_DIRS_FORMAT_VERSION;
+    Ok(Seen::Ours {
+        identity,
+        is_one_of_several,
+        has_metadata: !is_one_of_several || has_records(path).unwrap_or(false),
+        has_replicas,
+    })
+}
+
+/// The position of the directory that has the metadata, or is to get it.
+fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Result<usize, String> {
+    let ours = || {
+        seen.iter().enumerate().filter_map(|(at, seen)| match seen {
+            Seen::Ours { identity, .. } => Some((at, identity)),
+            _ => None,
+        })
+    };
+    let Some((at, owner)) = ours().find(|(at, _)| seen[*at].has_metadata()) else {
+        if let Some((at, _)) = ours().next() {
+            let unreadable = paths.iter().zip(seen).find_map(|(path, seen)| match seen {
+                Seen::Unreadable(reason) => Some(format!(" ({}: {reason})", path.display())),
+                _ => None,
+            });
+            return Err(format!(
+                "{} is one of several directories of this node, and none that is configured has the metadata{}; mount \
+                 that disk, and list it in `log.dirs` or as `metadata.log.dir`",
+                paths[at].display(),
+                unreadable.unwrap_or_default()
+            ));
+        }
+        let at = wanted.unwrap_or(0);
+        return match &seen[at] {
+            Seen::Unreadable(reason) => Err(format!(
+                "the directory {} cannot be used: {reason}; correct that, or choose another",
+                paths[at].display()
+            )),
+            _ => Ok(at),
+        };
+    };
+    for (other, identity) in ours().filter(|(other, _)| *other != at) {
+        let (path, other_path) = (paths[at].display(), paths[other].display());
+        if identity.cluster_id != owner.cluster_id {
+            return Err(format!(
+                "the data directory {other_path} is of the cluster {}, and {path} of the cluster {}; take the foreign \
+                 one out of `log.dirs`",
+                identity.cluster_id, owner.cluster_id
+            ));
+        }
+        if seen[other].has_metadata() {
+            return Err(format!(
+                "both {path} and {other_path} have this node's metadata; take the older one out of `log.dirs`"
+            ));
+        }
+    }
+    Ok(at)
+}
+
+/// By known directory. The map also has replicas that have left the node since its last startup.
+fn replica_counts(stored: &StoredDirs, metadata_dir: &Path, identity: &Identity) -> Vec<usize> {
+    let image = read_image(metadata_dir, &identity.cluster_id).ok();
+    let mut counts = vec![0; stored.directories.len()];
+    for (key, dir) in stored.replicas.iter() {
+        let is_here = image.as_ref().is_none_or(|image| {
+            let partition = image.partition(key);
+            partition.is_some_and(|(_, it)| it.replicas.contains(&identity.node_id))
+        });
+        counts[usize::from(dir.0)] += usize::from(is_here);
+    }
+    counts
+}
+
+/// The errors of a single directory advise `--data-dir`, which would replace the whole list.
+pub(super) fn for_log_dirs(error: &DataDirectoryError) -> String {
+    let text = error.to_string().replace("Nothing was changed; ", "");
+    text.replace("with --data-dir", "in `log.dirs`")
+}

@@ -1,0 +1,259 @@
+//! Brings the directories' identities, the map of replicas and the folders up to date with the configuration and the
+//! metadata. A crash at any step leaves what the next startup accepts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tracing::{error, info, warn};
+
+use super::{HeldDirs, Listed};
+use crate::base::{NodeId, ShardId, TopicId};
+use crate::cluster::MetadataImage;
+use crate::cluster::identity::{
+    BACKLOG_FORMAT_VERSION, Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity,
+};
+use crate::cluster::log_dirs::binding::bind;
+use crate::cluster::log_dirs::survey::{Content, Role};
+use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, file};
+use crate::cluster::store::RealFiles;
+use crate::config::format_cores;
+use crate::io::topology::Topology;
+use crate::shard::sweep::{mark_dropped, replica_folders, stray_name, sweep_data_dir};
+use crate::storage::checkpoint::core_dir;
+use crate::storage::log_manager::PartitionKey;
+
+/// What a node knows when it has joined its cluster.
+pub(in crate::node) struct Joined<'a> {
+    /// Of the directory with the metadata.
+    pub identity: Identity,
+    pub image: &'a MetadataImage,
+    pub deleted_topics: &'a BTreeSet<TopicId>,
+    /// Each shard's.
+    pub cores: &'a [usize],
+    pub is_pinned: bool,
+}
+
+impl HeldDirs {
+    /// # Errors
+    /// One line that says what to do.
+    pub(in crate::node) fn prepare(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
+        let node = joined.identity.node_id;
+        let dirs = match self.listed.as_slice() {
+            [only] if only.content == Content::Metadata => self.prepare_single(joined)?,
+            _ => self.prepare_several(joined)?,
+        };
+        for (_, LogDir { path, .. }) in dirs.online() {
+            mark_dropped(path, joined.image, joined.deleted_topics, node)
+                .and_then(|()| sweep_data_dir(path, joined.image))
+                .map_err(|error| cannot("read the data directory", path, error))?;
+        }
+        Ok(dirs)
+    }
+
+    /// A node that is back to one directory needs no map, and releases that know none can open it again.
+    fn prepare_single(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
+        let (path, identity) = (&self.metadata_dir, &joined.identity);
+        if self.stored.is_some() {
+            write_identity(&RealFiles, path, identity, BACKLOG_FORMAT_VERSION)
+                .map_err(|error| error.to_string())?;
+            // Without format 4 nothing reads it.
+            let _ = fs::remove_file(file::path_in(path));
+        }
+        let (id, shard_count) = (identity.directory_id.clone(), joined.cores.len() as u16);
+        Ok(Arc::new(LogDirs::single(id, path.clone(), shard_count)))
+    }
+
+    fn prepare_several(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
+        let (identity, image) = (&joined.identity, joined.image);
+        let dirs = self.bind_cores(joined);
+        let mut replicas = self.known_replicas(joined);
+        let strays = reconcile(&dirs, &mut replicas, image, identity.node_id)?;
+        let shard_count = joined.cores.len() as u16;
+        let dirs = LogDirs::several(dirs, shard_count, self.metadata_dir.clone(), replicas);
+        let dirs = Arc::new(dirs);
+        let map_path = file::path_in(&self.metadata_dir);
+        let save_map = || (dirs.update(|_| ())).map_err(|error| cannot("write", &map_path, error));
+        let raise = |path: &Path, directory_id: &str| {
+            let identity = Identity {
+                directory_id: directory_id.to_owned(),
+                ..identity.clone()
+            };
+            write_identity(&RealFiles, path, &identity, SEVERAL_DIRS_FORMAT_VERSION)
+                .map_err(|error| error.to_string())
+        };
+        // A directory that the map has and that lacks its identity would count as failed. The map counts once the
+        // metadata's directory has format 4.
+        for (listed, (_, dir)) in self.listed.iter().zip(dirs.iter()) {
+            if listed.role == Role::New && listed.content == Content::Blank {
+                raise(&dir.path, &dir.id)?;
+            }
+        }
+        save_map()?;
+        if self.stored.is_none() {
+            raise(&self.metadata_dir, &identity.directory_id)?;
+        }
+        for folder in strays {
+            let name = folder.file_name().unwrap_or_default().to_string_lossy();
+            let aside = folder.with_file_name(stray_name(&name));
+            warn!(dir = %folder.display(), aside = %aside.display(),
+                "this replica lies in another data directory; its old copy is put aside, remove it when it is not needed");
+            fs::rename(&folder, aside).map_err(|error| cannot("rename", &folder, error))?;
+        }
+        announce(&dirs, joined.cores);
+        dirs.place_new(&MetadataImage::empty(""), image, identity.node_id)
+            .map_err(|error| cannot("write", &map_path, error))?;
+        Ok(dirs)
+    }
+
+    fn bind_cores(&self, joined: &Joined) -> Vec<LogDir> {
+        let topology = Topology(Path::new("/sys"));
+        let usable = self.listed.iter().filter(|it| !it.has_failed());
+        let devices: Vec<_> = usable.map(|it| (&it.path, device_of(&it.path))).collect();
+        warn_of_shared_disks(topology, &devices);
+        let node_of_core = |core: &usize| topology.node_of_core(*core).filter(|_| joined.is_pinned);
+        let core_nodes: Vec<_> = joined.cores.iter().map(node_of_core).collect();
+        let disk_nodes = devices
+            .iter()
+            .map(|(_, it)| topology.node_of_device((*it)?));
+        let mut bound = bind(&core_nodes, &disk_nodes.collect::<Vec<_>>()).into_iter();
+        let known = self.stored.as_ref().map_or(&[][..], |it| &it.directories);
+        let dir_of = |listed: &Listed| {
+            let id = match (&listed.content, &listed.role) {
+                (Content::Metadata, _) => joined.identity.directory_id.clone(),
+                (_, Role::Known(at) | Role::Failed { known: at, .. }) => known[*at].id.clone(),
+                (Content::Data { id, .. }, Role::New) => id.clone(),
+                (_, Role::New) => TopicId::random().to_string(),
+            };
+            let (path, has_metadata) = (listed.path.clone(), listed.content == Content::Metadata);
+            if let Role::Failed { reason, .. } = &listed.role {
+                let dir = LogDir::new(id, path, has_metadata, Vec::new());
+                dir.fail(reason.clone());
+                return dir;
+            }
+            let dir = LogDir::new(id, path, has_metadata, bound.next().unwrap_or_default());
+            dir.set_space(rustix::fs::statvfs(&dir.path).ok().map(|it| DirSpace {
+                total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
+                free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
+                is_full: false,
+            }));
+            dir
+        };
+        self.listed.iter().map(dir_of).collect()
+    }
+
+    /// The last run's map by this run's positions, without the replicas that have left the node.
+    fn known_replicas(&self, joined: &Joined) -> ReplicaDirs {
+        let is_gone = |key: PartitionKey| {
+            joined.deleted_topics.contains(&key.topic_id)
+                || (joined.image).is_assigned_elsewhere(key, joined.identity.node_id)
+        };
+        let find = |is_it: &dyn Fn(&Listed) -> bool| {
+            let position = self.listed.iter().position(is_it)?;
+            Some(DirIndex(position as u16))
+        };
+        if let Some(stored) = &self.stored {
+            let mut replicas = stored.replicas.clone();
+            replicas.remap(|key, dir| {
+                let known = usize::from(dir.0);
+                let dir = find(&|it| {
+                    matches!(it.role, Role::Known(at) | Role::Failed { known: at, .. } if at == known)
+                });
+                dir.filter(|_| !is_gone(key))
+            });
+            return replicas;
+        }
+        // All that a node with one directory has is there, if only in its commit logs.
+        let mut replicas = ReplicaDirs::default();
+        if let Some(dir) = find(&|it| it.content == Content::Metadata)
+            && core_dir(&self.metadata_dir, ShardId(0)).exists()
+        {
+            let keys = joined.image.topics().flat_map(|topic| topic.keys());
+            keys.filter(|key| !is_gone(*key))
+                .for_each(|key| replicas.set(key, dir));
+        }
+        replicas
+    }
+}
+
+/// Compares the map with the folders. Returns those that are second copies.
+fn reconcile(
+    dirs: &[LogDir],
+    replicas: &mut ReplicaDirs,
+    image: &MetadataImage,
+    node: NodeId,
+) -> Result<Vec<PathBuf>, String> {
+    let mut found: BTreeMap<PartitionKey, Vec<(DirIndex, PathBuf)>> = BTreeMap::new();
+    for (index, dir) in (0..).map(DirIndex).zip(dirs) {
+        if dir.failure().is_none() {
+            let folders = replica_folders(&dir.path, image, node)
+                .map_err(|error| cannot("read the data directory", &dir.path, error))?;
+            for (key, folder) in folders {
+                found.entry(key).or_default().push((index, folder));
+            }
+        }
+    }
+    let mut strays = Vec::new();
+    for (key, mut copies) in found {
+        let home = replicas.get(key).unwrap_or(copies[0].0);
+        replicas.set(key, home);
+        let dir = &dirs[usize::from(home.0)];
+        if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) {
+            return Err(format!(
+                "{} belongs in {}, whose commit log may have its newest records. No partition was changed; move the \
+                 folder back, and then use kafka-reassign-partitions with `log_dirs`, or `ringmain disk drain`",
+                copies[0].1.display(),
+                dir.path.display()
+            ));
+        }
+        copies.retain(|(at, _)| *at != home);
+        strays.extend(copies.into_iter().map(|(_, folder)| folder));
+    }
+    Ok(strays)
+}
+
+fn device_of(path: &Path) -> Option<rustix::fs::Dev> {
+    rustix::fs::stat(path).ok().map(|it| it.st_dev)
+}
+
+fn warn_of_shared_disks(topology: Topology, devices: &[(&PathBuf, Option<rustix::fs::Dev>)]) {
+    let known = devices.iter().filter_map(|(path, device)| {
+        let device = (*device)?;
+        Some((path, device, topology.disks_of(device)))
+    });
+    let known: Vec<_> = known.collect();
+    for (index, (path, device, disks)) in known.iter().enumerate() {
+        let mut earlier = known[..index].iter();
+        if let Some((other, ..)) = earlier.find(|it| it.1 == *device || !it.2.is_disjoint(disks)) {
+            warn!(
+                "the data directories {} and {} are on the same device, so they share its speed and fail together; \
+                 check that the disks are mounted, or list one directory for each",
+                other.display(),
+                path.display()
+            );
+        }
+    }
+}
+
+fn announce(dirs: &Arc<LogDirs>, cores: &[usize]) {
+    let homes = dirs.homes();
+    for (index, dir) in dirs.iter() {
+        let replicas = homes.replicas.iter().filter(|it| it.1 == index).count();
+        let (path, id) = (dir.path.display(), &dir.id);
+        if let Some(reason) = dir.failure() {
+            error!(dir = %path, id, replicas, reason,
+                "a data directory has failed, and its replicas are offline; mount or repair its disk and restart, or \
+                 give it up with `ringmain disk forget`");
+        } else {
+            let own = dir.shards.iter().map(|it| cores[usize::from(it.0)]);
+            let cores = format_cores(&own.collect::<Vec<_>>());
+            info!(dir = %path, id, replicas, cores, "using a data directory");
+        }
+    }
+}
+
+fn cannot(action: &str, path: &Path, error: io::Error) -> String {
+    format!("cannot {action} {}: {error}", path.display())
+}

@@ -1,0 +1,196 @@
+//! A store is one core's storage in one data directory: a commit log, a checkpoint, and the logs of its partitions. A
+//! shard has one store, or one for each of its disks if there are more disks than cores.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::offsets_file::OffsetsFile;
+use super::{OTHER_RESERVE_BYTES, Partitions};
+use crate::base::{ShardId, TimestampMs};
+use crate::cluster::identity::raise_format_for_backlog;
+use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDirs};
+use crate::cluster::placement;
+use crate::config::BrokerConfig;
+use crate::io::disk::Disk;
+use crate::io::executor;
+use crate::observability::snapshot::DiskSpace;
+use crate::partition::Partition;
+use crate::partition::repair::Repairs;
+use crate::shard::messages::{PartitionKey, ShardDisk};
+use crate::shard::removal::Doomed;
+use crate::storage::CoreStorage;
+use crate::storage::backlog::BacklogSetup;
+use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
+use crate::storage::log_manager::{LogManager, ManagerSetup};
+
+pub(in crate::shard) const TICK_MS: u64 = 1000;
+
+pub(in crate::shard) struct Store {
+    pub dir: DirIndex,
+    pub path: PathBuf,
+    /// The shard among those of the directory. Its files have this number.
+    pub position: ShardId,
+    pub storage: Rc<CoreStorage<ShardDisk>>,
+    pub logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
+    pub repairs: Repairs<ShardDisk>,
+    /// Files that are to be removed.
+    pub doomed: Doomed,
+    pub(super) high_watermarks: OffsetsFile,
+    pub(super) expired_producers: OffsetsFile,
+    /// What that file had, until startup has opened the partitions.
+    pub(super) saved_expiry: RefCell<SavedOffsets>,
+}
+
+impl Store {
+    /// Nothing is open yet. `generation` is this run's in the directory, greater than any before.
+    pub fn new(
+        dirs: &LogDirs,
+        dir: DirIndex,
+        position: ShardId,
+        storage: Rc<CoreStorage<ShardDisk>>,
+        config: &BrokerConfig,
+        generation: u64,
+    ) -> Rc<Self> {
+        let (path, shard_count) = (dirs.get(dir).path.clone(), dirs.get(dir).shard_count());
+        let commit_logs_bytes = config.commit_log_bytes * u64::from(shard_count);
+        let setup = ManagerSetup {
+            data_dir: path.clone(),
+            shard: position,
+            shard_count,
+            placement: placement::shard_of,
+            generation,
+            commit_log_bytes: config.commit_log_bytes,
+            reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
+            backlog: BacklogSetup::new(
+                config.backlog_bytes() / dirs.iter().count() as u64,
+                config.commit_log_bytes,
+                shard_count,
+                raise_format_for_backlog,
+            ),
+            yield_point: || Box::pin(executor::yield_if_needed()),
+        };
+        let logs = LogManager::new(Rc::clone(&storage), setup);
+        Rc::new(Self {
+            dir,
+            path,
+            position,
+            storage,
+            repairs: Repairs::new(config.node_id, Rc::clone(&logs)),
+            logs,
+            doomed: Doomed::default(),
+            high_watermarks: OffsetsFile::new(HIGH_WATERMARKS),
+            expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS),
+            saved_expiry: RefCell::default(),
+        })
+    }
+
+    /// For startup, before the partitions are opened.
+    pub async fn read_producer_expiry(&self) {
+        let saved = self.expired_producers.read(self).await;
+        self.saved_expiry.replace(saved);
+    }
+
+    pub fn disk(&self) -> &ShardDisk {
+        &self.storage.disk
+    }
+
+    /// One store of each directory does what is due once for it.
+    pub fn is_first(&self) -> bool {
+        self.position == ShardId(0)
+    }
+
+    /// Starts the flushes that were postponed, retries the writes that had no space, and frees unused memory.
+    pub fn tick(&self, now: TimestampMs) {
+        self.logs.tick(now);
+        self.storage.tail.pool().trim();
+    }
+
+    async fn space(&self) -> Option<DirSpace> {
+        let space = self.disk().space(&self.path).await.ok()?;
+        Some(DirSpace {
+            total_bytes: space.total_bytes,
+            free_bytes: space.free_bytes,
+            is_full: self.storage.refuses_appends(),
+        })
+    }
+}
+
+impl Partitions {
+    /// Never empty.
+    pub(in crate::shard) fn stores(&self) -> &[Rc<Store>] {
+        &self.0.stores
+    }
+
+    /// The store that has the partition, open or offline.
+    pub(in crate::shard) fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store>> {
+        self.stores().iter().find(|it| it.logs.get(key).is_some())
+    }
+
+    /// The store of this shard in the directory that the map gives the partition.
+    pub(in crate::shard) fn store_for(&self, key: PartitionKey) -> Option<&Rc<Store>> {
+        let dir = self.0.router.routes().dir_of(key)?;
+        self.stores().iter().find(|it| it.dir == dir)
+    }
+
+    /// Runs `work` for each store and its index, all at the same time, so that no disk waits for another.
+    pub(in crate::shard) async fn for_each_store<T: 'static, F>(
+        &self,
+        mut work: impl FnMut(Self, Rc<Store>, usize) -> F,
+    ) -> Vec<T>
+    where
+        F: Future<Output = T> + 'static,
+    {
+        if let [only] = self.stores() {
+            return vec![work(self.clone(), Rc::clone(only), 0).await];
+        }
+        let stores = self.stores().iter().enumerate();
+        let start =
+            |(index, store)| executor::spawn_local(work(self.clone(), Rc::clone(store), index));
+        let tasks: Vec<_> = stores.map(start).collect();
+        let mut results = Vec::with_capacity(tasks.len());
+        for task in tasks {
+            results.push(task.await);
+        }
+        results
+    }
+
+    /// A store's part of [`Self::keep_up`].
+    pub(super) async fn keep_store_up(self, store: Rc<Store>, checkpoint_interval_ms: u64) {
+        let mut since_checkpoint_ms = 0;
+        loop {
+            executor::sleep(Duration::from_millis(TICK_MS)).await;
+            since_checkpoint_ms += TICK_MS;
+            store.storage.check_space(&store.path, 0).await;
+            store.tick(TimestampMs::now());
+            self.start_saving_producer_expiry(&store);
+            if since_checkpoint_ms >= checkpoint_interval_ms {
+                since_checkpoint_ms = 0;
+                if let Err(error) = store.logs.write_checkpoint().await {
+                    warn!(%error, dir = %store.path.display(), "cannot write the checkpoint; the next start will scan more");
+                }
+            }
+        }
+    }
+
+    /// Publishes the free space of a store's directory until the task is dropped.
+    pub(in crate::shard) async fn keep_measuring_space(self, store: Rc<Store>) {
+        let dirs = self.log_dirs();
+        loop {
+            dirs.get(store.dir).set_space(store.space().await);
+            let spaces = dirs.online().filter_map(|(_, dir)| dir.space());
+            let spaces = spaces.map(|it| DiskSpace {
+                free_bytes: it.free_bytes,
+                total_bytes: it.total_bytes,
+            });
+            // The node's figures are those of its fullest disk, which is the one to raise an alert.
+            let free_share = |it: &DiskSpace| it.free_bytes as f64 / it.total_bytes.max(1) as f64;
+            let fullest = spaces.min_by(|one, other| free_share(one).total_cmp(&free_share(other)));
+            self.0.metrics.node().set_disk_space(fullest);
+            executor::sleep(Duration::from_millis(TICK_MS)).await;
+        }
+    }
+}
