@@ -24,6 +24,10 @@ mod tests;
 /// The longest value of one setting, in bytes; Kafka's own limit. Beyond it: INVALID_CONFIG.
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 
+/// The most keys in a broker resource, or in a change to it. Keys with a list of cores would otherwise have no bound.
+/// Beyond it: INVALID_REQUEST.
+const BROKER_KEYS_MAX: usize = 2048;
+
 /// A change that is refused, with the text for the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AlterError {
@@ -158,6 +162,7 @@ pub fn replace_broker(
     scope: BrokerScope,
     given: &[(String, Option<String>)],
 ) -> Result<Altered, AlterError> {
+    check_key_count(given.len())?;
     check_replacement(given)?;
     accepted_broker(broker, scope, present(given))
 }
@@ -168,6 +173,7 @@ pub fn alter_broker(
     scope: BrokerScope,
     changes: &[Change],
 ) -> Result<Altered, AlterError> {
+    check_key_count(changes.len())?;
     let current = respelled(entries_of(&broker.settings, scope), changes);
     let entries = apply_changes(&current, changes, |name, verb| match setting_of(name) {
         Some(setting) if setting.kind == Kind::List => Ok(setting),
@@ -177,6 +183,15 @@ pub fn alter_broker(
         None => Err(format!("Unknown config name: {name}")),
     })?;
     accepted_broker(broker, scope, entries)
+}
+
+fn check_key_count(count: usize) -> Result<(), AlterError> {
+    if count <= BROKER_KEYS_MAX {
+        return Ok(());
+    }
+    Err(AlterError::InvalidRequest(format!(
+        "A broker resource can have at most {BROKER_KEYS_MAX} dynamic configs; list several cores in one key."
+    )))
 }
 
 /// The entries, with each key spelled as the change to it does. `0,1` and `0-1` are one list of cores.
@@ -388,6 +403,7 @@ fn accepted_broker(
     scope: BrokerScope,
     mut entries: Entries,
 ) -> Result<Altered, AlterError> {
+    check_key_count(entries.len())?;
     check_lengths(&entries)?;
     let invalid = |message: String| Err(AlterError::InvalidRequest(message));
     // Kafka's keys take only what Kafka takes.
@@ -488,7 +504,6 @@ fn check_cores(
     scope: BrokerScope,
 ) -> Result<(), String> {
     let entries = entries_of(&after.settings, scope);
-    per_core::check_overlaps(entries).map_err(|it| it.to_string())?;
     let mut set = entries.clone();
     set.retain(|key, text| entries_of(&before.settings, scope).get(key) != Some(&*text));
     if let Some(missing) = after.settings.missing_cores(&set).first() {
@@ -500,6 +515,7 @@ fn check_cores(
         };
         return Err(format!("{missing}; {advice}"));
     }
+    per_core::check_overlaps(entries).map_err(|it| it.to_string())?;
     memory::check_growth(before, after, &set)
 }
 

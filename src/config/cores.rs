@@ -47,7 +47,7 @@ impl CoreSelection {
                 _ => Err(InvalidCores::TooLarge(part.to_owned())),
             }
         };
-        let mut cores = BTreeSet::new();
+        let mut is_listed = [false; CORE_MAX + 1];
         for part in text.split(',').map(str::trim) {
             let (first, last) = match part.split_once('-') {
                 Some((first, last)) => (number(first)?, number(last)?),
@@ -56,9 +56,10 @@ impl CoreSelection {
             if first > last {
                 return Err(InvalidCores::Backwards(part.to_owned()));
             }
-            cores.extend(first..=last);
+            is_listed[first..=last].fill(true);
         }
-        Ok(Self::List(cores.into_iter().collect()))
+        let cores = (0..=CORE_MAX).filter(|core| is_listed[*core]);
+        Ok(Self::List(cores.collect()))
     }
 
     /// The cores to run on, given those that the process may run on (its affinity mask).

@@ -116,6 +116,8 @@ fn bad_keys_and_values_are_refused_in_the_file_and_at_run_time() {
             assert!(refusal.contains(expected), "{text}: {refusal}");
         }
     }
+    let refusal = set(&config, &["ringmain.core.0-4095.poll.us=1"; 2049]).unwrap_err();
+    assert!(refusal.contains("at most 2048"), "{refusal}");
     let refusal = set(&config, &["log.retention.ms=7d"]).unwrap_err();
     assert!(refusal.contains("Not a number of type LONG"), "{refusal}");
 }
