@@ -23,3 +23,37 @@ pub fn show_bytes(bytes: u64) -> String {
     let decimals = usize::from(unit > 0 && size.fract() > 0.05);
     format!("{size:.decimals$} {}", units[unit])
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, Command, CommandFactory};
+
+    use super::*;
+
+    /// Returns how many options it has checked.
+    fn check_options(command: &Command) -> usize {
+        let is_in_seconds = |arg: &&Arg| arg.get_value_names().is_some_and(|it| it[0] == "SECONDS");
+        let options: Vec<&Arg> = command.get_arguments().filter(is_in_seconds).collect();
+        for option in &options {
+            let alone = Arg::new("value").value_parser(option.get_value_parser().clone());
+            let parsed = Command::new("x")
+                .arg(alone)
+                .try_get_matches_from(["x", "2m"]);
+            let (command, option) = (command.get_name(), option.get_id());
+            assert!(
+                parsed.is_ok(),
+                "`{option}` of `{command}` lacks `parse_seconds`"
+            );
+        }
+        options.len() + command.get_subcommands().map(check_options).sum::<usize>()
+    }
+
+    #[test]
+    fn every_option_in_seconds_takes_a_unit() {
+        assert!(check_options(&crate::cli::Cli::command()) > 0);
+        for (text, seconds) in [("1.5", 1.5), ("30s", 30.0), ("500ms", 0.5), ("2m", 120.0)] {
+            assert_eq!(parse_seconds(text), Ok(seconds), "{text}");
+        }
+        assert!(parse_seconds("4GiB").is_err());
+    }
+}

@@ -13,7 +13,7 @@ use super::report::Report;
 use super::{TargetArgs, consume, disk, end_to_end, net, produce, save};
 use crate::cli::options::parse_address;
 use crate::cli::output::{is_watched, tell};
-use crate::cli::units::{parse_bytes, show_bytes};
+use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::cli::{Failure, bad_command_line};
 use crate::client::{ClientError, Cluster};
 
@@ -55,7 +55,7 @@ pub struct AllArgs {
     #[arg(long, value_name = "RECORDS", default_value_t = 1_000.0)]
     rate: f64,
     /// Duration of the end-to-end test; each timed hardware test takes a tenth of it.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_seconds)]
     seconds: f64,
     /// Save the disk and network limits in the broker's data directory, where its console finds them.
     #[arg(long)]

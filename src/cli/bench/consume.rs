@@ -17,7 +17,7 @@ use super::report::Report;
 use super::target::Target;
 use crate::base::time::nanoseconds;
 use crate::cli::Failure;
-use crate::cli::units::{parse_bytes, show_bytes};
+use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::topics::{EARLIEST, LATEST};
 use crate::io::bench_disk::new_histogram;
 
@@ -46,10 +46,10 @@ pub struct ConsumeArgs {
     #[arg(long, value_parser = parse_bytes)]
     bytes: Option<u64>,
     /// Stop after this many seconds.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     seconds: Option<f64>,
     /// Warm-up time, excluded from the results.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.0, value_parser = parse_seconds)]
     warm_up_seconds: f64,
 }
 

@@ -16,7 +16,7 @@ use super::{OutputArgs, disk_report, save};
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::cli::Failure;
 use crate::cli::output::{is_watched, tell};
-use crate::cli::units::{parse_bytes, show_bytes};
+use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::error::io_reason;
 use crate::cluster::directory_check::check_directory;
 use crate::io::bench_disk::sweep::{Sweep, SweepPlan, TRIALS};
@@ -82,10 +82,10 @@ pub struct DiskArgs {
     depth: Vec<usize>,
     /// Duration of each fsync test and of each combination of size and depth. A trial of the sweep
     /// takes a third of it.
-    #[arg(long, value_name = "SECONDS", default_value_t = 1.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = parse_seconds)]
     seconds: f64,
     /// Duration of the long write that finds the sustained rate [default: 6 times --seconds].
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     sustain_seconds: Option<f64>,
     /// CPU core to run on [default: the first available core, and all of them for the sweep].
     #[arg(long)]

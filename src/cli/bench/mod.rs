@@ -47,6 +47,7 @@ use clap::{Args, Subcommand};
 
 use super::Failure;
 use super::command_config::CommandConfigArgs;
+use crate::cli::units::parse_seconds;
 use crate::client::{ClientError, Cluster};
 pub use all::AllArgs;
 pub use consume::ConsumeArgs;
@@ -108,7 +109,7 @@ struct TargetArgs {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     connections: u16,
     /// How long to retry a request after a retriable error or a lost connection; 0 disables retries.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60.0, value_parser = parse_seconds)]
     retry_seconds: f64,
     /// Broker process ID, for reporting CPU time [default: found by port for a local broker].
     #[arg(long, value_name = "PID")]

@@ -18,7 +18,7 @@ use crate::base::compact::SortCompact;
 use crate::cli::Failure;
 use crate::cli::options::parse_address;
 use crate::cli::output::tell;
-use crate::cli::units::parse_bytes;
+use crate::cli::units::{parse_bytes, parse_seconds};
 use crate::io::link::{self, Link};
 
 /// One connection rarely fills a fast link, and clouds cap each.
@@ -61,7 +61,7 @@ pub struct NetArgs {
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(CONNECTIONS_MAX)))]
     connections: u16,
     /// Duration of each test: four over loopback, six to a second host.
-    #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2.0, value_parser = parse_seconds)]
     seconds: f64,
     /// Save the limit in --data-dir, where the node's console finds it. A loopback rate is never
     /// saved, so it needs --connect.

@@ -18,7 +18,7 @@ use super::workload::{Records, Request, Workload};
 use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::cli::options::{CompressionArg, parse_acks};
-use crate::cli::units::{parse_bytes, show_bytes};
+use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::topics::LATEST;
 use crate::client::{Cluster, TopicInfo};
 
@@ -61,13 +61,13 @@ pub struct ProduceArgs {
     #[arg(long, value_parser = parse_bytes)]
     pub(super) bytes: Option<u64>,
     /// Stop after this many seconds.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     pub(super) seconds: Option<f64>,
     /// Stop after this many records.
     #[arg(long)]
     pub(super) records: Option<u64>,
     /// Warm-up time, excluded from the results.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.0, value_parser = parse_seconds)]
     pub(super) warm_up_seconds: f64,
     /// Records per second, sent on a fixed schedule without waiting for responses. Latency is then
     /// measured from the scheduled send time.

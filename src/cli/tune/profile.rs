@@ -22,7 +22,7 @@ use super::BrokerArgs;
 use super::check::Plan;
 use crate::cli::Failure;
 use crate::cli::output::{is_watched, print_line};
-use crate::cli::units::show_bytes;
+use crate::cli::units::{parse_seconds, show_bytes};
 use crate::cluster::directory_check::check_directory;
 use crate::config::format_cores;
 use crate::config::memory::ample_bytes;
@@ -52,7 +52,7 @@ pub struct ProfileArgs {
     #[arg(long, value_name = "FILE", default_value = "ringmain-profile.toml")]
     output: PathBuf,
     /// Test duration per value and round, after a warm-up of the same length
-    #[arg(long, value_name = "SECONDS", default_value_t = 0.5)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.5, value_parser = parse_seconds)]
     seconds: f64,
 }
 

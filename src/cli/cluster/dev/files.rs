@@ -158,6 +158,8 @@ fn choose_ports(first: u16, count: u16) -> Result<Vec<[u16; 4]>, Failure> {
 
 /// Replaces the key's line or adds one; other lines stay as they were edited.
 fn set(text: &mut String, key: &str, value: &str) {
+    // A list of cores may have commas, which a bare key cannot.
+    let key = key.replace(',', "_");
     let line = format!("{key} = {}", serde_json::Value::from(value));
     let mut lines: Vec<&str> = text.lines().collect();
     let has_key = |line: &&str| {
