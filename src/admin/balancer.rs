@@ -119,7 +119,10 @@ impl Balancer {
         topic: &TopicImage,
         key: PartitionKey,
     ) -> ShardSet {
-        layout.shards_for(topic, key.partition)
+        match self.state.log_dirs() {
+            Some(dirs) => layout.shards_on_disk(topic, key.partition, dirs.homes().shards_of(key)),
+            None => layout.shards_for(topic, key.partition),
+        }
     }
 
     /// Takes over the pools and pins, and logs what is new about them.
@@ -140,7 +143,15 @@ impl Balancer {
                 info!(pool = pool.name, "a core pool was removed");
             }
         }
-        let warnings = warnings::of_node(&layout, config, image);
+        let mut warnings = warnings::of_node(&layout, config, image);
+        if let Some(dirs) = self.state.log_dirs() {
+            warnings.extend(warnings::of_disks(
+                &layout,
+                config.node_id,
+                image,
+                &dirs.homes(),
+            ));
+        }
         for warning in warnings.iter().filter(|it| !memory.warnings.contains(it)) {
             warn!("{}", warning.text);
         }

@@ -133,11 +133,11 @@ fn log_sizing(host: &Host, fitted: &Fitted) {
     if let Some(warning) = &fitted.warning {
         warn!("{warning}");
     }
-    if let Some(reason) = host.why_not_durable {
+    for (dir, reason) in &host.not_durable {
         warn!(
             "the file system of {} is {reason}: a power cut or reboot can lose acknowledged records; use a directory \
              on a disk, or a volume in a container",
-            fitted.config.data_dir.display()
+            dir.display()
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Fits the defaults of a configuration to the host: shards to the CPU quota, budgets to the memory, and new commit logs
 //! to the disk. What is set stays as it is. `serve` runs with the result, and `tune` judges it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use procfs_core::{FromRead, Meminfo};
 
@@ -29,11 +29,51 @@ pub(super) struct Host {
     pub cpu_quota: Option<f64>,
     /// Of the machine, or of the control group where that has less.
     pub memory_bytes: Option<u64>,
-    /// Of the data directory's file system.
+    /// Of the data directory's file system; of several, the one with the least room for commit logs.
     pub space: Option<Space>,
     /// The sizes of the commit logs that exist, by shard.
     pub commit_logs: Vec<u64>,
-    pub why_not_durable: Option<&'static str>,
+    /// The data directories in which fsync makes nothing durable, and why.
+    pub not_durable: Vec<(PathBuf, &'static str)>,
+}
+
+/// One data directory's part of [`Host`].
+struct DiskFacts {
+    space: Option<Space>,
+    commit_logs: Vec<u64>,
+    not_durable: Option<(PathBuf, &'static str)>,
+}
+
+impl DiskFacts {
+    /// The directory may not exist yet.
+    fn look(dir: &Path) -> Self {
+        let space = dir.ancestors().find_map(|it| rustix::fs::statvfs(it).ok());
+        let mount = dir.ancestors().find_map(|it| mounts::mount_id(it).ok());
+        let log_bytes = |shard| {
+            let last = file_path(&core_dir(dir, ShardId(shard)), FILE_COUNT - 1);
+            Some(
+                last.metadata()
+                    .ok()?
+                    .len()
+                    .saturating_mul(FILE_COUNT as u64),
+            )
+        };
+        let why_not_durable = mount.and_then(mounts::why_not_durable);
+        Self {
+            space: space.map(|it| Space {
+                total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
+                free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
+            }),
+            commit_logs: (0..u16::MAX).map_while(log_bytes).collect(),
+            not_durable: why_not_durable.map(|it| (dir.to_owned(), it)),
+        }
+    }
+}
+
+/// All logs of a disk together take no more than the free space reserve may, nor over a quarter of what is free.
+fn commit_logs_bytes_max(space: Space, existing: &[u64]) -> u64 {
+    let free_bytes = (existing.iter()).fold(space.free_bytes, |sum, it| sum.saturating_add(*it));
+    (space.total_bytes / RESERVE_PART).min(free_bytes / 4)
 }
 
 /// A configuration that fits its host.
@@ -53,33 +93,26 @@ impl Host {
         let installed = Meminfo::from_file("/proc/meminfo")
             .ok()
             .map(|it| it.mem_total);
-        let data_dir = std::path::absolute(&config.data_dir).map_err(Failure::run)?;
-        // It may not exist yet.
-        let space = data_dir
-            .ancestors()
-            .find_map(|it| rustix::fs::statvfs(it).ok());
-        let mount = data_dir
-            .ancestors()
-            .find_map(|it| mounts::mount_id(it).ok());
-        let log_bytes = |shard| {
-            let last = file_path(&core_dir(&data_dir, ShardId(shard)), FILE_COUNT - 1);
-            Some(
-                last.metadata()
-                    .ok()?
-                    .len()
-                    .saturating_mul(FILE_COUNT as u64),
-            )
-        };
+        let mut disks = Vec::new();
+        for dir in config.log_dirs() {
+            disks.push(DiskFacts::look(
+                &std::path::absolute(dir).map_err(Failure::run)?,
+            ));
+        }
+        let spaces = disks
+            .iter()
+            .filter_map(|it| Some((it.space?, &it.commit_logs)));
+        let smallest = spaces.min_by_key(|(space, logs)| commit_logs_bytes_max(*space, logs));
         Ok(Self {
             cores: cores_of(config)?,
             cpu_quota: limits.cpus,
             memory_bytes: installed.into_iter().chain(limits.memory_bytes).min(),
-            space: space.map(|it| Space {
-                total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
-                free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
-            }),
-            commit_logs: (0..u16::MAX).map_while(log_bytes).collect(),
-            why_not_durable: mount.and_then(mounts::why_not_durable),
+            space: smallest.map(|it| it.0),
+            commit_logs: smallest.map_or(&disks[0].commit_logs, |it| it.1).clone(),
+            not_durable: disks
+                .iter()
+                .filter_map(|it| it.not_durable.clone())
+                .collect(),
         })
     }
 
@@ -118,7 +151,14 @@ impl Host {
             ));
             derived.insert(MEMORY.to_owned(), bytes.to_string());
         }
-        let fitting = self.commit_log_bytes_max(shards.len());
+        let disks = config.log_dirs().len();
+        let mut fitting = self.commit_log_bytes_max(shards.len().div_ceil(disks));
+        if disks > shards.len() {
+            // What a commit log has may be in memory too, so those of one core share the size of one.
+            let share =
+                config.with_static(&derived).commit_log_bytes / disks.div_ceil(shards.len()) as u64;
+            fitting = fitting.min(1 << share.max(COMMIT_LOG_BYTES_MIN).ilog2());
+        }
         if !config.settings.is_explicit(COMMIT_LOG)
             && fitting < config.with_static(&derived).commit_log_bytes
         {
@@ -159,17 +199,12 @@ impl Host {
         by_cpu.min(by_memory).max(1)
     }
 
-    /// All logs together take no more than the free space reserve may, nor over a quarter of what is free. Logs that
-    /// exist do not shrink because the disk has filled since.
+    /// For so many shards on a disk. Logs that exist do not shrink because the disk has filled since.
     fn commit_log_bytes_max(&self, shards: usize) -> u64 {
         let Some(space) = self.space else {
             return u64::MAX;
         };
-        let free_bytes = self
-            .commit_logs
-            .iter()
-            .fold(space.free_bytes, |sum, it| sum.saturating_add(*it));
-        let each = (space.total_bytes / RESERVE_PART).min(free_bytes / 4) / shards as u64;
+        let each = commit_logs_bytes_max(space, &self.commit_logs) / shards as u64;
         // A power of two, so that the logs are seldom rewritten with another size.
         let fitting = 1 << each.max(COMMIT_LOG_BYTES_MIN).ilog2();
         let existing = self
@@ -198,7 +233,7 @@ mod tests {
                 free_bytes: 2000 * GIB,
             }),
             commit_logs: Vec::new(),
-            why_not_durable: None,
+            not_durable: Vec::new(),
         }
     }
 
@@ -216,6 +251,23 @@ mod tests {
         let sized = fit(&server(), "").unwrap();
         assert_eq!(sized.shards, server().cores);
         assert_eq!(sized.derived.keys().collect::<Vec<_>>(), [MEMORY]);
+    }
+
+    #[test]
+    fn the_commit_logs_of_one_core_share_the_default_size() {
+        let bytes = |cores: usize, disks: usize| {
+            let host = Host {
+                cores: (0..cores).collect(),
+                ..server()
+            };
+            let dirs: Vec<_> = (0..disks).map(|it| format!("/d{it}")).collect();
+            let fitted = fit(&host, &format!("log.dirs = '{}'", dirs.join(",")));
+            fitted.unwrap().config.commit_log_bytes / MIB
+        };
+        assert_eq!(
+            [bytes(64, 12), bytes(2, 2), bytes(2, 4), bytes(1, 12)],
+            [256, 256, 128, 16]
+        );
     }
 
     #[test]

@@ -204,6 +204,14 @@ pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectory
     Ok(read_identity_on(&RealFiles, directory)?.map(|(identity, _)| identity))
 }
 
+/// Whether the directory has format 4.
+pub(crate) fn is_one_of_several(directory: &Path) -> bool {
+    matches!(
+        read_identity_file(&RealFiles, directory),
+        Ok(Some((_, SEVERAL_DIRS_FORMAT_VERSION)))
+    )
+}
+
 /// Makes releases that know no backlog refuse the directory. Blocks.
 pub(crate) fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
     // It had that format before its shards started. The lock below must not tie disks together.

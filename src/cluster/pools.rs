@@ -141,6 +141,40 @@ impl CoreLayout {
         }
     }
 
+    /// The same among `disk`, the shards of the partition's data directory. If it has none of them, the partition runs
+    /// on its pool's cores there, or else on the ordinary ones, or else on any.
+    pub fn shards_on_disk(
+        &self,
+        topic: &TopicImage,
+        partition: PartitionIndex,
+        disk: &[ShardId],
+    ) -> ShardSet {
+        let wanted = self.shards_for(topic, partition);
+        if disk.is_empty() || wanted.iter().all(|it| disk.contains(it)) {
+            return wanted;
+        }
+        let of_pool = self.shards_of(self.pool_of_topic(topic));
+        let on_disk = |shards: &ShardSet| -> ShardSet {
+            let shards = shards.iter().copied();
+            shards.filter(|it| disk.contains(it)).collect()
+        };
+        let mut choices = [&wanted, of_pool, &self.ordinary].into_iter().map(on_disk);
+        choices
+            .find(|it| !it.is_empty())
+            .unwrap_or_else(|| disk.into())
+    }
+
+    /// Whether one of `disk` is a shard that the partition may run on.
+    pub fn fits_disk(
+        &self,
+        topic: &TopicImage,
+        partition: PartitionIndex,
+        disk: &[ShardId],
+    ) -> bool {
+        self.is_unrestricted()
+            || (self.shards_for(topic, partition).iter()).any(|it| disk.contains(it))
+    }
+
     /// A pin counts only within the topic's pool.
     pub fn pin_of(&self, topic: &TopicImage, partition: PartitionIndex) -> Option<ShardId> {
         let shard = *self.pins.get(&*topic.name)?.get(&partition)?;

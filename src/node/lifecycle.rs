@@ -19,8 +19,8 @@ use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, security};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
+use crate::base::TopicId;
 use crate::base::compact::CollectCompact;
-use crate::base::{NodeId, TopicId};
 use crate::broker::Broker;
 use crate::broker::dispatch::BrokerService;
 use crate::cluster::MetadataImage;
@@ -35,7 +35,7 @@ use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
-use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup};
+use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -88,7 +88,7 @@ impl Lifecycle {
             image: &image,
             deleted_topics: &self.deleted_topics,
             cores: &self.cores(),
-            is_pinned: self.config.unpinned_shards().is_none(),
+            config: &self.config,
         };
         let log_dirs = held.prepare(&joined).map_err(NodeError::Run)?;
         self.state.set_log_dirs(Arc::clone(&log_dirs));
@@ -211,7 +211,7 @@ impl Lifecycle {
             shards: shards.handle(),
             state: self.state.clone(),
             log_dirs: Arc::clone(log_dirs),
-            node: self.config.node_id,
+            config: Arc::clone(&self.config),
         };
         if self.cluster.is_clustered() {
             tokio::spawn(
@@ -284,7 +284,7 @@ struct Bridge {
     shards: ShardsHandle,
     state: AdminState,
     log_dirs: Arc<LogDirs>,
-    node: NodeId,
+    config: Arc<BrokerConfig>,
 }
 
 impl Bridge {
@@ -311,9 +311,13 @@ impl Bridge {
     /// No folder may be made before the map durably says where it is.
     async fn place_new_replicas(&self, former: &Arc<MetadataImage>, image: &Arc<MetadataImage>) {
         while self.log_dirs.has_map() {
-            let (dirs, node) = (Arc::clone(&self.log_dirs), self.node);
+            let (dirs, config) = (Arc::clone(&self.log_dirs), Arc::clone(&self.config));
             let (former, image) = (Arc::clone(former), Arc::clone(image));
-            let placed = spawn_blocking(move || dirs.place_new(&former, &image, node)).await;
+            let placed = spawn_blocking(move || {
+                let in_force = broker_config(&image, &config);
+                dirs.place_new(&former, &image, in_force.as_ref().unwrap_or(&config))
+            });
+            let placed = placed.await;
             match placed.unwrap_or_else(|error| Err(io::Error::other(error))) {
                 Ok(()) => return,
                 Err(error) if is_out_of_space(&error) => {

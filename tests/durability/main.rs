@@ -12,6 +12,7 @@ mod backlog;
 mod crash;
 mod disk_full;
 mod folder_names;
+mod log_dirs;
 mod power_cut;
 mod upgrade;
 mod verify;

@@ -19,6 +19,8 @@ use crate::support::{
 use manifest::Manifest;
 
 const CONFIG: &str = include_str!("upgrade/broker.toml");
+/// The folders of `data` in an archive with several data directories.
+const DISKS: [&str; 2] = ["a", "b"];
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
 #[test]
@@ -36,13 +38,42 @@ fn released_directories_open_on_one_core() {
 /// Also the generator: with `RINGMAIN_FIXTURE_OUTPUT=DIR` it leaves a copy of both directories there.
 #[test]
 fn freshly_written_directories_open() {
+    write_and_open(&[]);
+}
+
+#[test]
+fn two_freshly_written_directories_open() {
+    write_and_open(&DISKS);
+}
+
+#[test]
+fn released_directories_gain_a_second_one() {
+    if lacks_own_process(&skip::current_test()) {
+        return;
+    }
+    for release in ["9c774e8", "format-2", "format-3"] {
+        let home = unpack(&Path::new(FIXTURES).join(format!("{release}-killed.tar.gz")));
+        let (data, first) = (home.path().join("data"), home.path().join("first"));
+        fs::rename(&data, &first).unwrap();
+        fs::create_dir(&data).unwrap();
+        fs::rename(first, data.join(DISKS[0])).unwrap();
+        open(home.path(), &two_cores());
+        assert_eq!(format(&data.join(DISKS[1])), 4);
+    }
+}
+
+fn write_and_open(disks: &[&str]) {
     if lacks_own_process(&skip::current_test()) {
         return;
     }
     for ending in ["clean", "killed"] {
         let home = temp_dir();
         let data = home.path().join("data");
-        let mut broker = Settings::default().config(CONFIG).data_dir(&data).start();
+        let mut broker = Settings::default()
+            .config(CONFIG)
+            .data_dir(&data)
+            .disks(disks)
+            .start();
         let manifest = write::everything(&mut broker);
         match ending {
             "clean" => broker.stop(),
@@ -120,10 +151,21 @@ fn open_archives(cores: &str) {
 /// Checks the directory as found, continues its clients' work, and checks again after a kill.
 fn open(home: &Path, cores: &str) {
     let data = home.join("data");
-    let verify = || run(Command::new(RINGMAIN).args(["log", "verify"]).arg(&data));
+    let has_disks = data.join(DISKS[0]).exists();
+    let verify = || {
+        let mut dirs = match has_disks {
+            true => DISKS.map(|it| data.join(it)).to_vec(),
+            false => vec![data.clone()],
+        };
+        dirs.retain(|it| it.exists());
+        run(Command::new(RINGMAIN).args(["log", "verify"]).args(dirs));
+    };
     verify();
     let mut manifest = Manifest::load(home);
     let mut settings = Settings::default().config(CONFIG).data_dir(&data);
+    if has_disks {
+        settings = settings.disks(&DISKS);
+    }
     settings.cores = cores.to_owned();
     let mut broker = settings.start();
     check::everything(&mut broker.wire(), &manifest);

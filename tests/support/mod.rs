@@ -115,6 +115,8 @@ pub struct Settings {
     /// What `--profile` names; no option where there is none.
     pub profile: Option<String>,
     pub data_dir: Option<PathBuf>,
+    /// Folders of the data directory that are given as `log.dirs` in its place.
+    pub disks: Vec<String>,
     pub listen: String,
     pub admin: String,
     pub cores: String,
@@ -128,6 +130,7 @@ impl Default for Settings {
             config: None,
             profile: None,
             data_dir: None,
+            disks: Vec::new(),
             listen: "127.0.0.1:0".to_owned(),
             admin: "127.0.0.1:0".to_owned(),
             cores: two_cores(),
@@ -149,6 +152,11 @@ impl Settings {
 
     pub fn data_dir(mut self, dir: &Path) -> Self {
         self.data_dir = Some(dir.to_owned());
+        self
+    }
+
+    pub fn disks(mut self, names: &[&str]) -> Self {
+        self.disks = names.iter().map(|name| (*name).to_owned()).collect();
         self
     }
 
@@ -193,7 +201,13 @@ impl Settings {
         command.args(&words[1..]);
         command.args(["serve", "--listen", &self.listen, "--admin", &self.admin]);
         command.args(["--cores", &self.cores]);
-        command.arg("--data-dir").arg(data_dir);
+        if self.disks.is_empty() {
+            command.arg("--data-dir").arg(data_dir);
+        } else {
+            let dirs = self.disks.iter().map(|it| data_dir.join(it));
+            let dirs: Vec<_> = dirs.map(|it| it.display().to_string()).collect();
+            command.args(["--override", &format!("log.dirs={}", dirs.join(","))]);
+        }
         command.stdin(Stdio::null());
         command
     }
@@ -401,6 +415,11 @@ impl Broker {
     /// The next start runs on these cores.
     pub fn set_cores(&mut self, cores: &str) {
         cores.clone_into(&mut self.settings.cores);
+    }
+
+    /// The next start has these as [`Settings::disks`].
+    pub fn set_disks(&mut self, names: &[&str]) {
+        self.settings.disks = names.iter().map(|name| (*name).to_owned()).collect();
     }
 
     /// A clean stop, then a start on the same port.

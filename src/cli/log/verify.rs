@@ -7,6 +7,7 @@
 //! Reading order: [`folder`] (one partition), [`promise`] (what was acknowledged of it), [`report`].
 
 mod folder;
+mod node_dirs;
 mod promise;
 mod report;
 
@@ -25,7 +26,7 @@ use crate::base::compact::SortCompact;
 use crate::base::{PartitionIndex, ShardId, TopicId};
 use crate::cli::Failure;
 use crate::cli::output::is_watched;
-use crate::cluster::identity::read_identity;
+use crate::cluster::identity::{is_one_of_several, read_identity};
 use crate::cluster::store::read_image;
 use crate::cluster::{MetadataImage, shard_of};
 use crate::io::reading_disk::ReadingDisk;
@@ -35,6 +36,7 @@ use crate::storage::commit::{ReplayError, replay};
 use crate::storage::core_folders;
 use crate::storage::names::{FileKind, parse_file_name, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+use node_dirs::NodeDirs;
 use promise::Promise;
 use report::Findings;
 
@@ -47,11 +49,12 @@ recovery repairs are reported as notes.
 Examples:
   ringmain log verify ringmain-data
   ringmain log verify ringmain-data/orders-0
+  ringmain log verify /data/a /data/b
   ringmain log verify /var/lib/kafka --json | jq .damages")]
 pub struct VerifyArgs {
-    /// Data directory or partition directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Data directory or partition directory; for a node with several data directories, all of them
+    #[arg(value_name = "DIR", required = true)]
+    dirs: Vec<PathBuf>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -67,25 +70,35 @@ enum Kind {
 }
 
 pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
-    let dir = &args.dir;
-    let kind = kind(dir)?;
-    let data_dir = match kind {
-        Kind::Partition => dir
-            .canonicalize()
-            .ok()
-            .and_then(|path| Some(path.parent()?.to_owned())),
-        Kind::Ringmain | Kind::Kafka => Some(dir.clone()),
-    };
-    refuse_beside_broker(data_dir.as_deref())?;
-    let mut verification = Verification::new(dir);
-    match kind {
-        Kind::Ringmain => verification.data_dir(dir),
-        Kind::Kafka => verification.foreign_dir(dir),
-        Kind::Partition => verification.lone_partition(dir, data_dir.as_deref()),
+    let mut dirs: Vec<(&PathBuf, Kind, Option<PathBuf>)> = Vec::new();
+    for dir in &args.dirs {
+        let kind = kind(dir)?;
+        let canonical = dir.canonicalize().ok();
+        if dirs.iter().any(|it| it.0.canonicalize().ok() == canonical) {
+            continue;
+        }
+        let data_dir = match kind {
+            Kind::Partition => canonical.and_then(|path| Some(path.parent()?.to_owned())),
+            Kind::Ringmain | Kind::Kafka => Some(dir.clone()),
+        };
+        refuse_beside_broker(data_dir.as_deref())?;
+        dirs.push((dir, kind, data_dir));
     }
-    .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
-    // One may have been started meanwhile.
-    refuse_beside_broker(data_dir.as_deref())?;
+    let mut verification = Verification::new(&args.dirs[0]);
+    verification.find_node(&args.dirs)?;
+    for (dir, kind, data_dir) in &dirs {
+        verification.backlog = BacklogView::empty();
+        verification.bar.reset();
+        match kind {
+            Kind::Ringmain => verification.data_dir(dir),
+            Kind::Kafka => verification.foreign_dir(dir),
+            Kind::Partition => verification.lone_partition(dir, data_dir.as_deref()),
+        }
+        .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
+        // One may have been started meanwhile.
+        refuse_beside_broker(data_dir.as_deref())?;
+    }
+    verification.found.dirs = dirs.into_iter().map(|it| it.0.clone()).collect();
     verification.report(args.json)
 }
 
@@ -143,6 +156,8 @@ struct Verification {
     findings: Vec<Finding>,
     bar: ProgressBar,
     backlog: BacklogView,
+    /// Of a node with several data directories, if the one with its metadata is among the arguments.
+    node: Option<NodeDirs>,
     /// Reads only the segments with markers, and the last one of their partitions.
     is_only_marked: bool,
 }
@@ -166,6 +181,7 @@ impl Verification {
             findings: Vec::new(),
             bar,
             backlog: BacklogView::empty(),
+            node: None,
             is_only_marked: false,
         }
     }
@@ -190,6 +206,14 @@ impl Verification {
         self.bar.set_length(log_bytes(&folders));
         for (folder, topic, index) in folders {
             let topic_id = self.topic_of(&folder, &topic, image.as_ref());
+            if let Some(home) = topic_id.and_then(|id| self.home_elsewhere(dir, id, index)) {
+                let what = format!(
+                    "this replica lies in {home}; if its folder is missing there, move this one back, and otherwise remove it"
+                );
+                let is_missing = !Path::new(&home).join(format!("{topic}-{index}")).exists();
+                self.add(&folder, None, what, is_missing);
+                continue;
+            }
             let promise = topic_id.and_then(|id| promises.of.remove(&(id, index)));
             let promise = promise.unwrap_or_else(|| Promise::none(promises.are_whole));
             self.partition(&folder, Some(promise))?;
@@ -206,6 +230,7 @@ impl Verification {
                 .partition(index)
                 .zip(node)
                 .is_some_and(|(it, node)| !it.replicas.contains(&node))
+                || self.home_elsewhere(dir, topic_id, index).is_some()
             {
                 continue;
             }
@@ -261,6 +286,9 @@ impl Verification {
             }
         };
         let path = dir.join("metadata");
+        if !path.is_dir() && is_one_of_several(dir) {
+            return self.metadata_elsewhere(dir);
+        }
         if !path.is_dir() {
             let what = "it is missing: the broker would know no topic, and refuses to start; restore it from a backup";
             self.add(&path, None, what, true);

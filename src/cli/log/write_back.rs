@@ -23,7 +23,9 @@ use crate::base::ShardId;
 use crate::cli::Failure;
 use crate::cli::output::{counted, print_json, print_line};
 use crate::cli::units::show_bytes;
-use crate::cluster::identity::{lock_for_node, lower_format_without_backlog, read_identity};
+use crate::cluster::identity::{
+    is_one_of_several, lock_checked, lock_for_node, lower_format_without_backlog, read_identity,
+};
 use crate::io::executor::{self, ExecutorSettings};
 use crate::io::real_disk::RealDisk;
 use crate::storage::backlog::startup::BacklogReader;
@@ -34,7 +36,8 @@ use crate::storage::backlog::{BACKLOG_DIR, CoreBacklog};
 #[command(after_help = "\
 Stop the broker cleanly first, and run this as its user. After a kill, the newest records stay in
 the commit logs until the next startup. It needs as much free space as the backlog has records, and
-can be interrupted and run again. Afterwards, releases without a backlog can open the directory.
+can be interrupted and run again. Afterwards, releases without a backlog can open the directory,
+unless it is one of a node's several.
 
 Examples:
   ringmain log write-back ringmain-data")]
@@ -92,7 +95,11 @@ fn lock(dir: &Path) -> Result<File, Failure> {
             dir.display()
         )));
     }
-    lock_for_node(dir, identity.node_id).map_err(Failure::run)
+    match is_one_of_several(dir) {
+        true => lock_checked(dir),
+        false => lock_for_node(dir, identity.node_id),
+    }
+    .map_err(Failure::run)
 }
 
 /// No backlog file is removed before all segments are complete.

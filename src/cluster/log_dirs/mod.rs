@@ -18,10 +18,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use serde::{Deserialize, Serialize};
 
 use super::placement::shard_of;
+use super::pools::CoreLayout;
 use super::store::RealFiles;
 use super::{MetadataImage, TopicImage};
 use crate::base::sync::lock;
-use crate::base::{NodeId, ShardId, TopicId};
+use crate::base::{ShardId, TopicId};
+use crate::config::BrokerConfig;
 use crate::storage::log_manager::PartitionKey;
 use file::KnownDir;
 use replicas::Candidate;
@@ -187,7 +189,8 @@ impl LogDirs {
         Ok(result)
     }
 
-    /// Gives a directory to each replica that `image` adds to the node. Must precede the shards' seeing it. Blocks.
+    /// Gives a directory to each replica that `image` adds to the node. Must precede the shards' seeing it. `config` is
+    /// the one in force. Blocks.
     ///
     /// # Errors
     /// As [`Self::update`].
@@ -195,17 +198,21 @@ impl LogDirs {
         self: &Arc<Self>,
         former: &MetadataImage,
         image: &MetadataImage,
-        node: NodeId,
+        config: &BrokerConfig,
     ) -> io::Result<()> {
         if !self.has_map() {
             return Ok(());
         }
         let has_failed = |dir| self.get(dir).failure().is_some();
-        let unplaced = (self.homes().replicas).unplaced(former, image, node, has_failed);
+        let unplaced = (self.homes().replicas).unplaced(former, image, config.node_id, has_failed);
         if unplaced.is_empty() {
             return Ok(());
         }
-        self.update(|replicas| replicas.place(&unplaced, |topic| self.candidates(topic)))
+        let layout = CoreLayout::of(config);
+        let fits_pools = |topic: &TopicImage, partition, dir| {
+            layout.fits_disk(topic, partition, &self.get(dir).shards)
+        };
+        self.update(|replicas| replicas.place(&unplaced, &self.candidates(), fits_pools))
     }
 
     /// For deleted topics, once all shards have dropped them. The file has them until its next write. Blocks.
@@ -219,7 +226,7 @@ impl LogDirs {
         }
     }
 
-    fn candidates(&self, _topic: &TopicImage) -> Vec<Candidate> {
+    fn candidates(&self) -> Vec<Candidate> {
         let candidates = self.online().map(|(index, dir)| {
             let space = dir.space().unwrap_or_default();
             Candidate {

@@ -95,17 +95,18 @@ impl ReplicaDirs {
         topics.filter(|it: &Unplaced| !it.1.is_empty()).collect()
     }
 
-    /// Each replica goes to the directory with the fewest of its topic. Ties go to the one where its core has the fewest
+    /// Of the directories with a core that it may run on, each replica goes to the one with the fewest of its topic.
+    /// Ties go to the one where its core has the fewest
     /// of its topic, then to the one with the fewest replicas, then to the one with the most free space.
     pub fn place(
         &mut self,
         unplaced: &[Unplaced],
-        candidates_for: impl Fn(&TopicImage) -> Vec<Candidate>,
+        candidates: &[Candidate],
+        fits_pools: impl Fn(&TopicImage, PartitionIndex, DirIndex) -> bool,
     ) {
         let mut totals = Counts::default();
         self.iter().for_each(|(_, dir)| totals.add(dir));
         for (topic, partitions) in unplaced {
-            let candidates = candidates_for(topic);
             let core_of = |key: PartitionKey, it: &Candidate| {
                 let position = shard_of(key.topic_id, key.partition, it.shard_count);
                 (it.dir, position.0)
@@ -121,6 +122,7 @@ impl ReplicaDirs {
                 let best = candidates.iter().min_by_key(|it| {
                     (
                         it.is_full,
+                        !fits_pools(topic, key.partition, it.dir),
                         of_dir.get(it.dir),
                         of_core.get(core_of(key, it)),
                         totals.get(it.dir),

@@ -2,15 +2,17 @@
 //! be created in any order. Nodes and commands use the same texts.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::CoreLayout;
 use crate::base::text::nearest_name;
 use crate::base::{NodeId, PartitionIndex};
-use crate::cluster::MetadataImage;
-use crate::config::BrokerConfig;
+use crate::cluster::log_dirs::Homes;
+use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::pools::{PINNED, PoolSettings, pool_of_topic};
+use crate::config::{BrokerConfig, format_cores};
 
 /// Finding the nearest name reads all topics, so further warnings are left out.
 pub(crate) const WARNINGS_MAX: usize = 20;
@@ -57,6 +59,42 @@ pub(crate) fn of_node(
     });
     let all = of_settings.chain(missing_pools(layout, config.node_id, image));
     all.chain(of_pins).take(WARNINGS_MAX).collect()
+}
+
+/// One for each topic with a replica on a disk that none of its cores serves.
+pub(crate) fn of_disks(
+    layout: &CoreLayout,
+    node: NodeId,
+    image: &MetadataImage,
+    homes: &Homes,
+) -> Vec<Warning> {
+    if layout.is_unrestricted() || !homes.dirs.has_map() {
+        return Vec::new();
+    }
+    let of_topic = |topic: &Arc<TopicImage>| {
+        let key = topic.keys().find(|key| {
+            let disk = homes.shards_of(*key);
+            !disk.is_empty()
+                && !image.is_assigned_elsewhere(*key, node)
+                && !layout.fits_disk(topic, key.partition, disk)
+        })?;
+        let dir = homes.dirs.get(homes.dir_of(key)?);
+        let cores = dir.shards.iter().map(|it| layout.cores[usize::from(it.0)]);
+        let text = format!(
+            "`{}-{}` cannot follow the pools and pins, because only the cores {} serve its directory {}; move it with \
+             kafka-reassign-partitions and `log_dirs`, or give each pool and the other topics a core of that disk",
+            topic.name,
+            key.partition,
+            format_cores(&cores.collect::<Vec<_>>()),
+            dir.absolute_path().display()
+        );
+        Some(Warning::new(text, &[&topic.name]))
+    };
+    image
+        .topics()
+        .filter_map(of_topic)
+        .take(WARNINGS_MAX)
+        .collect()
 }
 
 fn missing_pools<'a>(

@@ -10,7 +10,8 @@ use tracing::warn;
 use super::{HeldDirs, Listed};
 use crate::cluster::directory_check::{check_further_directory, resolve};
 use crate::cluster::identity::{
-    DataDirectoryError, Identity, SEVERAL_DIRS_FORMAT_VERSION, read_identity_file,
+    DataDirectoryError, Identity, SEVERAL_DIRS_FORMAT_VERSION, is_one_of_several,
+    read_identity_file,
 };
 use crate::cluster::log_dirs::absolute;
 use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
@@ -142,13 +143,6 @@ impl Seen {
     fn has_metadata(&self) -> bool {
         matches!(self, Self::Ours { has_metadata, .. } if *has_metadata)
     }
-}
-
-fn is_one_of_several(path: &Path) -> bool {
-    matches!(
-        read_identity_file(&RealFiles, path),
-        Ok(Some((_, SEVERAL_DIRS_FORMAT_VERSION)))
-    )
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {

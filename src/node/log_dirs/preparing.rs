@@ -19,8 +19,9 @@ use crate::cluster::log_dirs::binding::bind;
 use crate::cluster::log_dirs::survey::{Content, Role};
 use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, file};
 use crate::cluster::store::RealFiles;
-use crate::config::format_cores;
+use crate::config::{BrokerConfig, format_cores};
 use crate::io::topology::Topology;
+use crate::shard::broker_config;
 use crate::shard::sweep::{mark_dropped, replica_folders, stray_name, sweep_data_dir};
 use crate::storage::checkpoint::core_dir;
 use crate::storage::log_manager::PartitionKey;
@@ -33,7 +34,7 @@ pub(in crate::node) struct Joined<'a> {
     pub deleted_topics: &'a BTreeSet<TopicId>,
     /// Each shard's.
     pub cores: &'a [usize],
-    pub is_pinned: bool,
+    pub config: &'a BrokerConfig,
 }
 
 impl HeldDirs {
@@ -103,8 +104,13 @@ impl HeldDirs {
             fs::rename(&folder, aside).map_err(|error| cannot("rename", &folder, error))?;
         }
         announce(&dirs, joined.cores);
-        dirs.place_new(&MetadataImage::empty(""), image, identity.node_id)
-            .map_err(|error| cannot("write", &map_path, error))?;
+        let in_force = broker_config(image, joined.config);
+        dirs.place_new(
+            &MetadataImage::empty(""),
+            image,
+            in_force.as_ref().unwrap_or(joined.config),
+        )
+        .map_err(|error| cannot("write", &map_path, error))?;
         Ok(dirs)
     }
 
@@ -113,7 +119,11 @@ impl HeldDirs {
         let usable = self.listed.iter().filter(|it| !it.has_failed());
         let devices: Vec<_> = usable.map(|it| (&it.path, device_of(&it.path))).collect();
         warn_of_shared_disks(topology, &devices);
-        let node_of_core = |core: &usize| topology.node_of_core(*core).filter(|_| joined.is_pinned);
+        let node_of_core = |core: &usize| {
+            topology
+                .node_of_core(*core)
+                .filter(|_| joined.config.unpinned_shards().is_none())
+        };
         let core_nodes: Vec<_> = joined.cores.iter().map(node_of_core).collect();
         let disk_nodes = devices
             .iter()

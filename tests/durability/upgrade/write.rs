@@ -59,7 +59,10 @@ pub fn everything(broker: &mut Broker) -> Manifest {
     writer.begin_transaction("open");
     writer.append(("transactions", 0), NONE, None, small("after-open"));
     writer.every_codec();
-    writer.backlog(broker);
+    // Each of several directories has the format of a single one, backlog included.
+    if broker.data_dir().join("ringmain.json").exists() {
+        writer.backlog(broker);
+    }
     writer.append(("codecs", 0), NONE, None, small("last-record"));
     manifest
 }

@@ -12,7 +12,9 @@ use crate::cli::units::show_bytes;
 /// All that was found.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Findings {
+    /// The first of `dirs`.
     pub dir: PathBuf,
+    pub dirs: Vec<PathBuf>,
     pub is_sound: bool,
     pub partitions: u64,
     pub segments: u64,
@@ -56,10 +58,11 @@ impl Verification {
         if found.is_sound {
             return printed;
         }
+        let dirs: Vec<_> = found.dirs.iter().map(|it| it.to_string_lossy()).collect();
         Err(Failure::run(format!(
             "{} in {}; do what each line says. Where records are lost, restore those partitions from a replica or a backup, or `ringmain log dump` what is left",
             counted(found.damages.len() as u64, "damage"),
-            found.dir.display()
+            dirs.join(", ")
         )))
     }
 }

@@ -21,7 +21,7 @@ pub fn plan() -> Plan {
             memory_bytes: Some(24 << 30),
             space: None,
             commit_logs: Vec::new(),
-            why_not_durable: None,
+            not_durable: Vec::new(),
         },
         shards: vec![0, 1],
         data_dir: Ok(data_dir()),
