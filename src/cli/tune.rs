@@ -1,7 +1,7 @@
 //! `ringmain tune`: whether this machine lets a broker run as well as it can.
 //!
-//! Reading order: [`check`] (reads the machine, and lists every point with its reason), what judges
-//! the texts ([`process`], [`system`], [`disk`], [`network`]) as a [`finding`], [`apply`] (makes the
+//! Reading order: [`check`] (reads the machine for each of the [`points`]), what judges
+//! the texts ([`process`], [`system`], [`topology`], [`disk`], [`network`]) as a [`finding`], [`apply`] (makes the
 //! changes), and [`machine`], which reads and writes the files. [`profile`] measures which settings of the
 //! broker suit the machine.
 //!
@@ -13,9 +13,11 @@ mod disk;
 mod finding;
 mod machine;
 mod network;
+mod points;
 mod process;
 mod profile;
 mod system;
+mod topology;
 
 #[cfg(test)]
 mod tests;
@@ -26,14 +28,15 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::output::{counted, print_json, print_line, print_lines, printable};
+use super::output::{counted, print_json, print_line, print_lines, printable, tell};
 use super::serve::one_line;
 use super::sizing::Host;
 use crate::base::compact::SortCompact;
 use crate::cluster::quorum::is_single_node;
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::probe;
-use check::Plan;
+use crate::node::check_apart;
+use check::{Directory, Plan};
 use finding::{Finding, Level};
 use machine::{DataDir, Machine};
 
@@ -56,7 +59,7 @@ enum TuneCommand {
     Profile(profile::ProfileArgs),
 }
 
-/// Check the kernel, resource limits, disks and network, and print a fix for each problem.
+/// Check the kernel, resource limits, cores, disks and network, and print a fix for each problem.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Changes nothing and needs no privileges. Run it as the broker's user, because resource limits are
@@ -65,6 +68,7 @@ per user. Exit code 1 means that the broker would fail to start or could lose ac
 Examples:
   ringmain tune check
   ringmain tune check --data-dir /var/lib/ringmain
+  ringmain tune check --cores 2-15 --data-dir /disk1/ringmain --data-dir /disk2/ringmain
   ringmain tune check --config broker.toml
   ringmain tune check --json | jq -r '.points[].commands[]'")]
 struct CheckArgs {
@@ -80,11 +84,11 @@ struct CheckArgs {
 #[command(after_help = "\
 Requires root. Writes to /proc/sys and /sys, and saves the previous values in
 /run/ringmain/tune-former.json. Changes last until reboot; to make them permanent, use the files in
-the source tree's tuning/ directory.
+/usr/share/doc/ringmain/tuning, or tuning/ in the source tree.
 
 Examples:
   ringmain tune apply --dry-run
-  sudo ringmain tune apply --data-dir /var/lib/ringmain
+  sudo ringmain tune apply --cores 2-15 --data-dir /var/lib/ringmain
   sudo ringmain tune apply --undo")]
 struct ApplyArgs {
     #[command(flatten)]
@@ -99,12 +103,16 @@ struct ApplyArgs {
 
 #[derive(Debug, Args)]
 struct BrokerArgs {
-    /// Broker configuration file, for its cores, ports and memory limits
+    /// Broker configuration file, for its cores, data directories, ports and memory limits
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The broker's data directory; it need not exist yet [default: ./ringmain-data]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
+    /// A data directory of the broker; it need not exist yet. Repeat it for several disks [default:
+    /// log.dirs of --config, or ./ringmain-data]
+    #[arg(long, value_name = "DIR", num_args = 1..)]
+    data_dir: Vec<PathBuf>,
+    /// The cores that the broker will run on: `all`, or a list such as 0,2-3 [default: as for `serve`]
+    #[arg(long, value_name = "LIST")]
+    cores: Option<String>,
 }
 
 pub fn run(args: TuneArgs) -> Result<(), Failure> {
@@ -159,21 +167,63 @@ impl BrokerArgs {
     fn plan(self) -> Result<Plan, Failure> {
         let overrides = Overrides {
             config: self.config,
-            data_dir: self.data_dir,
+            data_dir: self.data_dir.first().cloned(),
+            cores: self.cores,
             ..Overrides::default()
         };
-        let (config, _) = BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
-            .map_err(one_line)?;
+        let (mut config, _) =
+            BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
+                .map_err(one_line)?;
+        if self.data_dir.len() > 1 {
+            // The broker sizes its commit logs by all of them.
+            let texts: Vec<_> = self
+                .data_dir
+                .iter()
+                .map(|it| it.to_string_lossy())
+                .collect();
+            config
+                .settings
+                .static_entries
+                .insert("log.dirs".to_owned(), texts.join(","));
+        }
+        let paths = match self.data_dir.is_empty() {
+            true => config.log_dirs(),
+            false => self.data_dir,
+        };
+        let directories = directories(paths)?;
         let host = Host::look(&config)?;
         let fitted = host.fit(&config)?;
         Ok(Plan {
             host,
             shards: fitted.shards,
-            data_dir: DataDir::look(&config.data_dir),
+            directories,
             io_uring: probe::check_ring(),
             config: fitted.config,
+            configured: config.settings.static_entries,
         })
     }
+}
+
+fn directories(paths: Vec<PathBuf>) -> Result<Vec<Directory>, Failure> {
+    check_apart(&paths).map_err(Failure::usage)?;
+    for path in &paths {
+        let shown = path.display();
+        if path.exists() && !path.is_dir() {
+            return Err(Failure::usage(format!(
+                "{shown} is not a directory; give the broker's data directory"
+            )));
+        }
+        if !path.exists() && path.to_string_lossy().contains(',') {
+            tell(&format!(
+                "warning: {shown} is taken as one directory; for several, repeat --data-dir"
+            ));
+        }
+    }
+    let look = |path: PathBuf| Directory {
+        seen: DataDir::look(&path),
+        path,
+    };
+    Ok(paths.into_iter().map(look).collect())
 }
 
 #[derive(Debug, Serialize)]
@@ -195,17 +245,23 @@ impl Report {
         self.points.iter().filter(|it| it.level == level).count() as u64
     }
 
+    fn has_several_directories(&self) -> bool {
+        self.points
+            .iter()
+            .any(|it| it.point == points::SEPARATE_DISKS)
+    }
+
     /// What matters most stands last, where a terminal shows it.
     fn text(&self) -> String {
         let mut points: Vec<&Finding> = self.points.iter().collect();
         points.sort_compact_by_key(|point| point.level);
         let mut text = String::new();
         for point in points {
-            text.push_str(&point.text());
+            text.push_str(&point.text(self.has_several_directories()));
         }
         text.push_str(&format!(
-            "\n{}: {} ok, {} not seen, {} with advice, {}",
-            counted(self.points.len() as u64, "point"),
+            "\n{}: {} ok, {} unknown, {} with advice, {}",
+            counted(self.points.len() as u64, "check"),
             self.count(Level::Ok),
             self.count(Level::Unseen),
             self.count(Level::Advice),
@@ -219,26 +275,42 @@ impl Report {
             return Ok(());
         }
         let problems = self.points.iter().filter(|it| it.level == Level::Problem);
-        let problems: Vec<&str> = problems.map(|it| it.point).collect();
+        let problems: Vec<String> = problems
+            .map(|it| it.title(self.has_several_directories()))
+            .collect();
         Err(Failure::run(format!(
-            "no broker should run here before this is changed: {}",
+            "fix these problems before you start a broker here: {}",
             problems.join(", ")
         )))
     }
 }
 
 impl Finding {
-    fn text(&self) -> String {
+    fn title(&self, names_directory: bool) -> String {
+        match self.directory.as_ref().filter(|_| names_directory) {
+            Some(directory) => format!("{} ({})", self.point.title, printable(directory)),
+            None => self.point.title.to_owned(),
+        }
+    }
+
+    /// One line, and more where something is to be done.
+    fn text(&self, names_directory: bool) -> String {
         let level = match self.level {
             Level::Ok => "ok",
-            Level::Unseen => "unseen",
+            Level::Unseen => "unknown",
             Level::Advice => "advice",
             Level::Problem => "problem",
         };
-        let mut text = format!("{level:<8} {}: {}\n", self.point, printable(&self.found));
-        let wanted = self.should_be.as_ref();
-        let wanted = wanted.map_or(String::new(), |it| format!("should be {it}: "));
-        text.push_str(&format!("{:9}{wanted}{}\n", "", self.why));
+        let title = self.title(names_directory);
+        let mut text = format!("{level:<8} {title}: {}\n", printable(&self.found));
+        if let Some(wanted) = self
+            .should_be
+            .as_ref()
+            .filter(|_| self.level >= Level::Advice)
+        {
+            text.push_str(&format!("{:9}Recommended: {}.\n", "", printable(wanted)));
+            text.push_str(&format!("{:9}{}\n", "", self.point.why));
+        }
         for command in &self.commands {
             text.push_str(&format!("{:9}$ {}\n", "", printable(command)));
         }

@@ -135,7 +135,8 @@ pub(crate) fn needed_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
 }
 
 /// The memory in which nothing shrinks.
-pub(crate) fn ample_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
+#[cfg(test)]
+fn ample_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
     whole_bytes(
         configured_bytes(settings, shards).saturating_add(INTERNAL_BYTES),
         shards,

@@ -44,6 +44,7 @@ use crate::shard::broker_config;
 use lifecycle::{Lifecycle, Signals};
 use listeners::{Listeners, cannot_listen};
 use log_dirs::HeldDirs;
+pub(crate) use log_dirs::check_apart;
 use quorum_thread::QuorumThread;
 use settings::{InForce, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};

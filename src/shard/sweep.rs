@@ -110,7 +110,7 @@ fn topic_id_in(folder: &Path) -> Option<TopicId> {
     decode_partition_metadata(&text).ok()
 }
 
-/// `profile.PID-delete`, which a killed `ringmain tune profile` leaves behind.
+/// `profile.PID-delete`, which a killed `ringmain tune profile` of an earlier release left behind.
 fn is_profile_folder(name: &str) -> bool {
     let id = name
         .strip_prefix("profile.")

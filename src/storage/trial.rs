@@ -1,5 +1,5 @@
 //! The log engine alone under load: appends of one size to the partitions of one core, each waited for
-//! until it is flushed. For `ringmain tune profile` and the bench `appends`.
+//! until it is flushed. For the bench `appends`.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -15,7 +15,6 @@ use rand::{RngExt, SeedableRng};
 
 use super::commit::CommitLog;
 use super::commit::format::FileHeader;
-use super::derived::DerivedState;
 use super::{AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup};
 use crate::base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
 use crate::io::bench_disk::new_histogram;
@@ -64,15 +63,6 @@ pub struct TrialFigures {
 /// # Errors
 /// The device failed or is full.
 pub async fn run<D: Disk>(disk: D, trial: &Trial) -> io::Result<TrialFigures> {
-    run_with_state(disk, trial, || ()).await
-}
-
-/// Each log has a `derived` state. With the broker's own type, the logs' code is not compiled a second time.
-pub(crate) async fn run_with_state<D: Disk, S: DerivedState>(
-    disk: D,
-    trial: &Trial,
-    derived: fn() -> S,
-) -> io::Result<TrialFigures> {
     let spawn: Spawn = Rc::new(|task| spawn_local(task).detach());
     let core = CoreStorage::new(
         disk.clone(),
@@ -90,7 +80,7 @@ pub(crate) async fn run_with_state<D: Disk, S: DerivedState>(
     }
     let mut logs = Vec::new();
     for partition in 0..trial.partitions {
-        logs.push(open(&core, trial, partition, derived()).await?);
+        logs.push(open(&core, trial, partition).await?);
     }
     let load = Rc::new(Load {
         logs,
@@ -130,12 +120,11 @@ pub(crate) async fn run_with_state<D: Disk, S: DerivedState>(
     Ok(figures)
 }
 
-async fn open<D: Disk, S: DerivedState>(
+async fn open<D: Disk>(
     core: &Rc<CoreStorage<D>>,
     trial: &Trial,
     partition: usize,
-    derived: S,
-) -> io::Result<Log<D, S>> {
+) -> io::Result<Log<D, ()>> {
     let dir = trial.dir.join(format!("trial-{partition}"));
     fs::create_dir(&dir)?;
     let setup = LogSetup {
@@ -148,15 +137,15 @@ async fn open<D: Disk, S: DerivedState>(
         dir,
         config: trial.config.clone(),
         checkpoint: None,
-        derived: Rc::new(RefCell::new(derived)),
+        derived: Rc::new(RefCell::new(())),
         events: LogEvents::default(),
     };
     let opened = Log::open(Rc::clone(core), setup, NOW).await;
     opened.map_err(io::Error::other)
 }
 
-struct Load<D: Disk, S: DerivedState> {
-    logs: Vec<Log<D, S>>,
+struct Load<D: Disk> {
+    logs: Vec<Log<D, ()>>,
     record: Bytes,
     appends: Cell<u64>,
     latency: RefCell<Histogram<u64>>,
@@ -164,10 +153,7 @@ struct Load<D: Disk, S: DerivedState> {
 }
 
 /// Appends to one partition after the other, in an order that looks random.
-async fn append_until_end<D: Disk, S: DerivedState>(
-    load: Rc<Load<D, S>>,
-    number: u64,
-) -> io::Result<()> {
+async fn append_until_end<D: Disk>(load: Rc<Load<D>>, number: u64) -> io::Result<()> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(number);
     while !load.ends.get() {
         let log = &load.logs[random.random_range(0..load.logs.len())];

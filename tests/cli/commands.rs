@@ -4,7 +4,6 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -1299,74 +1298,6 @@ fn a_member_commits_after_a_restart_of_the_broker() {
     interrupt(&mut member);
     let described = run(&at, &["group", "describe", &group, "--json"], b"").ok();
     assert_eq!(described.json()["lag"], 0, "{}", described.text());
-}
-
-#[test]
-fn tune_check_judges_this_machine_for_programs_and_people() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let dir = dir.path().join("not-yet-there");
-    let words = ["tune", "check", "--data-dir", dir.to_str().expect("UTF-8")];
-    let judged = run("", &[&words[..], &["--json"]].concat(), b"");
-    let report = judged.json();
-    let is_fit = report["is_fit"].as_bool().expect("a verdict");
-    assert_eq!(judged.code, Some(i32::from(!is_fit)), "{}", judged.stderr);
-    let points = report["points"].as_array().expect("points");
-    // The broker of the other tests runs here.
-    for point in ["kernel", "open files", "free space", "direct I/O"] {
-        let found = points.iter().find(|it| it["point"] == point);
-        let level = &found.expect("the point")["level"];
-        assert!(level == "ok" || level == "advice", "{point}: {level}");
-    }
-    let shown = run("", &words, b"");
-    let summary = shown.text().lines().last().expect("a summary");
-    assert!(
-        summary.starts_with(&format!("{} points: ", points.len())),
-        "{summary}"
-    );
-    assert!(!dir.exists(), "it makes no directory");
-}
-
-#[test]
-fn tune_profile_writes_what_it_measured() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let profile = dir.path().join("profile.toml");
-    let data = dir.path().join("data");
-    std::fs::create_dir(&data).expect("the data directory");
-    let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
-    let (data, output) = (path(&data), path(&profile));
-    let words = ["tune", "profile", "--seconds", "0.01", "--data-dir", &data];
-    let words = [&words[..], &["--output", &output]].concat();
-    let said = run("", &words, b"").ok();
-    assert!(said.text().contains(&output), "{}", said.text());
-    let text = std::fs::read_to_string(&profile).expect("the profile");
-    for word in [
-        "ringmain.poll.us",
-        "ringmain.direct.bytes",
-        "MB/s",
-        "processor time",
-    ] {
-        assert!(text.contains(word), "{word} in\n{text}");
-    }
-    let left = std::fs::read_dir(&data)
-        .expect("the data directory")
-        .count();
-    assert_eq!(left, 0, "it removes what it wrote");
-}
-
-#[test]
-fn tune_apply_shows_what_it_would_change() {
-    let advice = run("", &["tune", "check", "--json"], b"").json();
-    let points = advice["points"].as_array().expect("points");
-    let commands = points
-        .iter()
-        .flat_map(|it| it["commands"].as_array().expect("commands"));
-    let commands = commands.filter_map(Value::as_str);
-    let settings = commands.filter(|it| it.starts_with("sysctl ") || it.starts_with("echo "));
-    let shown = run("", &["tune", "apply", "--dry-run"], b"").ok();
-    let changes = shown.text().lines().filter(|line| line.contains(" -> "));
-    assert_eq!(changes.count(), settings.count(), "{}", shown.text());
-    let again = run("", &["tune", "apply", "--dry-run"], b"").ok();
-    assert_eq!(again.text(), shown.text(), "it changed nothing");
 }
 
 #[test]

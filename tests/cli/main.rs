@@ -24,3 +24,4 @@ mod runner;
 mod security;
 mod serve;
 mod topics;
+mod tune;

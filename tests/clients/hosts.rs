@@ -148,7 +148,8 @@ fn too_little_locked_memory_for_the_shards_names_the_limit_needed() {
         .output();
     let report = String::from_utf8(output.unwrap().stdout).unwrap();
     assert!(
-        report.contains("problem  lockable memory: 1 MiB\n         should be 2.7 MiB or more"),
+        report
+            .contains("problem  locked memory limit: 1 MiB\n         Recommended: 2.7 MiB or more"),
         "{report}"
     );
 }

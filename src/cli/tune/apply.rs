@@ -44,8 +44,12 @@ fn changes(
     machine: &Machine,
     settings: impl Iterator<Item = Setting>,
 ) -> Result<Vec<Change>, Failure> {
-    let mut changes = Vec::new();
+    let mut changes: Vec<Change> = Vec::new();
     for setting in settings {
+        // Several directories may be on one disk.
+        if changes.iter().any(|it| it.setting.path == setting.path) {
+            continue;
+        }
         let found = machine.read(&setting.path).map_err(Failure::run)?;
         let former = chosen(&found).to_owned();
         if former != setting.value {
@@ -120,7 +124,7 @@ fn read_former(machine: &Machine) -> Result<Vec<Setting>, Failure> {
     let text = machine.read(FORMER).map_err(Failure::run)?;
     serde_json::from_str(&text).map_err(|error| {
         Failure::run(format!(
-            "{FORMER} is damaged: {error}; remove it, and reboot to have the former values again"
+            "{FORMER} is damaged: {error}; remove it, and reboot to restore the previous values"
         ))
     })
 }

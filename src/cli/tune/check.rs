@@ -1,5 +1,7 @@
 //! Reads the machine, and has each point judged.
 
+use std::path::PathBuf;
+
 use procfs_core::Meminfo;
 use procfs_core::process::{Limits, MountInfo, MountInfos};
 
@@ -7,10 +9,11 @@ use super::disk::{self, DiskQueue};
 use super::finding::{Finding, Setting, Unseen, Verdict};
 use super::machine::{DataDir, Machine};
 use super::network::{self, Interface};
-use super::{process, system};
+use super::topology::{Device, Placement, Topology};
+use super::{points, process, system};
 use crate::base::compact::SortCompact;
 use crate::cli::sizing::Host;
-use crate::config::{BrokerConfig, memory};
+use crate::config::{BrokerConfig, Entries, memory};
 use crate::io::probe::ProbeError;
 use crate::shard::partitions::OTHER_RESERVE_BYTES;
 
@@ -19,171 +22,53 @@ use crate::shard::partitions::OTHER_RESERVE_BYTES;
 pub struct Plan {
     /// Fitted to the host.
     pub config: BrokerConfig,
+    /// What the file and the command line set.
+    pub configured: Entries,
     pub host: Host,
     /// What each shard calls its core.
     pub shards: Vec<usize>,
-    pub data_dir: Result<DataDir, Unseen>,
+    /// Never empty.
+    pub directories: Vec<Directory>,
     pub io_uring: Result<(), ProbeError>,
 }
 
-impl Plan {
-    /// Of the machine, or of the control group where that has less.
-    pub fn usable_bytes(&self) -> Result<u64, Unseen> {
-        let unseen = || Unseen("/proc/meminfo cannot be read".to_owned());
-        self.host.memory_bytes.ok_or_else(unseen)
-    }
+#[derive(Debug)]
+pub struct Directory {
+    pub path: PathBuf,
+    pub seen: Result<DataDir, Unseen>,
 }
 
-/// Every point, in the order of this list.
+/// The points of the system, then those of each data directory, then those of the network.
 pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
     let seen = Seen { machine, plan };
-    let mount = seen.mount();
-    let mount = |judge: fn(&MountInfo) -> Verdict| mount.as_ref().map(judge).map_err(Clone::clone);
-    let disks = seen.disks();
-    let disks =
-        |judge: fn(&[DiskQueue]) -> Verdict| disks.as_deref().map(judge).map_err(Clone::clone);
+    let disks: Vec<_> = plan.directories.iter().map(|it| seen.disks(it)).collect();
     let interfaces = seen.interfaces();
-    let interfaces = |judge: fn(&[Interface], &[usize]) -> Verdict| {
-        let judged = interfaces
-            .as_deref()
-            .map(|them| judge(them, &plan.host.cores));
-        judged.map_err(Clone::clone)
-    };
-    [
-        (
-            "kernel",
-            "older ones lack io_uring operations that the broker uses",
-            machine
-                .read("/proc/sys/kernel/osrelease")
-                .map(|it| process::kernel(&it)),
-        ),
-        (
-            "io_uring",
-            "disk, sockets and timers go through it",
-            Ok(seen.io_uring()),
-        ),
-        (
-            "lockable memory",
-            "with less, the broker does not start",
-            seen.lockable_memory(),
-        ),
-        (
-            "open files",
-            "up to 16,384 segments stay open, with two files each, and each connection is one more",
-            seen.limits()
-                .map(|it| process::open_files(it.max_open_files)),
-        ),
-        (
-            "cores",
-            "each has an event loop that waits while others use its core",
-            seen.cores(),
-        ),
-        (
-            "processor quota",
-            "when it is used up, all event loops stand still until the next period",
-            Ok(process::processor_quota(plan.host.cpu_quota, &plan.shards)),
-        ),
-        (
-            "memory",
-            "the broker's budgets add up to so much; beyond the limit the kernel kills it",
-            seen.memory(),
-        ),
-        (
-            "huge pages",
-            "produce with batches of 1 MiB then takes a quarter less processor time",
-            seen.huge_pages(),
-        ),
-        (
-            "swap",
-            "an event loop that waits for a swapped page serves nobody",
-            seen.swap(),
-        ),
-        (
-            "memory nodes",
-            "event loops are pinned to their memory; balancing only interrupts them",
-            seen.memory_nodes(),
-        ),
-        (
-            "processor clock",
-            "event loops sleep after 10 us without work, and are to wake at full speed",
-            seen.governor(),
-        ),
-        (
-            "clock source",
-            "event loops read the time at each turn",
-            seen.clock(),
-        ),
-        (
-            "file system",
-            "the commit log overwrites in place; a file system that copies allocates at each write",
-            seen.file_system(),
-        ),
-        (
-            "write barriers",
-            "without them a power cut loses records that were acknowledged",
-            mount(disk::barriers),
-        ),
-        (
-            "access times",
-            "else a read may write the inode of its segment; the broker needs no access times",
-            mount(disk::access_times),
-        ),
-        (
-            "discards",
-            "the removal of a segment held up all writes for 70 to 120 ms, without them for 0.2; fstrim does it at a quiet hour",
-            mount(disk::discards),
-        ),
-        (
-            "direct I/O",
-            "segments and commit logs are written past the page cache",
-            seen.direct_io(),
-        ),
-        (
-            "free space",
-            "with less, appends are refused",
-            seen.free_space(),
-        ),
-        (
-            "disk scheduler",
-            "others may let reads go before the writes that acknowledgements wait for",
-            disks(disk::schedulers),
-        ),
-        (
-            "disk cache",
-            "acknowledgements wait for the flush; `ringmain bench disk` measures it",
-            disks(disk::write_caches),
-        ),
-        (
-            "pipes",
-            "4 MiB fetches from disk ran at 1.7 to 1.9 GB/s through them, at 0.8 to 1.4 without",
-            seen.pipes(),
-        ),
-        (
-            "connection queue",
-            "clients that find it full, as after a restart, try again a second later",
-            machine
-                .read("/proc/sys/net/core/somaxconn")
-                .map(|it| network::connection_queue(&it)),
-        ),
-        (
-            "outgoing ports",
-            "else an outgoing connection may hold the broker's port when it starts",
-            seen.ports(),
-        ),
-        (
-            "network queues",
-            "else one core does the network work of all",
-            interfaces(network::packet_steering),
-        ),
-        (
-            "network interrupts",
-            "else one core does the network work of all",
-            interfaces(network::interrupts),
-        ),
-    ]
-    .into_iter()
-    .map(|(point, why, seen)| Finding::new(point, why, seen))
-    .collect()
+    let disk_devices: Vec<&Device> = disks
+        .iter()
+        .flatten()
+        .flatten()
+        .map(|it| &it.device)
+        .collect();
+    let network_devices: Vec<&Device> = interfaces.iter().flatten().map(|it| &it.device).collect();
+    let placement = Topology::read(machine)
+        .map(|it| Placement::new(it, &plan.host.cores, &disk_devices, &network_devices));
+    let placement = placement.as_ref().map_err(Clone::clone);
+
+    let mut findings = seen.of_system(placement.clone());
+    for (directory, disks) in plan.directories.iter().zip(&disks) {
+        let disks = disks.as_deref().map_err(Clone::clone);
+        findings.extend(seen.of_directory(directory, disks, placement.clone()));
+    }
+    if plan.directories.len() > 1 {
+        let verdict = seen.separate_disks(&disks);
+        findings.push(Finding::new(points::SEPARATE_DISKS, verdict));
+    }
+    findings.extend(seen.of_network(interfaces.as_deref().map_err(Clone::clone), placement));
+    findings
+}
+
+fn findings<const N: usize>(rows: [(points::Point, Result<Verdict, Unseen>); N]) -> Vec<Finding> {
+    rows.map(|(point, seen)| Finding::new(point, seen)).into()
 }
 
 struct Seen<'a> {
@@ -192,6 +77,95 @@ struct Seen<'a> {
 }
 
 impl Seen<'_> {
+    fn of_system(&self, placement: Result<&Placement<'_>, Unseen>) -> Vec<Finding> {
+        let release = self.machine.read("/proc/sys/kernel/osrelease");
+        let open_files = self.limits().map(|it| it.max_open_files);
+        let quota = process::processor_quota(self.plan.host.cpu_quota, &self.plan.shards);
+        findings([
+            (points::KERNEL, release.map(|it| process::kernel(&it))),
+            (points::IO_URING, Ok(self.io_uring())),
+            (points::LOCKED_MEMORY, self.lockable_memory()),
+            (points::OPEN_FILES, open_files.map(process::open_files)),
+            (points::CORES, self.cores()),
+            (
+                points::SIBLING_THREADS,
+                placement.clone().map(Placement::sibling_threads),
+            ),
+            (points::CORE_NODES, placement.map(Placement::core_nodes)),
+            (points::CPU_QUOTA, Ok(quota)),
+            (points::MEMORY, self.memory()),
+            (points::HUGE_PAGES, self.huge_pages()),
+            (points::SWAP, self.swap()),
+            (points::NUMA_BALANCING, self.memory_nodes()),
+            (points::GOVERNOR, self.governor()),
+            (points::CLOCK, self.clock()),
+        ])
+    }
+
+    fn of_directory(
+        &self,
+        directory: &Directory,
+        disks: Result<&[DiskQueue], Unseen>,
+        placement: Result<&Placement<'_>, Unseen>,
+    ) -> Vec<Finding> {
+        let mount = self.mount(directory);
+        let mount = || mount.as_ref().map_err(Clone::clone);
+        let dir = || directory.seen.as_ref().map_err(Clone::clone);
+        let file_system = mount().and_then(|it| Ok(disk::file_system(it, &self.mounts()?)));
+        let direct_io = dir().and_then(|it| it.has_direct_io.clone());
+        let node = disks.clone().and_then(|disks| {
+            let devices: Vec<&Device> = disks.iter().map(|it| &it.device).collect();
+            placement.clone()?.device_nodes(&devices)
+        });
+        let interrupts = disks
+            .clone()
+            .and_then(|it| disk::interrupts(it, placement?));
+        let mut findings = findings([
+            (points::FILE_SYSTEM, file_system),
+            (points::BARRIERS, mount().map(disk::barriers)),
+            (points::ACCESS_TIMES, mount().map(disk::access_times)),
+            (points::DISCARDS, mount().map(disk::discards)),
+            (points::DIRECT_IO, direct_io.map(disk::direct_io)),
+            (points::FREE_SPACE, dir().map(|it| self.free_space(it))),
+            (points::SCHEDULER, disks.clone().map(disk::schedulers)),
+            (points::WRITE_CACHE, disks.map(disk::write_caches)),
+            (points::DISK_NODE, node),
+            (points::DISK_INTERRUPTS, interrupts),
+        ]);
+        for finding in &mut findings {
+            finding.directory = Some(directory.path.display().to_string());
+        }
+        findings
+    }
+
+    fn of_network(
+        &self,
+        interfaces: Result<&[Interface], Unseen>,
+        placement: Result<&Placement<'_>, Unseen>,
+    ) -> Vec<Finding> {
+        let backlog = self.machine.read("/proc/sys/net/core/somaxconn");
+        let cores = &self.plan.host.cores;
+        let queues = interfaces
+            .clone()
+            .map(|it| network::packet_steering(it, cores));
+        let node = interfaces.clone().and_then(|interfaces| {
+            let devices: Vec<&Device> = interfaces.iter().map(|it| &it.device).collect();
+            placement.clone()?.device_nodes(&devices)
+        });
+        let interrupts = interfaces.and_then(|it| network::interrupts(it, placement?));
+        findings([
+            (points::PIPES, self.pipes()),
+            (
+                points::BACKLOG,
+                backlog.map(|it| network::connection_queue(&it)),
+            ),
+            (points::PORTS, self.ports()),
+            (points::NETWORK_QUEUES, queues),
+            (points::NETWORK_NODE, node),
+            (points::NETWORK_INTERRUPTS, interrupts),
+        ])
+    }
+
     fn limits(&self) -> Result<Limits, Unseen> {
         self.machine.parse("/proc/self/limits")
     }
@@ -214,7 +188,10 @@ impl Seen<'_> {
     fn memory(&self) -> Result<Verdict, Unseen> {
         let Plan { config, shards, .. } = self.plan;
         let needed_bytes = memory::needed_bytes(&config.settings, shards.len());
-        Ok(system::memory(self.plan.usable_bytes()?, needed_bytes))
+        let usable_bytes = self.plan.host.memory_bytes;
+        let usable_bytes =
+            usable_bytes.ok_or_else(|| Unseen("cannot read /proc/meminfo".to_owned()))?;
+        Ok(system::memory(usable_bytes, needed_bytes))
     }
 
     fn huge_pages(&self) -> Result<Verdict, Unseen> {
@@ -258,13 +235,9 @@ impl Seen<'_> {
         ))
     }
 
-    fn data_dir(&self) -> Result<&DataDir, Unseen> {
-        self.plan.data_dir.as_ref().map_err(Clone::clone)
-    }
-
     /// Where the file system of the data directory is mounted.
-    fn mount(&self) -> Result<MountInfo, Unseen> {
-        let id = self.data_dir()?.mount_id;
+    fn mount(&self, directory: &Directory) -> Result<MountInfo, Unseen> {
+        let id = directory.seen.as_ref().map_err(Clone::clone)?.mount_id;
         let mount = self
             .mounts()?
             .into_iter()
@@ -276,33 +249,38 @@ impl Seen<'_> {
         Ok(self.machine.parse::<MountInfos>("/proc/self/mountinfo")?.0)
     }
 
-    fn file_system(&self) -> Result<Verdict, Unseen> {
-        Ok(disk::file_system(&self.mount()?, &self.mounts()?))
-    }
-
-    fn direct_io(&self) -> Result<Verdict, Unseen> {
-        self.data_dir()?.has_direct_io.clone().map(disk::direct_io)
-    }
-
-    fn free_space(&self) -> Result<Verdict, Unseen> {
+    fn free_space(&self, dir: &DataDir) -> Verdict {
         let log_bytes = self.plan.config.commit_log_bytes;
-        let core_count = self.plan.shards.len();
-        let dir = self.data_dir()?;
-        Ok(disk::free_space(
-            dir,
-            core_count,
-            log_bytes,
-            OTHER_RESERVE_BYTES,
-        ))
+        // The cores are divided among the directories.
+        let core_count = self.plan.shards.len().div_ceil(self.plan.directories.len());
+        disk::free_space(dir, core_count, log_bytes, OTHER_RESERVE_BYTES)
+    }
+
+    /// `disks` are those of each directory.
+    fn separate_disks(&self, disks: &[Result<Vec<DiskQueue>, Unseen>]) -> Result<Verdict, Unseen> {
+        let mut named = Vec::new();
+        for (directory, disks) in self.plan.directories.iter().zip(disks) {
+            let names = match disks {
+                Ok(disks) => disks.iter().map(|it| it.device.name.clone()).collect(),
+                Err(_) => vec![format!("device {}", self.mount(directory)?.majmin)],
+            };
+            named.push((directory.path.display().to_string(), names));
+        }
+        Ok(disk::separate_disks(&named))
     }
 
     /// The disks that hold the data: those below a volume, not the volume.
-    fn disks(&self) -> Result<Vec<DiskQueue>, Unseen> {
-        let mount = self.mount()?;
+    fn disks(&self, directory: &Directory) -> Result<Vec<DiskQueue>, Unseen> {
+        let mount = self.mount(directory)?;
         let link = self
             .machine
             .link(&format!("/sys/dev/block/{}", mount.majmin));
-        let link = link.map_err(|_| Unseen(format!("{} names no disk", mount.fs_type)))?;
+        let link = link.map_err(|_| {
+            Unseen(format!(
+                "the {} file system has no block device of its own",
+                mount.fs_type
+            ))
+        })?;
         let mut disks = Vec::new();
         let mut links = vec![link];
         while let Some(link) = links.pop() {
@@ -311,14 +289,14 @@ impl Seen<'_> {
                 .machine
                 .list(&format!("/sys/block/{name}/slaves"))
                 .unwrap_or_default();
-            if parts.is_empty() && !disks.iter().any(|it: &DiskQueue| it.name == name) {
+            if parts.is_empty() && !disks.iter().any(|it: &DiskQueue| it.device.name == name) {
                 disks.push(self.disk(name)?);
             }
             for part in parts {
                 links.push(self.machine.link(&format!("/sys/class/block/{part}"))?);
             }
         }
-        disks.sort_compact_by(|one, other| one.name.cmp(&other.name));
+        disks.sort_compact_by(|one, other| one.device.name.cmp(&other.device.name));
         Ok(disks)
     }
 
@@ -327,7 +305,7 @@ impl Seen<'_> {
         // Of disks and partitions, only disks are there.
         let is_disk = |name: &&str| self.machine.exists(&format!("/sys/block/{name}"));
         let name = link.rsplit('/').take(2).find(is_disk);
-        name.ok_or_else(|| Unseen(format!("{link} names no disk")))
+        name.ok_or_else(|| Unseen(format!("{link} is not a disk")))
     }
 
     fn disk(&self, name: &str) -> Result<DiskQueue, Unseen> {
@@ -344,8 +322,18 @@ impl Seen<'_> {
             .next();
         let own_write_cache =
             scsi_disk.and_then(|disk| self.machine.read(&format!("{scsi}/{disk}/cache_type")).ok());
+        let mut path = format!("/sys/block/{name}/device");
+        // With NVMe multipath, that is a virtual subsystem, which links to its controllers.
+        let is_controller = |it: &&String| {
+            it.strip_prefix("nvme")
+                .is_some_and(|number| number.parse::<u32>().is_ok())
+        };
+        let entries = self.machine.list(&path).unwrap_or_default();
+        if let Some(controller) = entries.iter().find(is_controller) {
+            path = format!("{path}/{controller}");
+        }
         Ok(DiskQueue {
-            name: name.to_owned(),
+            device: Device::read(self.machine, name, &path),
             scheduler: read("scheduler")?,
             // Disks of virtio say that they rotate, whatever is below them.
             is_rotational: read("rotational")? == "1" && !name.starts_with("vd"),
@@ -380,17 +368,21 @@ impl Seen<'_> {
         let names = self.machine.list("/sys/class/net")?;
         let names = names
             .into_iter()
-            .filter(|it| self.machine.exists(&format!("/sys/class/net/{it}/device")));
+            .filter(|it| self.machine.exists(&format!("/sys/class/net/{it}/device")))
+            .filter(|it| {
+                let state = self.machine.read(&format!("/sys/class/net/{it}/operstate"));
+                state.as_deref() != Ok("down")
+            });
         let interfaces: Vec<Interface> = names
-            .map(|it| self.interface(it))
+            .map(|it| self.interface(&it))
             .collect::<Result<_, _>>()?;
         match interfaces.is_empty() {
-            true => Err(Unseen("no interface here has a device".to_owned())),
+            true => Err(Unseen("no physical network interface is up".to_owned())),
             false => Ok(interfaces),
         }
     }
 
-    fn interface(&self, name: String) -> Result<Interface, Unseen> {
+    fn interface(&self, name: &str) -> Result<Interface, Unseen> {
         let folder = format!("/sys/class/net/{name}");
         let queues = self.machine.list(&format!("{folder}/queues"))?;
         let queues = queues.iter().filter(|queue| queue.starts_with("rx-"));
@@ -398,23 +390,9 @@ impl Seen<'_> {
             self.machine
                 .read(&format!("{folder}/queues/{queue}/rps_cpus"))
         });
-        // A virtual one has them a level higher, at the device of the bus.
-        let numbers = self.machine.list(&format!("{folder}/device/msi_irqs"));
-        let numbers =
-            numbers.or_else(|_| self.machine.list(&format!("{folder}/device/../msi_irqs")));
-        let interrupts = numbers
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(|number| {
-                let core = self
-                    .machine
-                    .read(&format!("/proc/irq/{number}/effective_affinity_list"));
-                Some((number, core.ok()?))
-            });
         Ok(Interface {
             steering: steering.collect::<Result<_, _>>()?,
-            interrupts: interrupts.collect(),
-            name,
+            device: Device::read(self.machine, name, &format!("{folder}/device")),
         })
     }
 }

@@ -2,16 +2,17 @@
 
 use procfs_core::process::MountInfo;
 
-use super::finding::{Level, Setting, Verdict};
+use super::finding::{Level, Setting, Unseen, Verdict};
 use super::machine::DataDir;
 use super::system::chosen;
+use super::topology::{Device, Placement, among, named};
 use crate::cli::units::show_bytes;
 use crate::io::mounts;
 
 /// What the kernel says of a disk.
 #[derive(Debug, Clone)]
 pub struct DiskQueue {
-    pub name: String,
+    pub device: Device,
     /// `[none] mq-deadline kyber`
     pub scheduler: String,
     pub is_rotational: bool,
@@ -24,7 +25,7 @@ pub struct DiskQueue {
 impl DiskQueue {
     fn setting(&self, file: &str, value: &str) -> Setting {
         Setting {
-            path: format!("/sys/block/{}/queue/{file}", self.name),
+            path: format!("/sys/block/{}/queue/{file}", self.device.name),
             value: value.to_owned(),
         }
     }
@@ -70,17 +71,22 @@ pub fn discards(mount: &MountInfo) -> Verdict {
         "xfs" => format!("umount {point} && mount -o nodiscard {point}"),
         _ => format!("mount -o remount,nodiscard {point}"),
     };
-    Verdict::new(if is_at_once { "at once" } else { "later" }, "later")
+    let wanted = "off, with a periodic fstrim instead";
+    Verdict::new(if is_at_once { "on" } else { "off" }, wanted)
         .unless(!is_at_once, Level::Advice)
         .run(command)
 }
 
 pub fn direct_io(is_there: bool) -> Verdict {
-    let found = if is_there { "allowed" } else { "refused" };
-    Verdict::new(found, "allowed").unless(is_there, Level::Problem)
+    let found = if is_there {
+        "supported"
+    } else {
+        "not supported"
+    };
+    Verdict::new(found, "supported").unless(is_there, Level::Problem)
 }
 
-/// `log_bytes` is the size of one core's commit log, `other_bytes` what is kept free beside them.
+/// `core_count` cores have a commit log of `log_bytes` in the directory. `other_bytes` is what is kept free beside them.
 pub fn free_space(dir: &DataDir, core_count: usize, log_bytes: u64, other_bytes: u64) -> Verdict {
     let missing_logs = core_count.saturating_sub(dir.commit_logs) as u64;
     let reserve_bytes = log_bytes * core_count as u64 + other_bytes;
@@ -103,10 +109,14 @@ pub fn schedulers(disks: &[DiskQueue]) -> Verdict {
         } else {
             ""
         };
-        format!("{}: {}{kind}", disk.name, chosen(&disk.scheduler))
+        format!(
+            "{} uses {}{kind}",
+            disk.device.name,
+            chosen(&disk.scheduler)
+        )
     });
     let others = disks.iter().filter(|disk| !is_well(disk));
-    Verdict::new(joined(found), "none, unless the disk rotates")
+    Verdict::new(joined(found), "none, except on rotating disks")
         .unless(disks.iter().all(is_well), Level::Advice)
         .set_all(
             others
@@ -124,17 +134,74 @@ pub fn write_caches(disks: &[DiskQueue]) -> Verdict {
                 .is_none_or(|own| !own.starts_with("write back"))
     };
     let found = disks.iter().map(|disk| match is_flushed(disk) {
-        true => format!("{}: {}", disk.name, disk.write_cache),
-        false => format!("{}: has one, and the kernel does not flush it", disk.name),
+        true => format!("{} is in {} mode", disk.device.name, disk.write_cache),
+        false => format!(
+            "{} has a volatile cache that the kernel does not flush",
+            disk.device.name
+        ),
     });
     let others = disks.iter().filter(|disk| !is_flushed(disk));
-    Verdict::new(joined(found), "flushed, where there is one")
-        .unless(disks.iter().all(is_flushed), Level::Problem)
-        .set_all(
-            others
-                .map(|disk| disk.setting("write_cache", "write back"))
-                .collect(),
-        )
+    Verdict::new(
+        joined(found),
+        "write back mode if the disk has a volatile cache",
+    )
+    .unless(disks.iter().all(is_flushed), Level::Problem)
+    .set_all(
+        others
+            .map(|disk| disk.setting("write_cache", "write back"))
+            .collect(),
+    )
+}
+
+/// It has no command: the kernel fixes the affinity of most disks' interrupts.
+pub fn interrupts(disks: &[DiskQueue], placement: &Placement<'_>) -> Result<Verdict, Unseen> {
+    let mut found = Vec::new();
+    let mut better = Vec::new();
+    for DiskQueue { device, .. } in disks {
+        let cores = device.interrupted_cores();
+        if cores.is_empty() {
+            continue;
+        }
+        found.push(format!("those of {} go to {}", device.name, named(&cores)));
+        let near = placement.topology.cores_on(device.node);
+        let wanted = placement.interrupt_cores(device);
+        let is_remote = !near.is_empty() && among(&cores, &near).is_empty();
+        let burdens_one = matches!(cores[..], [core] if !wanted.contains(&core));
+        if is_remote || burdens_one {
+            better.push(format!(
+                "interrupts of {} on {}",
+                device.name,
+                named(&wanted)
+            ));
+        }
+    }
+    if found.is_empty() {
+        return Err(Unseen("the kernel lists none for this disk".to_owned()));
+    }
+    let wanted = match better.is_empty() {
+        true => "on the disk's NUMA node".to_owned(),
+        false => format!(
+            "{}, if the driver allows writing /proc/irq/*/smp_affinity_list",
+            better.join(" and ")
+        ),
+    };
+    Ok(Verdict::new(found.join("; "), wanted).unless(better.is_empty(), Level::Advice))
+}
+
+/// Each directory comes with the names of its disks.
+pub fn separate_disks(directories: &[(String, Vec<String>)]) -> Verdict {
+    let mut shared = Vec::new();
+    for (index, (directory, disks)) in directories.iter().enumerate() {
+        shared.extend(directories[..index].iter().find_map(|(earlier, others)| {
+            let disk = disks.iter().find(|disk| others.contains(disk))?;
+            Some(format!("{earlier} and {directory} are both on {disk}"))
+        }));
+    }
+    let found = match shared.is_empty() {
+        true => "each directory has its own disk".to_owned(),
+        false => shared.join("; "),
+    };
+    Verdict::new(found, "one data directory per disk").unless(shared.is_empty(), Level::Advice)
 }
 
 fn joined(texts: impl Iterator<Item = String>) -> String {

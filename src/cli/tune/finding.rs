@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::points::Point;
+
 /// How much a finding matters; the greatest matters most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -107,12 +109,15 @@ impl Verdict {
 /// A point of the machine with what is thought of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    pub point: &'static str,
+    #[serde(flatten)]
+    pub point: Point,
+    /// The data directory that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
     pub level: Level,
     pub found: String,
     /// None where nothing could be seen.
     pub should_be: Option<String>,
-    pub why: &'static str,
     /// What changes it, where something is to be changed.
     pub commands: Vec<String>,
     /// The commands that `tune apply` carries out itself.
@@ -121,16 +126,16 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub fn new(point: &'static str, why: &'static str, seen: Result<Verdict, Unseen>) -> Self {
+    pub fn new(point: Point, seen: Result<Verdict, Unseen>) -> Self {
         let verdict = match seen {
             Ok(verdict) => verdict,
             Err(reason) => {
                 return Self {
                     point,
                     level: Level::Unseen,
-                    found: format!("cannot see: {reason}"),
+                    found: reason.0,
                     should_be: None,
-                    why,
+                    directory: None,
                     commands: Vec::new(),
                     settings: Vec::new(),
                 };
@@ -149,7 +154,7 @@ impl Finding {
             level: verdict.level,
             found: verdict.found,
             should_be: Some(verdict.wanted),
-            why,
+            directory: None,
             commands,
             settings,
         }

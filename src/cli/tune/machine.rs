@@ -37,7 +37,7 @@ impl Machine {
     /// A file that the crate procfs-core knows.
     pub fn parse<T: FromRead>(&self, path: &str) -> Result<T, Unseen> {
         T::from_read(self.read(path)?.as_bytes())
-            .map_err(|error| Unseen(format!("{path} has another form: {error}")))
+            .map_err(|error| Unseen(format!("cannot parse {path}: {error}")))
     }
 
     /// The names in a folder, sorted.
@@ -55,6 +55,18 @@ impl Machine {
     pub fn link(&self, path: &str) -> Result<String, Unseen> {
         let target = std::fs::read_link(self.place(path)).map_err(|error| unseen(path, &error))?;
         Ok(target.to_string_lossy().into_owned())
+    }
+
+    /// Where a path leads, and the directories above that, nearest first.
+    pub fn ancestors(&self, path: &str) -> Vec<String> {
+        let (Ok(root), Ok(place)) = (self.root.canonicalize(), self.place(path).canonicalize())
+        else {
+            return Vec::new();
+        };
+        let inside = place
+            .ancestors()
+            .filter_map(|it| it.strip_prefix(&root).ok());
+        inside.map(|it| format!("/{}", it.display())).collect()
     }
 
     pub fn exists(&self, path: &str) -> bool {
@@ -87,8 +99,8 @@ impl Machine {
 
 fn unseen(path: &str, error: &io::Error) -> Unseen {
     Unseen(match error.kind() {
-        io::ErrorKind::NotFound => format!("there is no {path}"),
-        _ => format!("{path}: {error}"),
+        io::ErrorKind::NotFound => format!("{path} does not exist"),
+        _ => format!("cannot read {path}: {error}"),
     })
 }
 
@@ -133,7 +145,7 @@ fn has_direct_io(directory: &Path) -> Result<bool, Unseen> {
         (Ok(_), _) => Ok(true),
         (Err(Errno::INVAL), Ok(_)) => Ok(false),
         (Err(error), _) => Err(Unseen(format!(
-            "no file can be made in {}: {error}",
+            "cannot create a file in {}: {error}",
             directory.display()
         ))),
     }

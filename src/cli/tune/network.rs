@@ -1,7 +1,7 @@
 //! Sockets, ports, pipes, and which cores serve the network interfaces.
 
-use super::finding::{Level, Setting, Verdict};
-use crate::base::compact::SortCompact;
+use super::finding::{Level, Setting, Unseen, Verdict};
+use super::topology::{Device, Placement, named, without};
 use crate::base::limits::{DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_PROCESS_MAX};
 use crate::cli::output::counted;
 use crate::io::socket::LISTEN_BACKLOG;
@@ -9,12 +9,10 @@ use crate::io::socket::LISTEN_BACKLOG;
 /// An interface with a device, not one that the kernel imitates.
 #[derive(Debug, Clone)]
 pub struct Interface {
-    pub name: String,
+    pub device: Device,
     /// The cores that each of its receive queues hands packets to, as a mask; `0` is none but the one
     /// that was interrupted.
     pub steering: Vec<String>,
-    /// For each of its interrupts the number, and the core that takes it.
-    pub interrupts: Vec<(String, String)>,
 }
 
 pub fn connection_queue(length: &str) -> Verdict {
@@ -48,11 +46,11 @@ pub fn ports(range: &str, reserved: &str, ports: &[u16]) -> Verdict {
     let found = match taken.is_empty() {
         true => format!("{first} to {last}"),
         false => format!(
-            "{first} to {last}, with the broker's {}",
+            "{first} to {last}, which includes the broker's {}",
             taken.join(" and ")
         ),
     };
-    Verdict::new(found, "without the broker's")
+    Verdict::new(found, "a range that excludes the broker's ports")
         .unless(taken.is_empty(), Level::Advice)
         .set(
             "/proc/sys/net/ipv4/ip_local_reserved_ports",
@@ -75,9 +73,12 @@ pub fn pipes(size_bytes: &str, pages: &str) -> Verdict {
     // Half is left to other processes of the user.
     let pages_soft = (!has_pages).then(|| setting("pipe-user-pages-soft", 2 * page_count));
     let found = format!("fs.pipe-max-size={size_bytes}, fs.pipe-user-pages-soft={pages}");
-    Verdict::new(found, format!("{PIPE_BYTES} and {page_count} or more"))
-        .unless(has_size && has_pages, Level::Advice)
-        .set_all(size.into_iter().chain(pages_soft).collect())
+    Verdict::new(
+        found,
+        format!("at least {PIPE_BYTES} bytes and {page_count} pages"),
+    )
+    .unless(has_size && has_pages, Level::Advice)
+    .set_all(size.into_iter().chain(pages_soft).collect())
 }
 
 /// An interface with one queue interrupts one core, which then has the network work of all.
@@ -89,53 +90,77 @@ pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
     let found = interfaces.iter().map(|interface| {
         let queues = counted(interface.steering.len() as u64, "receive queue");
         let steered = if interface.steering.iter().any(|it| is_steered(it)) {
-            ", steered"
+            " with packet steering (RPS)"
         } else {
             ""
         };
-        format!("{}: {queues}{steered}", interface.name)
+        format!("{} has {queues}{steered}", interface.device.name)
     });
     let found: Vec<String> = found.collect();
     let others = interfaces
         .iter()
         .filter(|it| !is_well(it))
         .map(|it| Setting {
-            path: format!("/sys/class/net/{}/queues/rx-0/rps_cpus", it.name),
+            path: format!("/sys/class/net/{}/queues/rx-0/rps_cpus", it.device.name),
             value: mask(cores),
         });
-    Verdict::new(found.join(", "), "several, or steered to all cores")
-        .unless(interfaces.iter().all(is_well), Level::Advice)
-        .set_all(others.collect())
+    Verdict::new(
+        found.join(", "),
+        "several receive queues, or packet steering (RPS) to the broker's cores",
+    )
+    .unless(interfaces.iter().all(is_well), Level::Advice)
+    .set_all(others.collect())
 }
 
-/// Several queues are of no use where one core takes all of their interrupts.
-pub fn interrupts(interfaces: &[Interface], cores: &[usize]) -> Verdict {
-    let takers = |interface: &Interface| {
-        let mut takers: Vec<String> = interface.interrupts.iter().map(|it| it.1.clone()).collect();
-        takers.sort_compact();
-        takers.dedup();
-        takers
-    };
-    let is_well = |interface: &Interface| {
-        cores.len() < 2 || interface.steering.len() < 2 || takers(interface).len() != 1
-    };
-    let found = interfaces
-        .iter()
-        .map(|it| format!("{}: core {}", it.name, takers(it).join(", ")));
-    let found: Vec<String> = found.collect();
-    let others = interfaces.iter().filter(|it| !is_well(it));
-    let settings = others.flat_map(|interface| {
-        let numbers = interface.interrupts.iter().map(|it| &it.0);
-        numbers
-            .zip(cores.iter().cycle())
-            .map(|(number, core)| Setting {
-                path: format!("/proc/irq/{number}/smp_affinity_list"),
+/// Interrupts belong on [`Placement::interrupt_cores`], and those of several queues not all on one.
+pub fn interrupts(interfaces: &[Interface], placement: &Placement<'_>) -> Result<Verdict, Unseen> {
+    let (mut found, mut wanted, mut settings) = (Vec::new(), Vec::new(), Vec::<Setting>::new());
+    for Interface { device, steering } in interfaces {
+        let cores = device.interrupted_cores();
+        if cores.is_empty() {
+            continue;
+        }
+        let targets = placement.interrupt_cores(device);
+        let is_crowded = cores.len() == 1
+            && steering.len() > 1
+            && targets.len() > 1
+            && device.interrupts.len() > 1;
+        let misplaced = without(&cores, &targets);
+        let remote = without(&misplaced, &placement.topology.cores_on(device.node));
+        let remark = if !remote.is_empty() {
+            format!(", with {} on another NUMA node", named(&remote))
+        } else if !misplaced.is_empty() {
+            format!(", and the broker runs on {}", named(&misplaced))
+        } else if is_crowded {
+            format!(" for all {} receive queues", steering.len())
+        } else {
+            String::new()
+        };
+        found.push(format!(
+            "those of {} go to {}{remark}",
+            device.name,
+            named(&cores)
+        ));
+        wanted.push(format!(
+            "interrupts of {} on {}",
+            device.name,
+            named(&targets)
+        ));
+        if is_crowded || !misplaced.is_empty() {
+            let moves = device.interrupts.iter().zip(targets.iter().cycle());
+            let moves = moves.filter(|(interrupt, core)| interrupt.cores != [**core]);
+            settings.extend(moves.map(|(interrupt, core)| Setting {
+                path: format!("/proc/irq/{}/smp_affinity_list", interrupt.number),
                 value: core.to_string(),
-            })
-    });
-    Verdict::new(found.join(", "), "spread over the cores")
-        .unless(interfaces.iter().all(is_well), Level::Advice)
-        .set_all(settings.collect())
+            }));
+        }
+    }
+    if found.is_empty() {
+        return Err(Unseen("the kernel lists none for any interface".to_owned()));
+    }
+    Ok(Verdict::new(found.join("; "), wanted.join("; "))
+        .unless(settings.is_empty(), Level::Advice)
+        .set_all(settings))
 }
 
 /// Cores as the kernel reads them: 32 to a group, the highest first.

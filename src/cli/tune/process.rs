@@ -3,8 +3,9 @@
 use procfs_core::process::{Limit, LimitValue};
 
 use super::finding::{Level, Verdict};
+use super::topology::named;
 use crate::base::limits::OPEN_SEGMENTS_PER_PROCESS_MAX;
-use crate::cli::output::grouped;
+use crate::cli::output::{counted, grouped};
 use crate::cli::units::show_bytes;
 use crate::config::format_cores;
 use crate::io::memlock;
@@ -24,11 +25,11 @@ pub fn kernel(release: &str) -> Verdict {
 
 /// `disabled` is the sysctl, which Linux has since 6.6.
 pub fn io_uring(probed: &Result<(), ProbeError>, disabled: Option<&str>) -> Verdict {
-    let wanted = "allowed, with all operations that the broker uses";
+    let wanted = "allowed";
     let verdict = match (probed, disabled) {
         (Err(error), _) => Verdict::new(error.to_string(), wanted).unless(false, Level::Problem),
         (Ok(()), Some("1")) => {
-            let found = "allowed to root and to the group kernel.io_uring_group only";
+            let found = "allowed only for root and the group in kernel.io_uring_group";
             Verdict::new(found, wanted).unless(false, Level::Advice)
         }
         (Ok(()), _) => Verdict::new("allowed", wanted),
@@ -71,13 +72,16 @@ fn at_least(limit: LimitValue, wanted: u64) -> bool {
 
 /// `quota` is in CPUs.
 pub fn processor_quota(quota: Option<f64>, cores: &[usize]) -> Verdict {
-    let wanted = "none, or as many cores as the broker runs on";
+    let wanted = "no quota, or one CPU for each of the broker's cores";
     let Some(quota) = quota else {
         return Verdict::new("none", wanted);
     };
     let kept = &cores[..cores.len().min((quota as usize).max(1))];
     Verdict::new(
-        format!("{quota:.1} cores for a broker on {}", cores.len()),
+        format!(
+            "{quota:.1} CPUs for {}",
+            counted(cores.len() as u64, "broker core")
+        ),
         wanted,
     )
     .unless(kept.len() == cores.len(), Level::Advice)
@@ -86,6 +90,6 @@ pub fn processor_quota(quota: Option<f64>, cores: &[usize]) -> Verdict {
 
 /// `online` is a list as the kernel writes it.
 pub fn cores(cores: &[usize], online: &str) -> Verdict {
-    let found = format!("{} of {online}", format_cores(cores));
-    Verdict::new(found, "those that nothing else keeps busy")
+    let found = format!("the broker uses {}; the host has {online}", named(cores));
+    Verdict::new(found, "cores that no other busy program uses")
 }

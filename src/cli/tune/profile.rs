@@ -1,259 +1,310 @@
-//! `tune profile`: measures what this machine does, and writes the settings that make a broker better here.
+//! `tune profile`: tries settings on scratch brokers, and writes those that gained to a file.
 //!
-//! Reading order: [`trials`] (the broker's own storage with one setting changed), [`choice`] (which value is
-//! a gain), [`memory`] (how much the tail cache may take), and [`text`], which writes the file.
+//! Reading order: [`goal`] (loads and values), [`trials`] (the order of the runs), [`choice`] (gain or noise), [`busy`]
+//! (disturbances), and [`text`].
 //!
-//! Deliberately absent: settings whose gain nobody can measure here.
+//! Deliberately absent: values that were calculated and not run, such as cache sizes.
 
+mod busy;
 mod choice;
-mod memory;
+mod goal;
 mod text;
 mod trials;
 
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, OpenOptions};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde_json::Value;
 
 use super::BrokerArgs;
 use super::check::Plan;
+use super::topology::{named, without};
+use crate::base::compact::SortCompact;
 use crate::cli::Failure;
-use crate::cli::output::{is_watched, print_line};
+use crate::cli::output::{is_watched, print_json, print_line, print_lines, tell};
+use crate::cli::scratch::ScratchBroker;
 use crate::cli::units::{parse_seconds, show_bytes};
-use crate::cluster::directory_check::check_directory;
-use crate::config::format_cores;
-use crate::config::memory::ample_bytes;
-use memory::Memory;
+use crate::client::error::io_reason;
+use crate::cluster::directory_check::{check_directory, check_further_directory};
+use crate::cluster::identity::is_one_of_several;
+use crate::config::Entries;
+use crate::config::memory::COMMIT_LOG;
+use busy::Disturbance;
+use goal::{Candidate, Figure, Goal, Load};
 use text::Profile;
-use trials::{Place, TRIED};
 
-/// What the bench of the disk writes.
-const BENCH_BYTES: u64 = 1 << 30;
-/// What a fast disk may have written in a second of a trial.
-const TRIAL_BYTES_PER_S: f64 = 6e9;
+/// Each run writes its commit logs first, so they are smaller than the default unless their size is set.
+const COMMIT_LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// Benchmark this machine and write a profile of recommended broker settings.
+/// What a fast disk writes in a second at full load.
+const WRITTEN_BYTES_PER_S: f64 = 3e9;
+
+/// The beginnings of the configuration's keys that scratch brokers get too: those of the data path.
+const INHERITED: [&str; 9] = [
+    "ringmain.backlog.",
+    "ringmain.commit.",
+    "ringmain.core.",
+    "ringmain.direct.",
+    "ringmain.memory.",
+    "ringmain.network.",
+    "ringmain.placement.connections.",
+    "ringmain.poll.",
+    "ringmain.tail.",
+];
+
+/// Try settings on this machine, and write those that help to a profile.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Takes about a minute and needs an idle machine. Checks for free space, then writes several
-gigabytes of temporary files in the data directory. A benchmarked value is recommended only if it
-beats the default by 10% in each of five rounds. The profile includes the reasons and measurements.
+Takes about two minutes and needs an idle machine. Runs scratch brokers in a temporary directory
+on the data directory's disk. The load generator runs on the cores that --cores leaves free.
+
+Each value of ringmain.poll.us and ringmain.direct.bytes runs five times, in turn with the current
+settings. It wins if it is better in every round, by more than the spread (the interquartile range)
+and by at least 3%, and makes no other figure worse. The winners are recommended only if a
+confirming run repeats their gains. The profile includes all measurements.
 
 Examples:
   ringmain tune profile --data-dir /var/lib/ringmain --output profile.toml
+  ringmain tune profile --cores 2-7 --goal latency --output profile.toml
   ringmain serve --data-dir /var/lib/ringmain --profile profile.toml")]
 pub struct ProfileArgs {
     #[command(flatten)]
     broker: BrokerArgs,
+    /// What to optimize
+    #[arg(long, value_enum, default_value_t = Goal::Throughput)]
+    goal: Goal,
     /// Output file
     #[arg(long, value_name = "FILE", default_value = "ringmain-profile.toml")]
     output: PathBuf,
-    /// Test duration per value and round, after a warm-up of the same length
+    /// Duration of each load in each run, after a warm-up of the same length
     #[arg(long, value_name = "SECONDS", default_value_t = 0.5, value_parser = parse_seconds)]
     seconds: f64,
+    /// Print one JSON object instead of the tables
+    #[arg(long)]
+    json: bool,
 }
 
 pub fn run(args: ProfileArgs) -> Result<(), Failure> {
-    let period = Duration::try_from_secs_f64(args.seconds)
-        .ok()
-        .filter(|period| (Duration::from_millis(10)..=Duration::from_secs(5)).contains(period))
-        .ok_or_else(|| Failure::usage("--seconds: give a number from 0.01 to 5"))?;
+    if !(0.01..=5.0).contains(&args.seconds) {
+        return Err(Failure::usage("--seconds: give a number from 0.01 to 5"));
+    }
     let plan = args.broker.plan()?;
-    let dir = existing_dir(&plan, period)?;
-    let bar = progress();
-    let machine_figures = MachineFigures::measure(&dir, period, &bar)?;
-    let mut profile = Profile {
-        about: about(&plan, &machine_figures),
-        ..Profile::default()
-    };
-    let place = Place {
-        dir: &dir,
-        core: plan.host.cores.first().copied().unwrap_or_default(),
-        period,
-    };
-    for tried in &TRIED {
-        bar.set_message(tried.key);
-        let compared = trials::compare(&place, &plan.config, tried, || bar.inc(1));
-        let default = (tried.default)(&plan.config);
-        profile.add(tried, default, &compared.map_err(Failure::run)?);
-    }
-    bar.finish_and_clear();
-    let default = plan.config.tail_cache_bytes as u64;
-    match memory_of(&plan) {
-        Ok(memory) => {
-            let chosen = memory::tail_cache_bytes(memory, default);
-            let rates = machine_figures.read_and_network();
-            // More memory is of use only where files are slower than the network.
-            let is_gain = rates.is_some_and(|(read, net)| read < net);
-            if let Some(value) = chosen.filter(|_| is_gain) {
-                let setting = text::tail_cache(value, default, memory.usable, rates);
-                profile.settings.push(setting);
-            }
-        }
-        Err(reason) => profile.left_out.push(format!(
-            "ringmain.tail.cache.bytes stays {default}: {reason}"
-        )),
-    }
-    save(&args.output, &profile)
-}
-
-fn save(path: &Path, profile: &Profile) -> Result<(), Failure> {
-    std::fs::write(path, profile.text()).map_err(|error| {
-        let path = path.display();
+    let mut bench = Bench::new(&plan, args.goal, args.seconds)?;
+    let unwritable = |error: io::Error| {
+        let (path, reason) = (args.output.display(), io_reason(&error));
         Failure::run(format!(
-            "cannot write {path}: {error}; give another --output"
+            "cannot write {path}: {reason}; give another --output"
         ))
-    })?;
-    for chosen in &profile.settings {
-        let (key, value, default) = (chosen.key, chosen.value, chosen.default);
-        print_line(&format!("{key} = {value} (was {default})"))?;
+    };
+    check_writable(&args.output).map_err(unwritable)?;
+    let mut warnings = bench.warnings(&plan);
+    warn(&warnings);
+
+    let candidates = args.goal.candidates(&plan.config);
+    let figures: Vec<Figure> = bench
+        .loads
+        .iter()
+        .flat_map(|it| it.figures.clone())
+        .collect();
+    let bar = progress(trials::runs_max(&candidates));
+    let outcome = trials::run(&candidates, &figures, |changes| {
+        bar.inc(1);
+        bench.measure(changes)
+    });
+    bar.finish_and_clear();
+    let outcome = outcome?;
+
+    let told = warnings.len();
+    warnings.extend(bench.disturbance.warning());
+    let overridden = outcome
+        .recommended
+        .iter()
+        .filter(|it| plan.configured.contains_key(it.key));
+    warnings.extend(overridden.map(|it| {
+        format!(
+            "the configuration file sets {}, which overrides a profile; change it there",
+            it.key
+        )
+    }));
+    warn(&warnings[told..]);
+    let profile = Profile {
+        goal: args.goal,
+        directory: plan.directories[0].path.display().to_string(),
+        base_settings: bench
+            .settings
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect(),
+        loads: bench.loads.into_iter().map(|it| it.command).collect(),
+        cores: bench.cores,
+        generator_cores: bench.generator_cores,
+        warnings,
+        outcome,
+    };
+    fs::write(&args.output, profile.file()).map_err(unwritable)?;
+    if args.json {
+        return print_json(&profile);
     }
-    let path = path.display();
-    print_line(&match profile.settings.is_empty() {
-        true => format!("no setting gains anything here; {path} has the figures"),
-        false => format!("{path} has the reasons; use it with `ringmain serve --profile {path}`"),
+    print_lines(profile.summary().trim_end())?;
+    let path = args.output.display();
+    print_line(&match profile.outcome.recommended.is_empty() {
+        true => format!("Wrote the measurements to {path}."),
+        false => format!("Wrote {path}. Use it with `ringmain serve --profile {path}`."),
     })
 }
 
-/// The data directory, or the one that it will be made in.
-fn existing_dir(plan: &Plan, period: Duration) -> Result<PathBuf, Failure> {
-    check_directory(&plan.config.data_dir).map_err(Failure::run)?;
-    let path = std::path::absolute(&plan.config.data_dir).map_err(Failure::run)?;
-    let found = plan.data_dir.as_ref().map_err(Failure::run)?;
-    // A warm-up is as long as what is measured.
-    let wanted = BENCH_BYTES + (2.0 * period.as_secs_f64() * TRIAL_BYTES_PER_S) as u64;
-    if found.free_bytes < wanted {
-        return Err(Failure::run(format!(
-            "{} has {} free, and the measurements write up to {}; give another --data-dir",
-            path.display(),
-            show_bytes(found.free_bytes),
-            show_bytes(wanted)
-        )));
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        tell(&format!("warning: {warning}"));
     }
-    let existing = path.ancestors().find(|it| it.is_dir());
-    Ok(existing.unwrap_or(&path).to_owned())
 }
 
-fn progress() -> ProgressBar {
+/// Finds out before the measurements, and leaves the file as it is.
+fn check_writable(path: &Path) -> io::Result<()> {
+    let is_new = path.symlink_metadata().is_err();
+    OpenOptions::new().append(true).create(true).open(path)?;
+    if is_new {
+        fs::remove_file(path)
+    } else {
+        Ok(())
+    }
+}
+
+fn progress(runs: usize) -> ProgressBar {
     if !is_watched() {
         return ProgressBar::hidden();
     }
-    let bar = ProgressBar::new(2 + trials::turns() as u64);
-    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}");
-    match style {
+    let bar = ProgressBar::new(runs as u64);
+    match ProgressStyle::with_template("{bar:30} run {pos} of up to {len}, {eta} left") {
         Ok(style) => bar.with_style(style),
         Err(_) => bar,
     }
 }
 
-/// What `ringmain bench` says of disk and network.
-struct MachineFigures {
-    disk: Value,
-    net: Value,
+/// Runs the loads of a goal on scratch brokers.
+struct Bench {
+    /// The first data directory, or the one that it will be created in.
+    parent: PathBuf,
+    cores: Vec<usize>,
+    generator_cores: Vec<usize>,
+    settings: Entries,
+    loads: Vec<Load>,
+    disturbance: Disturbance,
 }
 
-impl MachineFigures {
-    fn measure(dir: &Path, period: Duration, bar: &ProgressBar) -> Result<Self, Failure> {
-        let (dir, bytes) = (dir.to_string_lossy(), BENCH_BYTES.to_string());
-        let seconds = period.as_secs_f64().to_string();
-        bar.set_message("disk");
-        let words = [
-            "disk",
-            "--data-dir",
-            &dir,
-            "--bytes",
-            &bytes,
-            "--seconds",
-            &seconds,
-        ];
-        let disk = bench(&words)?;
-        bar.inc(1);
-        bar.set_message("network");
-        let net = bench(&["net", "--seconds", &seconds])?;
-        bar.inc(1);
-        Ok(Self { disk, net })
-    }
-
-    /// MB/s that the disk reads, and that a connection takes.
-    fn read_and_network(&self) -> Option<(f64, f64)> {
-        let read = self.disk["sequential_read_megabytes_per_second"].as_f64()?;
-        Some((read, self.net["megabytes_per_second"].as_f64()?))
-    }
-
-    fn lines(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        let number = |value: &Value| value.as_f64().unwrap_or_default();
-        let flushed = self.disk["write_and_flush"]
-            .as_array()
-            .into_iter()
-            .flatten();
-        let flushed: Vec<String> = flushed
-            .map(|row| {
-                let size = show_bytes(row["write_bytes"].as_u64().unwrap_or_default());
-                let ms = 1000.0 / number(&row["per_second"]).max(f64::MIN_POSITIVE);
-                format!("{size} {ms:.2} ms")
-            })
+impl Bench {
+    fn new(plan: &Plan, goal: Goal, seconds: f64) -> Result<Self, Failure> {
+        // Under a CPU quota there are fewer shards than cores.
+        let cores: Vec<usize> = plan
+            .host
+            .cores
+            .iter()
+            .copied()
+            .take(plan.shards.len())
             .collect();
-        lines.push(format!(
-            "A write and its flush take: {}.",
-            flushed.join(", ")
-        ));
-        let write = number(&self.disk["sequential_write_megabytes_per_second"]);
-        let read = number(&self.disk["sequential_read_megabytes_per_second"]);
-        lines.push(format!(
-            "The disk writes {write:.0} MB/s and reads {read:.0} MB/s."
-        ));
-        let net = number(&self.net["megabytes_per_second"]);
-        let trip = number(&self.net["round_trip_ms"]["p50"]);
-        lines.push(format!(
-            "TCP over loopback takes {net:.0} MB/s; a round trip lasts {trip:.3} ms."
-        ));
-        lines
+        let allowed = core_affinity::get_core_ids().unwrap_or_default();
+        let allowed: Vec<usize> = allowed.into_iter().map(|core| core.id).collect();
+        let spare = without(&allowed, &cores);
+        let mut settings = plan.configured.clone();
+        settings.retain(|key, _| INHERITED.iter().any(|start| key.starts_with(start)));
+        let log_bytes = match settings.contains_key(COMMIT_LOG) {
+            true => plan.config.commit_log_bytes,
+            false => plan.config.commit_log_bytes.min(COMMIT_LOG_BYTES_MAX),
+        };
+        settings.insert(COMMIT_LOG.to_owned(), log_bytes.to_string());
+        let mut loads = goal.loads(cores.len());
+        for load in &mut loads {
+            load.command += &format!(" --seconds {seconds} --warm-up-seconds {seconds}");
+        }
+        let written_bytes = match goal {
+            Goal::Latency => 0.0,
+            Goal::Throughput => 2.0 * seconds * loads.len() as f64 * WRITTEN_BYTES_PER_S,
+        };
+        // The broker keeps as much free as its commit logs take.
+        let logs_bytes = log_bytes.saturating_mul(2 * cores.len() as u64);
+        let wanted_bytes = logs_bytes.saturating_add((1 << 30) + written_bytes as u64);
+        Ok(Self {
+            parent: scratch_parent(plan, wanted_bytes)?,
+            generator_cores: if spare.is_empty() {
+                cores.clone()
+            } else {
+                spare
+            },
+            cores,
+            settings,
+            loads,
+            disturbance: Disturbance::default(),
+        })
+    }
+
+    fn warnings(&self, plan: &Plan) -> Vec<String> {
+        let mut used = [&self.cores[..], &self.generator_cores].concat();
+        used.sort_compact();
+        used.dedup();
+        let mut warnings = Vec::from_iter(busy::before_start(&used));
+        if self.generator_cores == self.cores {
+            warnings.push(format!(
+                "the load generator shares {} with the broker, which distorts the results; leave it a core with --cores",
+                named(&self.cores)
+            ));
+        }
+        if let [first, _, ..] = &plan.directories[..] {
+            warnings.push(format!(
+                "only the disk of {} is measured",
+                first.path.display()
+            ));
+        }
+        warnings
+    }
+
+    fn measure(&mut self, changes: &[Candidate]) -> Result<Vec<f64>, Failure> {
+        let mut settings = self.settings.clone();
+        settings.extend(
+            changes
+                .iter()
+                .map(|it| (it.key.to_owned(), it.value.to_string())),
+        );
+        let broker = ScratchBroker::start(&self.parent, &self.cores, &Vec::from_iter(settings))?;
+        let mut values = Vec::new();
+        for load in &self.loads {
+            let words: Vec<&str> = load.command.split(' ').collect();
+            let report = broker.bench(&self.generator_cores, &words)?;
+            self.disturbance.add(&report);
+            for Figure { name, pointer, .. } in &load.figures {
+                let value = report.pointer(pointer).and_then(|it| it.as_f64());
+                values.push(value.ok_or_else(|| {
+                    Failure::run(format!(
+                        "a run gave no figure for {name}; give more --seconds"
+                    ))
+                })?);
+            }
+        }
+        Ok(values)
     }
 }
 
-/// Runs `ringmain bench` in a process of its own: it binds its threads to cores.
-fn bench(words: &[&str]) -> Result<Value, Failure> {
-    let program = std::env::current_exe().map_err(Failure::run)?;
-    let output = Command::new(program)
-        .arg("bench")
-        .args(words)
-        .arg("--json")
-        .output()
-        .map_err(Failure::run)?;
-    if !output.status.success() {
-        let reason = String::from_utf8_lossy(&output.stderr);
-        return Err(Failure::run(reason.trim().trim_start_matches("ringmain: ")));
+fn scratch_parent(plan: &Plan, wanted_bytes: u64) -> Result<PathBuf, Failure> {
+    let directory = &plan.directories[0];
+    let checked = match is_one_of_several(&directory.path) {
+        true => check_further_directory(&directory.path),
+        false => check_directory(&directory.path),
+    };
+    checked.map_err(Failure::run)?;
+    let path = std::path::absolute(&directory.path).map_err(Failure::run)?;
+    let free_bytes = directory.seen.as_ref().map_err(Failure::run)?.free_bytes;
+    if free_bytes < wanted_bytes {
+        return Err(Failure::run(format!(
+            "{} has {} free, and a run writes up to {}; give another --data-dir or fewer --seconds",
+            path.display(),
+            show_bytes(free_bytes),
+            show_bytes(wanted_bytes)
+        )));
     }
-    serde_json::from_slice(&output.stdout).map_err(Failure::run)
-}
-
-fn about(plan: &Plan, figures: &MachineFigures) -> Vec<String> {
-    let mut about = vec![
-        format!(
-            "Measured by `ringmain tune profile` {} on {}, for cores {} and data in {}.",
-            env!("CARGO_PKG_VERSION"),
-            jiff::Timestamp::now().strftime("%F"),
-            format_cores(&plan.host.cores),
-            plan.config.data_dir.display()
-        ),
-        "`ringmain serve --profile FILE` uses it; what --config and the command line say goes before it."
-            .to_owned(),
-    ];
-    about.extend(figures.lines());
-    about
-}
-
-fn memory_of(plan: &Plan) -> Result<Memory, String> {
-    let usable = plan.usable_bytes().map_err(|unseen| unseen.to_string())?;
-    let cores = plan.shards.len() as u64;
-    let of_a_core = ample_bytes(&plan.config.settings, plan.shards.len()) / cores;
-    Ok(Memory {
-        usable: plan.config.memory_bytes().unwrap_or(usable),
-        cores,
-        other_budgets: of_a_core.saturating_sub(plan.config.tail_cache_bytes as u64),
-    })
+    let existing = path.ancestors().find(|it| it.is_dir());
+    Ok(existing.unwrap_or(&path).to_owned())
 }

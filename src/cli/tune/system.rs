@@ -43,19 +43,20 @@ pub fn swap(swap_bytes: u64, swappiness: &str) -> Verdict {
         bytes => format!("{} with vm.swappiness={swappiness}", show_bytes(bytes)),
     };
     let is_well = swap_bytes == 0 || matches!(swappiness, "0" | "1");
-    Verdict::new(found, "none, or vm.swappiness=1")
+    Verdict::new(found, "no swap, or vm.swappiness=1")
         .unless(is_well, Level::Advice)
         .set("/proc/sys/vm/swappiness", "1")
 }
 
 /// `nodes` is a list as the kernel writes it.
 pub fn memory_nodes(nodes: &str, balancing: Option<&str>) -> Verdict {
-    let wanted = "one, or kernel.numa_balancing=0";
+    let wanted = "off if there are several nodes";
     if nodes == "0" {
-        return Verdict::new("one", wanted);
+        return Verdict::new("not used; there is one NUMA node", wanted);
     }
     let balancing = balancing.unwrap_or("0");
-    let found = format!("{nodes} with kernel.numa_balancing={balancing}");
+    let state = if balancing == "0" { "off" } else { "on" };
+    let found = format!("{state}, with nodes {nodes}");
     Verdict::new(found, wanted)
         .unless(balancing == "0", Level::Advice)
         .set("/proc/sys/kernel/numa_balancing", "0")
@@ -79,11 +80,8 @@ pub fn governor(governors: &[Setting]) -> Verdict {
 /// `available` has the names of all clocks that the kernel trusts.
 pub fn clock(current: &str, available: &str) -> Verdict {
     let is_fast = |name: &&str| CLOCKS_OF_PROCESSES.contains(name);
-    let verdict = Verdict::new(
-        current,
-        "one that is read without a system call, such as tsc",
-    )
-    .unless(is_fast(&current), Level::Advice);
+    let verdict = Verdict::new(current, "tsc, or another that needs no system call")
+        .unless(is_fast(&current), Level::Advice);
     match available.split_whitespace().find(is_fast) {
         Some(better) => verdict.set(CLOCK, better),
         None => verdict,

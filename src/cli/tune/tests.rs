@@ -2,12 +2,14 @@
 
 mod apply;
 mod fake;
+mod topology;
 
 use super::check::check;
 use super::disk::{self, DiskQueue};
 use super::finding::{Finding, Level, Unseen, Verdict};
 use super::network::{self, Interface};
-use super::{Report, process, system};
+use super::topology::{Device, Interrupt, Placement, Topology};
+use super::{Report, points, process, system};
 use crate::io::probe::ProbeError;
 use fake::{FakeMachine, plan};
 
@@ -15,7 +17,7 @@ use fake::{FakeMachine, plan};
 fn complaints(findings: &[Finding]) -> String {
     let bad = findings.iter().filter(|it| it.level != Level::Ok);
     let lines = bad.flat_map(|it| {
-        let head = format!("{:?} {}: {}", it.level, it.point, it.found);
+        let head = format!("{:?} {}: {}", it.level, it.point.id, it.found);
         let commands = it.commands.iter().map(|command| format!("  {command}"));
         std::iter::once(head).chain(commands).collect::<Vec<_>>()
     });
@@ -33,22 +35,23 @@ Advice huge pages: always
   echo madvise > /sys/kernel/mm/transparent_hugepage/enabled
 Advice swap: 1 GiB with vm.swappiness=60
   sysctl -w vm.swappiness=1
-Advice memory nodes: 0-1 with kernel.numa_balancing=1
+Advice memory nodes: on, with nodes 0-1
   sysctl -w kernel.numa_balancing=0
 Advice processor clock: schedutil
   echo performance > /sys/devices/system/cpu/cpu0/cpufreq/scaling_governor
   echo performance > /sys/devices/system/cpu/cpu1/cpufreq/scaling_governor
 Advice access times: relatime
   mount -o remount,noatime /srv
-Advice disk scheduler: sda: mq-deadline, sdb: mq-deadline
+Advice disk scheduler: sda uses mq-deadline, sdb uses mq-deadline
   echo none > /sys/block/sda/queue/scheduler
-  echo none > /sys/block/sdb/queue/scheduler"
+  echo none > /sys/block/sdb/queue/scheduler
+Unseen disk interrupts: the kernel lists none for this disk"
     );
     let report = Report::new(findings);
     assert!(report.is_fit);
     let text = report.text();
     let last = text.lines().last();
-    let wanted = "25 points: 19 ok, 0 not seen, 6 with advice, 0 problems";
+    let wanted = "30 checks: 23 ok, 1 unknown, 6 with advice, 0 problems";
     assert_eq!(last, Some(wanted));
 }
 
@@ -63,12 +66,12 @@ fn a_container_is_told_what_cannot_be_seen() {
     let complaints = complaints(&findings);
     for line in [
         "Problem io_uring: io_uring is forbidden to this process",
-        "Advice processor quota: 1.5 cores for a broker on 2\n  ringmain serve --cores 0\n",
+        "Advice processor quota: 1.5 CPUs for 2 broker cores\n  ringmain serve --cores 0\n",
         "Advice memory: 1 GiB\n",
-        "Unseen processor clock: cannot see: there is no /sys/devices/system/cpu/cpu0/cpufreq",
+        "Unseen processor clock: /sys/devices/system/cpu/cpu0/cpufreq",
         "Advice file system: overlay on /\n",
-        "Unseen disk scheduler: cannot see: overlay names no disk\n",
-        "Unseen network queues: cannot see: no interface here has a device",
+        "Unseen disk scheduler: the overlay file system has no block device of its own\n",
+        "Unseen network queues: no physical network interface is up",
     ] {
         assert!(complaints.contains(line), "{line}\nis not in\n{complaints}");
     }
@@ -81,10 +84,10 @@ fn a_container_is_told_what_cannot_be_seen() {
 fn a_directory_that_cannot_be_read_leaves_its_points_open() {
     let server = FakeMachine::server();
     let mut plan = plan();
-    plan.data_dir = Err(Unseen("/srv: Permission denied".to_owned()));
+    plan.directories[0].seen = Err(Unseen("/srv: Permission denied".to_owned()));
     let findings = check(&server.machine(), &plan);
     let unseen = findings.iter().filter(|it| it.level == Level::Unseen);
-    let unseen: Vec<&str> = unseen.map(|it| it.point).collect();
+    let unseen: Vec<&str> = unseen.map(|it| it.point.id).collect();
     let wanted = [
         "file system",
         "write barriers",
@@ -94,6 +97,8 @@ fn a_directory_that_cannot_be_read_leaves_its_points_open() {
         "free space",
         "disk scheduler",
         "disk cache",
+        "disk NUMA node",
+        "disk interrupts",
     ];
     assert_eq!(unseen, wanted);
 }
@@ -104,7 +109,7 @@ type Row = (Verdict, Level, &'static str);
 #[track_caller]
 fn assert_rows(rows: impl IntoIterator<Item = Row>) {
     for (verdict, level, part) in rows {
-        let finding = Finding::new("point", "why", Ok(verdict));
+        let finding = Finding::new(points::KERNEL, Ok(verdict));
         let said = format!("{} / {}", finding.found, finding.commands.join("; "));
         assert_eq!(finding.level, level, "{said}");
         assert!(said.contains(part), "`{part}` is not in `{said}`");
@@ -142,10 +147,10 @@ fn quotas_of_control_groups_are_judged() {
     let quota = |cpus, cores| process::processor_quota(cpus, &[0, 1, 2, 3][..cores]);
     assert_rows([
         (quota(None, 4), Level::Ok, "none"),
-        (quota(Some(4.0), 4), Level::Ok, "4.0 cores"),
+        (quota(Some(4.0), 4), Level::Ok, "4.0 CPUs"),
         (quota(Some(2.5), 4), Level::Advice, "--cores 0-1"),
         (quota(Some(0.5), 4), Level::Advice, "--cores 0"),
-        (quota(Some(0.5), 1), Level::Ok, "0.5 cores"),
+        (quota(Some(0.5), 1), Level::Ok, "0.5 CPUs"),
         (system::memory(2 << 30, 2 << 30), Level::Ok, "2 GiB"),
         (system::memory(1 << 20, 2 << 30), Level::Advice, "1 MiB"),
     ]);
@@ -228,7 +233,10 @@ fn the_system_s_habits_are_judged() {
 fn disks_are_judged() {
     let disk = |scheduler: &str, is_rotational, write_cache: &str, own: Option<&str>| {
         [DiskQueue {
-            name: "sda".to_owned(),
+            device: Device {
+                name: "sda".to_owned(),
+                ..Device::default()
+            },
             scheduler: scheduler.to_owned(),
             is_rotational,
             write_cache: write_cache.to_owned(),
@@ -321,13 +329,13 @@ fn file_systems_are_judged() {
             Level::Advice,
             "strictatime",
         ),
-        (disk::discards(&xfs), Level::Ok, "later"),
+        (disk::discards(&xfs), Level::Ok, "off"),
         (
             disk::discards(&discarding),
             Level::Advice,
             "mount -o remount,nodiscard /srv",
         ),
-        (disk::discards(&discarding_later), Level::Ok, "later"),
+        (disk::discards(&discarding_later), Level::Ok, "off"),
         (
             disk::discards(&discarding_xfs),
             Level::Advice,
@@ -407,20 +415,28 @@ fn sockets_ports_and_pipes_are_judged() {
 #[test]
 fn network_work_is_spread_over_the_cores() {
     let interface = |steering: &[&str], takers: &[&str]| {
-        let numbers = (40..).map(|number: u32| number.to_string());
+        let interrupts = (40..).zip(takers).map(|(number, core)| Interrupt {
+            number,
+            cores: vec![core.parse().unwrap()],
+        });
         [Interface {
-            name: "eth0".to_owned(),
+            device: Device {
+                name: "eth0".to_owned(),
+                node: None,
+                interrupts: interrupts.collect(),
+            },
             steering: steering.iter().map(|it| (*it).to_owned()).collect(),
-            interrupts: numbers
-                .zip(takers.iter().map(|it| (*it).to_owned()))
-                .collect(),
         }]
     };
     let cores = [0, 1, 33];
     let steer = "echo 00000002,00000003 > /sys/class/net/eth0/queues/rx-0/rps_cpus";
-    let spread = "echo 0 > /proc/irq/40/smp_affinity_list; echo 1 > /proc/irq/41/smp_affinity_list";
+    let spread = "core 0 for all 2 receive queues / echo 1 > /proc/irq/41/smp_affinity_list";
     let steering = network::packet_steering;
-    let interrupts = network::interrupts;
+    let topology = Topology::read(&FakeMachine::server().machine()).unwrap();
+    let interrupts = |interfaces: &[Interface], cores: &[usize]| {
+        let placement = Placement::new(topology.clone(), cores, &[], &[]);
+        network::interrupts(interfaces, &placement).unwrap()
+    };
     assert_rows([
         (
             steering(&interface(&["0"], &[]), &cores),
@@ -440,7 +456,7 @@ fn network_work_is_spread_over_the_cores() {
         (
             steering(&interface(&["3"], &[]), &cores),
             Level::Ok,
-            "steered",
+            "with packet steering",
         ),
         (
             steering(&interface(&["0", "0"], &[]), &cores),
@@ -448,19 +464,24 @@ fn network_work_is_spread_over_the_cores() {
             "2 receive queues",
         ),
         (
-            interrupts(&interface(&["0", "0"], &["2", "2"]), &cores),
+            interrupts(&interface(&["0", "0"], &["0", "0"]), &cores),
             Level::Advice,
             spread,
         ),
         (
             interrupts(&interface(&["0", "0"], &["0", "1"]), &cores),
             Level::Ok,
-            "core 0, 1",
+            "cores 0-1",
         ),
         (
-            interrupts(&interface(&["0"], &["2", "2"]), &cores),
+            interrupts(&interface(&["0"], &["0", "0"]), &cores),
             Level::Ok,
-            "core 2",
+            "core 0",
+        ),
+        (
+            interrupts(&interface(&["0"], &["0", "1"]), &[0]),
+            Level::Advice,
+            "the broker runs on core 0 / echo 1 > /proc/irq/40/smp_affinity_list",
         ),
     ]);
 }

@@ -154,7 +154,7 @@ fn resolved(path: &Path) -> PathBuf {
     resolve(path).unwrap_or_else(|_| path.to_owned())
 }
 
-fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
+pub(crate) fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
     for (index, one) in paths.iter().enumerate() {
         for other in &paths[..index] {
             let (shown, other_shown) = (one.display(), other.display());

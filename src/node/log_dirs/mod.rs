@@ -17,6 +17,7 @@ use crate::cluster::log_dirs::survey::{Content, Role};
 use crate::config::BrokerConfig;
 use crate::io::real_disk::check_direct_io;
 
+pub(crate) use checks::check_apart;
 pub(super) use preparing::Joined;
 
 /// An entry of `log.dirs`.

@@ -1,180 +1,158 @@
-//! The profile as a file: settings with their reasons and figures.
+//! The result for the terminal, and as a file that `serve --profile` reads.
 
-use std::fmt::Write;
+use serde::Serialize;
 
-use super::choice::{Comparison, best};
-use super::trials::TriedSetting;
-use crate::cli::units::show_bytes;
+use super::choice::{Difference, Effect};
+use super::goal::Goal;
+use super::trials::{Outcome, ROUNDS, Trial};
+use crate::cli::output::{Column, Listing, printable};
+use crate::cli::tune::topology::named;
 
-/// What the file says.
-#[derive(Debug, Default)]
+#[derive(Debug, Serialize)]
 pub struct Profile {
-    /// Which machine, and what it does: a line each.
-    pub about: Vec<String>,
-    pub settings: Vec<Chosen>,
-    /// What was measured and gains nothing: a line each.
-    pub left_out: Vec<String>,
-}
-
-/// A setting of the profile.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Chosen {
-    pub key: &'static str,
-    pub value: u64,
-    pub default: u64,
-    /// Why, with the figures that decided it.
-    pub reason: String,
+    pub goal: Goal,
+    pub cores: Vec<usize>,
+    pub generator_cores: Vec<usize>,
+    pub directory: String,
+    /// What every scratch broker had, as `KEY=VALUE`.
+    pub base_settings: Vec<String>,
+    /// The `ringmain bench` commands of each run.
+    pub loads: Vec<String>,
+    pub warnings: Vec<String>,
+    #[serde(flatten)]
+    pub outcome: Outcome,
 }
 
 impl Profile {
-    /// Takes what the trials of a setting gave.
-    pub fn add(&mut self, tried: &TriedSetting, default: u64, compared: &[Comparison]) {
-        let results: Vec<String> = compared.iter().map(show).collect();
-        let results = results.join("; ");
-        match best(compared) {
-            Some(best) => self.settings.push(Chosen {
-                key: tried.key,
-                value: best.value,
-                default,
-                reason: format!(
-                    "{}. Tried with {}, beside {default}: {results}.",
-                    capitalised(tried.reason),
-                    tried.load
-                ),
-            }),
-            None => self.left_out.push(format!(
-                "{} stays {default} ({}): {results}",
-                tried.key, tried.load
-            )),
+    /// What was tried, and what came of it.
+    pub fn summary(&self) -> String {
+        let Outcome {
+            tried,
+            winners,
+            confirmation,
+            recommended,
+        } = &self.outcome;
+        let rows = tried.iter().map(|trial| {
+            let candidate = trial.candidate;
+            (
+                format!("{}={}", candidate.key, candidate.value),
+                &trial.figures[..],
+            )
+        });
+        let mut text = format!(
+            "Goal: {}. Broker on {}, load generator on {}. Medians of {ROUNDS} interleaved runs.\n\n{}\n\n",
+            self.goal.name(),
+            named(&self.cores),
+            named(&self.generator_cores),
+            table("TRIED", rows)
+        );
+        if !winners.is_empty() {
+            let names: Vec<String> = winners
+                .iter()
+                .map(|it| format!("{}={}", it.key, it.value))
+                .collect();
+            let row = (names.join(" "), &confirmation[..]);
+            text += &format!("{}\n\n", table("CONFIRMING RUN", [row].into_iter()));
         }
+        for trials in tried.chunk_by(|one, other| one.candidate.key == other.candidate.key) {
+            text += &format!("{}\n", self.decision(trials));
+        }
+        if recommended.is_empty() {
+            text += "Nothing is recommended, so before and after are the same.\n";
+        }
+        text
     }
 
-    /// TOML that `serve --profile` takes.
-    pub fn text(&self) -> String {
+    /// `trials` are those of one setting.
+    fn decision(&self, trials: &[Trial]) -> String {
+        let (key, current) = (trials[0].candidate.key, trials[0].candidate.current);
+        let has = |effect| {
+            trials
+                .iter()
+                .flat_map(|it| &it.figures)
+                .any(|it| it.effect == effect)
+        };
+        let reason = match self.outcome.winners.iter().find(|it| it.key == key) {
+            Some(winner) if self.outcome.recommended.contains(winner) => {
+                return format!("Recommended: {key}={} instead of {current}.", winner.value);
+            }
+            Some(_) => "the confirming run did not repeat the gains",
+            None if has(Effect::Better) => "what improved one figure made another worse",
+            None if has(Effect::Inconclusive) => "no value was at least 3 % better in every round",
+            None if has(Effect::Worse) => "the other values were worse or within the spread",
+            None => "the differences are within the spread",
+        };
+        format!("{key} stays {current}: {reason}.")
+    }
+
+    /// TOML: the recommended settings, below the measurements as comments.
+    pub fn file(&self) -> String {
+        let mut comments = vec![
+            format!(
+                "Written by `ringmain tune profile` {} on {}, for data in {}.",
+                env!("CARGO_PKG_VERSION"),
+                jiff::Timestamp::now().strftime("%F"),
+                self.directory
+            ),
+            "Use it with `ringmain serve --profile FILE`. --config and other options override it."
+                .to_owned(),
+            format!(
+                "Each run had a new broker with {}, and these loads:",
+                self.base_settings.join(", ")
+            ),
+        ];
+        comments.extend(self.loads.iter().map(|it| format!("  ringmain bench {it}")));
+        comments.extend(self.warnings.iter().map(|it| format!("Warning: {it}.")));
+        comments.push(String::new());
+        comments.extend(self.summary().lines().map(str::to_owned));
         let mut text = String::new();
-        for line in &self.about {
-            comment(&mut text, line);
-        }
-        for chosen in &self.settings {
+        for comment in comments {
+            text += format!("# {}", printable(&comment)).trim_end();
             text.push('\n');
-            comment(&mut text, &chosen.reason);
-            // Writing to a string does not fail.
-            let _ = writeln!(text, "{} = {}", chosen.key, chosen.value);
         }
-        if !self.left_out.is_empty() {
-            text.push('\n');
-            comment(
-                &mut text,
-                "Measured, and left as it is, since no value gained a tenth in each round:",
-            );
-        }
-        for line in &self.left_out {
-            comment(&mut text, &format!("- {line}"));
+        for setting in &self.outcome.recommended {
+            text += &format!("\n{} = {}\n", setting.key, setting.value);
         }
         text
     }
 }
 
-/// `65536 +3 % appends/s, -2 % processor time`
-fn show(compared: &Comparison) -> String {
-    let percent = |factor: f64| (factor - 1.0) * 100.0;
-    format!(
-        "{} {:+.0} % appends/s at {:+.0} % processor time each",
-        compared.value,
-        percent(compared.rate),
-        percent(compared.processor_time),
-    )
-}
-
-fn capitalised(text: &str) -> String {
-    let mut letters = text.chars();
-    let first = letters.next().map(|first| first.to_ascii_uppercase());
-    first.into_iter().chain(letters).collect()
-}
-
-/// The tail cache's setting, which memory and rates decide.
-pub fn tail_cache(value: u64, default: u64, usable: u64, rates: Option<(f64, f64)>) -> Chosen {
-    let memory = show_bytes(usable);
-    let reason = match rates {
-        Some((disk, network)) => format!(
-            "Consumers that fall behind by no more than this get their records from memory. The disk \
-             reads {disk:.0} MB/s, the network takes {network:.0} MB/s. The memory is {memory}; half of \
-             it stays free."
-        ),
-        _ => format!("The budgets of all cores fit into the memory, {memory}."),
-    };
-    Chosen {
-        key: "ringmain.tail.cache.bytes",
-        value,
-        default,
-        reason,
-    }
-}
-
-/// Adds a comment in lines of at most 100 letters, as long as words allow.
-fn comment(text: &mut String, comment: &str) {
-    const WIDTH: usize = 100;
-    let mut line = "#".to_owned();
-    for word in comment.split(' ') {
-        if line.len() + 1 + word.len() > WIDTH && line.len() > 1 {
-            text.push_str(&line);
-            text.push('\n');
-            line.truncate(1);
+fn table<'a>(
+    title: &'static str,
+    rows: impl Iterator<Item = (String, &'a [Difference])>,
+) -> String {
+    let mut listing = Listing::new(&[
+        Column::Text(title),
+        Column::Text("FIGURE"),
+        Column::Number("BEFORE"),
+        Column::Number("AFTER"),
+        Column::Number("CHANGE"),
+        Column::Number("SPREAD"),
+        Column::Text("RESULT"),
+    ]);
+    for (mut name, differences) in rows {
+        for it in differences {
+            let amount = |value: f64| {
+                let decimals = if it.before < 100.0 { 3 } else { 0 };
+                format!("{value:.decimals$} {}", it.figure.unit)
+            };
+            let effect = match it.effect {
+                Effect::Better => "better",
+                Effect::Worse => "worse",
+                Effect::WithinSpread => "within the spread",
+                Effect::Inconclusive => "inconclusive",
+                Effect::NotJudged => "",
+            };
+            listing.row([
+                std::mem::take(&mut name),
+                it.figure.name.to_owned(),
+                amount(it.before),
+                amount(it.after),
+                format!("{:+.0} %", 100.0 * it.change),
+                format!("{:.0} %", 100.0 * it.spread),
+                effect.to_owned(),
+            ]);
         }
-        line.push(' ');
-        line.push_str(word);
     }
-    text.push_str(line.trim_end());
-    text.push('\n');
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::super::trials::TRIED;
-    use super::*;
-    use crate::config::{BrokerConfig, Overrides};
-
-    #[test]
-    fn the_file_has_gains_with_their_figures_and_names_the_rest() {
-        let compared = |value, rate, processor_time, is_gain| Comparison {
-            value,
-            rate,
-            processor_time,
-            is_gain,
-        };
-        let mut profile = Profile {
-            about: vec!["Measured here.".to_owned()],
-            ..Profile::default()
-        };
-        let [poll, direct] = &TRIED;
-        profile.add(
-            poll,
-            10,
-            &[compared(1, 0.8, 0.7, false), compared(50, 1.25, 1.02, true)],
-        );
-        profile.add(direct, 131_072, &[compared(65_536, 1.02, 0.99, false)]);
-        let tail = tail_cache(3 << 30, 256 << 20, 64 << 30, Some((900.0, 2400.0)));
-        profile.settings.push(tail);
-
-        let text = profile.text();
-        let words = text.replace("\n#", "");
-        for part in [
-            "# Measured here.",
-            "beside 10: 1 -20 % appends/s at -30 % processor time each; 50 +25 % appends/s at +2 %",
-            "The disk reads 900 MB/s, the network takes 2400 MB/s. The memory is 64 GiB;",
-            "- ringmain.direct.bytes stays 131072 (64 KiB, 32 appends at a time to 8 partitions): 65536 +2 %",
-        ] {
-            assert!(words.contains(part), "{part} in\n{words}");
-        }
-        assert!(text.lines().all(|line| line.len() <= 100), "{text}");
-        let files = [(Path::new("profile.toml"), text.as_str())];
-        let (config, warnings) = BrokerConfig::from_texts(&files, Overrides::default())
-            .expect("the broker takes what was written");
-        assert!(warnings.is_empty());
-        assert_eq!(config.poll.as_micros(), 50);
-        assert_eq!(config.tail_cache_bytes, 3 << 30);
-        assert_eq!(config.direct_bytes, 131_072);
-    }
+    listing.text()
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use crate::cli::sizing::Host;
-use crate::cli::tune::check::Plan;
+use crate::cli::tune::check::{Directory, Plan};
 use crate::cli::tune::machine::{DataDir, Machine};
 use crate::config::{BrokerConfig, Overrides};
 
@@ -15,6 +15,7 @@ pub fn plan() -> Plan {
     let (config, _) = BrokerConfig::load(Overrides::default()).expect("the defaults fit");
     Plan {
         config,
+        configured: Default::default(),
         host: Host {
             cores: vec![0, 1],
             cpu_quota: None,
@@ -24,8 +25,18 @@ pub fn plan() -> Plan {
             not_durable: Vec::new(),
         },
         shards: vec![0, 1],
-        data_dir: Ok(data_dir()),
+        directories: vec![directory("/srv", 29)],
         io_uring: Ok(()),
+    }
+}
+
+pub fn directory(path: &str, mount_id: u64) -> Directory {
+    Directory {
+        path: path.into(),
+        seen: Ok(DataDir {
+            mount_id,
+            ..data_dir()
+        }),
     }
 }
 
@@ -60,6 +71,9 @@ impl FakeMachine {
                 "schedutil",
             ),
             ("/sys/devices/system/node/online", "0-1"),
+            ("/sys/devices/system/node/node0/cpulist", "0-1"),
+            // Memory without cores.
+            ("/sys/devices/system/node/node1/cpulist", ""),
             ("/proc/sys/kernel/numa_balancing", "1"),
             ("/sys/class/net/lo/queues/rx-0/rps_cpus", "0"),
             ("/sys/class/net/eno1/queues/rx-0/rps_cpus", "0"),
@@ -100,6 +114,83 @@ impl FakeMachine {
         this
     }
 
+    /// Node 0 has cores 0-3 with their siblings 8-11, and the disk of `/a`. Node 1 has 4-7 with 12-15, the disk of
+    /// `/b`, which is behind NVMe multipath, and the interface that is up.
+    pub fn two_sockets() -> Self {
+        let this = Self::common("6.12.41+deb13-amd64");
+        let mounts = "\
+30 1 259:0 / /a rw,noatime - xfs /dev/nvme0n1 rw
+31 1 259:1 / /b rw,noatime - xfs /dev/nvme1n1 rw,discard";
+        for (path, text) in [
+            ("/proc/self/mountinfo", mounts),
+            ("/sys/devices/system/cpu/online", "0-15"),
+            ("/sys/devices/system/node/online", "0-1"),
+            ("/sys/devices/system/node/node0/cpulist", "0-3,8-11"),
+            ("/sys/devices/system/node/node1/cpulist", "4-7,12-15"),
+            ("/sys/devices/virtual/nvme-subsys1/model", "SSD"),
+            ("/sys/class/net/eth0/queues/rx-0/rps_cpus", "0"),
+            ("/sys/class/net/eth0/queues/rx-1/rps_cpus", "0"),
+            ("/sys/class/net/eth1/operstate", "down"),
+            ("/sys/class/net/eth1/device/numa_node", "0"),
+        ] {
+            this.write(path, text);
+        }
+        for core in 0..16 {
+            let path = format!("/sys/devices/system/cpu/cpu{core}/topology/thread_siblings_list");
+            this.write(&path, &format!("{},{}", core % 8, core % 8 + 8));
+        }
+        let devices = [
+            (
+                "/sys/block/nvme0n1/device",
+                "pci0/01",
+                "0",
+                &[(30, "0"), (31, "4")][..],
+            ),
+            (
+                "/sys/devices/virtual/nvme-subsys1/nvme1",
+                "pci8/01",
+                "1",
+                &[(40, "1")],
+            ),
+            (
+                "/sys/class/net/eth0/device",
+                "pci8/02",
+                "1",
+                &[(50, "0"), (51, "4")],
+            ),
+        ];
+        for (link, pci, node, interrupts) in devices {
+            let pci = format!("/sys/devices/{pci}");
+            this.write(&format!("{pci}/numa_node"), node);
+            this.write(&format!("{pci}/child/uevent"), "");
+            this.link_inside(link, &format!("{pci}/child"));
+            for (number, core) in interrupts {
+                this.write(&format!("{pci}/msi_irqs/{number}"), "msix");
+                this.write(&format!("/proc/irq/{number}/smp_affinity_list"), "0-15");
+                this.write(&format!("/proc/irq/{number}/effective_affinity_list"), core);
+            }
+        }
+        this.link_inside(
+            "/sys/block/nvme1n1/device",
+            "/sys/devices/virtual/nvme-subsys1",
+        );
+        for disk in 0..2 {
+            let name = format!("nvme{disk}n1");
+            this.link(
+                &format!("/sys/dev/block/259:{disk}"),
+                &format!("../../block/{name}"),
+            );
+            for (file, text) in [
+                ("scheduler", "none [kyber]"),
+                ("rotational", "0"),
+                ("write_cache", "write back"),
+            ] {
+                this.write(&format!("/sys/block/{name}/queue/{file}"), text);
+            }
+        }
+        this
+    }
+
     /// A container with its data in its own layer.
     pub fn container() -> Self {
         let this = Self::common("6.8.0-71-generic");
@@ -127,6 +218,14 @@ impl FakeMachine {
             ("/proc/sys/net/ipv4/ip_local_reserved_ports", ""),
             ("/sys/devices/system/cpu/online", "0-1"),
             (
+                "/sys/devices/system/cpu/cpu0/topology/thread_siblings_list",
+                "0",
+            ),
+            (
+                "/sys/devices/system/cpu/cpu1/topology/thread_siblings_list",
+                "1",
+            ),
+            (
                 "/sys/kernel/mm/transparent_hugepage/enabled",
                 "[always] madvise never",
             ),
@@ -149,6 +248,11 @@ impl FakeMachine {
 
     pub fn write(&self, path: &str, text: &str) {
         std::fs::write(self.place(path), format!("{text}\n")).expect("a file is written");
+    }
+
+    /// A link that can be followed.
+    fn link_inside(&self, path: &str, target: &str) {
+        symlink(self.place(target), self.place(path)).expect("a link is made");
     }
 
     fn link(&self, path: &str, target: &str) {

@@ -1,0 +1,322 @@
+//! Which cores share a physical core or a NUMA node, and whether the broker's cores suit its devices.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::finding::{Level, Unseen, Verdict};
+use super::machine::Machine;
+use crate::base::compact::{CollectCompact, SortCompact};
+use crate::cli::output::counted;
+use crate::config::{CoreSelection, format_cores};
+
+/// The online cores, by their numbers. A core is what Linux calls a CPU: one hardware thread.
+#[derive(Debug, Clone)]
+pub struct Topology(BTreeMap<usize, Core>);
+
+#[derive(Debug, Clone, Copy)]
+struct Core {
+    node: usize,
+    /// The lowest of the sibling threads, which stands for their physical core.
+    physical: usize,
+}
+
+/// A disk or a network interface.
+#[derive(Debug, Clone, Default)]
+pub struct Device {
+    pub name: String,
+    /// `None` where the firmware reports none, as in most virtual machines.
+    pub node: Option<usize>,
+    pub interrupts: Vec<Interrupt>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Interrupt {
+    pub number: usize,
+    /// Those that handle it.
+    pub cores: Vec<usize>,
+}
+
+impl Topology {
+    pub fn read(machine: &Machine) -> Result<Self, Unseen> {
+        let list = |path: String| machine.read(&path).map(|text| parse_list(&text));
+        // A kernel without NUMA has no such directory.
+        let nodes = list("/sys/devices/system/node/online".to_owned()).unwrap_or_default();
+        let mut node_of = BTreeMap::new();
+        for node in nodes {
+            let cores = list(format!("/sys/devices/system/node/node{node}/cpulist"))?;
+            node_of.extend(cores.into_iter().map(|core| (core, node)));
+        }
+        let mut cores = BTreeMap::new();
+        for core in list("/sys/devices/system/cpu/online".to_owned())? {
+            let siblings = list(format!(
+                "/sys/devices/system/cpu/cpu{core}/topology/thread_siblings_list"
+            ))?;
+            let node = node_of.get(&core).copied().unwrap_or(0);
+            let physical = siblings.first().copied().unwrap_or(core);
+            cores.insert(core, Core { node, physical });
+        }
+        Ok(Self(cores))
+    }
+
+    /// All cores for `None`.
+    pub fn cores_on(&self, node: Option<usize>) -> Vec<usize> {
+        self.cores_where(|core| node.is_none_or(|node| node == core.node))
+    }
+
+    fn cores_where(&self, is_wanted: impl Fn(&Core) -> bool) -> Vec<usize> {
+        let cores = self.0.iter().filter(|(_, core)| is_wanted(core));
+        cores.map(|(number, _)| *number).collect()
+    }
+
+    fn distinct(&self, cores: &[usize], part: fn(&Core) -> usize) -> BTreeSet<usize> {
+        let cores = cores.iter().filter_map(|core| self.0.get(core));
+        cores.map(part).collect_compact()
+    }
+
+    fn nodes_of(&self, cores: &[usize]) -> BTreeSet<usize> {
+        self.distinct(cores, |core| core.node)
+    }
+
+    fn physical_count(&self, cores: &[usize]) -> usize {
+        self.distinct(cores, |core| core.physical).len()
+    }
+
+    fn has_one_node(&self) -> bool {
+        self.nodes_of(&self.cores_on(None)).len() < 2
+    }
+
+    /// Up to `count` cores, spread evenly over `nodes`. Sibling threads come only after all physical cores.
+    fn choose(&self, count: usize, nodes: &BTreeSet<usize>) -> Vec<usize> {
+        let mut ranked = Vec::new();
+        for node in nodes {
+            for is_sibling in [false, true] {
+                let cores = self.0.iter().filter(|(number, core)| {
+                    core.node == *node && (core.physical != **number) == is_sibling
+                });
+                let cores = cores.enumerate();
+                ranked.extend(cores.map(|(rank, (number, _))| (is_sibling, rank, *number)));
+            }
+        }
+        ranked.sort_compact();
+        let mut chosen: Vec<usize> = ranked.iter().take(count).map(|it| it.2).collect();
+        chosen.sort_compact();
+        chosen
+    }
+}
+
+impl Device {
+    /// `path` is its `device` link in sysfs. The node and the interrupts belong to the nearest PCI device above that.
+    pub fn read(machine: &Machine, name: &str, path: &str) -> Self {
+        let above = machine.ancestors(path);
+        let with = |file: &str| {
+            let mut paths = above.iter().map(|dir| format!("{dir}/{file}"));
+            paths.find(|path| machine.exists(path))
+        };
+        // An unknown node is -1.
+        let node = with("numa_node").and_then(|path| machine.read(&path).ok()?.parse().ok());
+        let numbers = with("msi_irqs").and_then(|path| machine.list(&path).ok());
+        let mut interrupts: Vec<Interrupt> = numbers
+            .iter()
+            .flatten()
+            .filter_map(|number| Interrupt::read(machine, number.parse().ok()?))
+            .collect();
+        interrupts.sort_compact_by_key(|it| it.number);
+        Self {
+            name: name.to_owned(),
+            node,
+            interrupts,
+        }
+    }
+
+    /// The cores that handle any of its interrupts, ascending.
+    pub fn interrupted_cores(&self) -> Vec<usize> {
+        let cores = self.interrupts.iter().flat_map(|it| &it.cores);
+        let cores: BTreeSet<usize> = cores.copied().collect_compact();
+        cores.into_iter().collect()
+    }
+}
+
+impl Interrupt {
+    /// `None` for one that is not in use.
+    fn read(machine: &Machine, number: usize) -> Option<Self> {
+        let list = |file| {
+            let text = machine.read(&format!("/proc/irq/{number}/{file}"));
+            text.ok().map(|text| parse_list(&text))
+        };
+        // The effective affinity follows a change only at the next interrupt.
+        let cores = match list("smp_affinity_list") {
+            Some(allowed) if allowed.len() == 1 => allowed,
+            allowed => list("effective_affinity_list").or(allowed)?,
+        };
+        (!cores.is_empty()).then_some(Self { number, cores })
+    }
+}
+
+/// The broker's cores, and the nodes that its devices would have them on.
+#[derive(Debug)]
+pub struct Placement<'a> {
+    pub topology: Topology,
+    pub cores: &'a [usize],
+    device_nodes: BTreeSet<usize>,
+}
+
+impl<'a> Placement<'a> {
+    pub fn new(
+        topology: Topology,
+        cores: &'a [usize],
+        disks: &[&Device],
+        interfaces: &[&Device],
+    ) -> Self {
+        let all = topology.nodes_of(&topology.cores_on(None));
+        let nodes = |devices: &[&Device]| -> BTreeSet<usize> {
+            let nodes = devices.iter().filter_map(|it| it.node);
+            nodes.filter(|node| all.contains(node)).collect_compact()
+        };
+        let (mut device_nodes, network) = (nodes(disks), nodes(interfaces));
+        // Which interface clients use is unknown, so one is enough.
+        if device_nodes.is_disjoint(&network) {
+            let used = topology.nodes_of(cores);
+            device_nodes.extend(network.intersection(&used).next().or(network.first()));
+        }
+        Self {
+            topology,
+            cores,
+            device_nodes,
+        }
+    }
+
+    pub fn sibling_threads(&self) -> Verdict {
+        let Self {
+            topology, cores, ..
+        } = self;
+        let wanted = "one broker core per physical core, while physical cores are unused";
+        let physical = topology.distinct(cores, |core| core.physical);
+        let threads = topology.cores_where(|core| physical.contains(&core.physical));
+        let found = if threads.len() == physical.len() {
+            "none; each core is a physical core".to_owned()
+        } else if physical.len() == cores.len() {
+            let siblings = without(&threads, cores);
+            format!(
+                "the broker has one thread of each physical core; keep other programs off {}",
+                named(&siblings)
+            )
+        } else {
+            format!(
+                "the broker's {} cores share {}",
+                cores.len(),
+                counted(physical.len() as u64, "physical core")
+            )
+        };
+        let better = topology.choose(cores.len(), &topology.nodes_of(cores));
+        Verdict::new(found, wanted)
+            .unless(
+                topology.physical_count(&better) <= physical.len(),
+                Level::Advice,
+            )
+            .run(serve_on(&better))
+    }
+
+    pub fn core_nodes(&self) -> Verdict {
+        let Self {
+            topology, cores, ..
+        } = self;
+        let used = topology.nodes_of(cores);
+        let found = used.iter().map(|node| {
+            let there = topology.cores_on(Some(*node));
+            format!("{} on node {node}", named(&among(cores, &there)))
+        });
+        let found: Vec<String> = found.collect();
+        let enough = match self.device_nodes.is_empty() {
+            true => used.first().copied().into_iter().collect_compact(),
+            false => self.device_nodes.clone(),
+        };
+        let better = topology.choose(cores.len(), &enough);
+        let fits = topology.physical_count(&better) == cores.len();
+        let wanted = "no more nodes than the cores, disks and network need";
+        Verdict::new(found.join("; "), wanted)
+            .unless(used.len() <= enough.len() || !fits, Level::Advice)
+            .run(serve_on(&better))
+    }
+
+    /// Of the disks below one directory, or of all interfaces: the broker needs cores near one of them.
+    pub fn device_nodes(&self, devices: &[&Device]) -> Result<Verdict, Unseen> {
+        let Self {
+            topology, cores, ..
+        } = self;
+        let wanted = "some of the broker's cores on the same node";
+        let mut found = Vec::new();
+        let mut is_near = false;
+        for Device { name, node, .. } in devices {
+            let there = topology.cores_on(*node);
+            let near = among(cores, &there);
+            found.push(match node {
+                _ if topology.has_one_node() => format!("{name} is on the only node"),
+                None => format!("{name} reports no node"),
+                Some(node) if near.is_empty() => {
+                    format!("{name} is on node {node}, where the broker has no cores")
+                }
+                Some(node) => format!(
+                    "{name} is on node {node}, with the broker's {}",
+                    named(&near)
+                ),
+            });
+            is_near |= (node.is_some() && !near.is_empty()) || there.is_empty();
+        }
+        if !topology.has_one_node() && devices.iter().all(|it| it.node.is_none()) {
+            return Err(Unseen(found.join("; ")));
+        }
+        let mut better = topology.choose(cores.len(), &self.device_nodes);
+        if better.len() < cores.len() {
+            let nodes = &self.device_nodes | &topology.nodes_of(cores);
+            better = topology.choose(cores.len(), &nodes);
+        }
+        // With fewer cores than nodes, some device is always remote.
+        let is_best = topology.nodes_of(cores).is_subset(&self.device_nodes)
+            && topology.nodes_of(cores).len() == cores.len();
+        Ok(Verdict::new(found.join("; "), wanted)
+            .unless(is_near || is_best || topology.has_one_node(), Level::Advice)
+            .run(serve_on(&better)))
+    }
+
+    /// The cores that should handle a device's interrupts: near it, and not the broker's if there are enough others.
+    pub fn interrupt_cores(&self, device: &Device) -> Vec<usize> {
+        /// One spare core handles the interrupts for at most this many of the broker's.
+        const CORES_PER_SPARE_MAX: usize = 8;
+        let mut near = self.topology.cores_on(device.node);
+        if near.is_empty() {
+            near = self.topology.cores_on(None);
+        }
+        let spare = without(&near, self.cores);
+        match spare.len() * CORES_PER_SPARE_MAX >= self.cores.len() {
+            true => spare,
+            false => near,
+        }
+    }
+}
+
+fn serve_on(cores: &[usize]) -> String {
+    format!("ringmain serve --cores {}", format_cores(cores))
+}
+
+/// `core 3`, `cores 0-3`
+pub fn named(cores: &[usize]) -> String {
+    let plural = if cores.len() == 1 { "" } else { "s" };
+    format!("core{plural} {}", format_cores(cores))
+}
+
+pub fn among(cores: &[usize], others: &[usize]) -> Vec<usize> {
+    let kept = cores.iter().filter(|core| others.contains(core));
+    kept.copied().collect()
+}
+
+pub fn without(cores: &[usize], others: &[usize]) -> Vec<usize> {
+    let kept = cores.iter().filter(|core| !others.contains(core));
+    kept.copied().collect()
+}
+
+/// A list as the kernel writes it. That of a node without cores is empty.
+fn parse_list(text: &str) -> Vec<usize> {
+    match CoreSelection::parse(text) {
+        Ok(CoreSelection::List(numbers)) => numbers,
+        _ => Vec::new(),
+    }
+}
