@@ -1,6 +1,7 @@
 //! `ringmain tune` on this machine, and the profiles in `tuning/`.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -176,4 +177,23 @@ fn a_profile_for_throughput_is_what_was_tried() {
 #[test]
 fn a_profile_for_latency_is_what_was_tried() {
     assert_profile_is_what_was_tried("latency");
+}
+
+#[test]
+fn each_shipped_profile_starts_a_broker_that_uses_it() {
+    let tuning = Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning");
+    let paths = fs::read_dir(tuning).unwrap().map(|it| it.unwrap().path());
+    let profiles: Vec<_> = paths
+        .filter(|it| it.extension().is_some_and(|it| it == "toml"))
+        .collect();
+    assert_eq!(profiles.len(), 4);
+    for path in profiles {
+        let text = fs::read_to_string(&path).unwrap();
+        let broker = Settings::default().profile(&text).start();
+        let at = broker.bootstrap();
+        run(&at, &["topic", "create", "t"], b"").ok();
+        run(&at, &["produce", "t"], b"hello\n").ok();
+        let read = run(&at, &["consume", "t", "--count", "1"], b"");
+        assert_eq!(read.text(), "hello\n", "{path:?}");
+    }
 }
