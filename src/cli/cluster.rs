@@ -19,7 +19,7 @@ use admin_client::AdminClient;
 use cores::{AdminOffline, AdminStatus, Node};
 use replication::Replication;
 
-mod admin_client;
+pub(super) mod admin_client;
 mod can_stop;
 mod cores;
 mod dev;

@@ -54,10 +54,6 @@ impl fmt::Debug for CommandConfig {
 }
 
 impl CommandConfigArgs {
-    pub fn path(&self) -> Option<&str> {
-        Some(&self.command_config.as_ref()?.path)
-    }
-
     pub fn properties(&self) -> ClientProperties {
         let config = self.command_config.as_ref();
         config.map(|it| it.properties.clone()).unwrap_or_default()

@@ -36,6 +36,15 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
+    /// For a command that has these options in a form of its own.
+    pub(super) fn new(config: CommandConfigArgs, timeout: Duration) -> Self {
+        Self {
+            bootstrap: None,
+            config,
+            timeout,
+        }
+    }
+
     pub fn connect(&self) -> Result<Cluster, Failure> {
         let bootstrap = self.config.bootstrap(self.bootstrap.as_deref());
         Ok(Cluster::connect_with(bootstrap, &self.connector())?)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
     ApiKey, BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
@@ -181,11 +182,26 @@ impl Client {
 
     /// The same, and whether no directory has usable space.
     pub(crate) fn log_dirs_and_fullness(&mut self) -> Result<Option<(LogDirs, bool)>, ClientError> {
+        let found = self.describe_log_dirs(None)?;
+        let is_full = |usable: &[i64]| !usable.is_empty() && usable.iter().all(|it| *it == 0);
+        Ok(found.map(|(dirs, usable)| (dirs, is_full(&usable))))
+    }
+
+    /// The directories without their partitions, and the usable bytes of each: -1 if it is offline, and
+    /// no list before Kafka 3.3.
+    pub(crate) fn log_dir_space(&mut self) -> Result<Option<(LogDirs, Vec<i64>)>, ClientError> {
+        self.describe_log_dirs(Some(Vec::new()))
+    }
+
+    fn describe_log_dirs(
+        &mut self,
+        topics: Option<Vec<DescribableLogDirTopic>>,
+    ) -> Result<Option<(LogDirs, Vec<i64>)>, ClientError> {
         if !self.offers(ApiKey::DescribeLogDirs) {
             return Ok(None);
         }
         let version = self.version(ApiKey::DescribeLogDirs, 1, 4)?;
-        let request = DescribeLogDirsRequest::default().with_topics(None);
+        let request = DescribeLogDirsRequest::default().with_topics(topics);
         let body: Bytes = self.call(ApiKey::DescribeLogDirs, version, &request)?;
         read_log_dirs(&body, version)
             .map(Some)
@@ -253,14 +269,14 @@ fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, 
 }
 
 /// DescribeLogDirs 1 to 4. A folder with an error has no partitions.
-pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, bool), WireError> {
+pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, Vec<i64>), WireError> {
     let flexible = version >= 2;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
     if version >= 3 {
         reader.read_i16()?; // error of the whole
     }
-    let (mut dirs, mut is_full) = (LogDirs::default(), version >= 4);
+    let (mut dirs, mut usable) = (LogDirs::default(), Vec::new());
     for _ in 0..reader.read_count(flexible, 4)? {
         reader.read_i16()?;
         dirs.paths.push(reader.read_string(flexible)?.to_owned());
@@ -281,11 +297,11 @@ pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, bool)
         }
         if version >= 4 {
             reader.read_i64()?; // bytes of the file system
-            is_full &= reader.read_i64()? == 0;
+            usable.push(reader.read_i64()?);
         }
         reader.skip_tagged_fields(flexible)?;
     }
-    Ok((dirs, is_full))
+    Ok((dirs, usable))
 }
 
 #[cfg(test)]

@@ -17,10 +17,10 @@ pub(crate) struct CgroupLimits {
 impl CgroupLimits {
     /// `root` is where `proc` and `sys` are: `/`, except in tests.
     pub fn read(root: &Path) -> Self {
-        let cpus = groups(root, "cpu")
+        let cpus = groups(root, "self", "cpu")
             .into_iter()
             .filter_map(|it| cpu_quota(&it));
-        let memory = groups(root, "memory")
+        let memory = groups(root, "self", "memory")
             .into_iter()
             .filter_map(|it| memory_limit(&it));
         Self {
@@ -30,10 +30,26 @@ impl CgroupLimits {
     }
 }
 
+/// The tightest CPU quota of some process. Processes with equal ones share it.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct CpuQuota {
+    pub group: PathBuf,
+    pub cpus: f64,
+}
+
+impl CpuQuota {
+    pub fn of(pid: u32) -> Option<Self> {
+        let groups = groups(Path::new("/"), &pid.to_string(), "cpu").into_iter();
+        groups
+            .filter_map(|group| cpu_quota(&group).map(|cpus| Self { group, cpus }))
+            .min_by(|a, b| a.cpus.total_cmp(&b.cpus))
+    }
+}
+
 /// The directories of the process's group and its ancestors, in the hierarchy that has the controller.
-fn groups(root: &Path, controller: &str) -> Vec<PathBuf> {
+fn groups(root: &Path, process: &str, controller: &str) -> Vec<PathBuf> {
     let (Ok(groups), Ok(mounts)) = (
-        ProcessCGroups::from_file(root.join("proc/self/cgroup")),
+        ProcessCGroups::from_file(root.join(format!("proc/{process}/cgroup"))),
         MountInfos::from_file(root.join("proc/self/mountinfo")),
     ) else {
         return Vec::new();

@@ -237,29 +237,3 @@ fn the_network_is_measured_between_two_processes() {
         assert_latencies(trips, trips["count"].as_u64().expect("a count"));
     }
 }
-
-#[test]
-fn each_result_stands_beside_its_limit() {
-    let broker = Broker::start();
-    let at = broker.bootstrap();
-    let dir = temp_dir();
-    let path = dir.path().to_str().expect("UTF-8");
-    let words = ["all", "--bootstrap", &at, "--data-dir", path];
-    let found = bench(&[&words[..], &["--bytes", "64MiB", "--seconds", "0.5"]].concat());
-    let rows = found["results"].as_array().expect("results");
-    assert_eq!(rows.len(), 4);
-    for row in rows {
-        for figure in ["found", "limit", "share"] {
-            let value = row[figure].as_f64();
-            assert!(value.is_some_and(|value| value > 0.0), "{figure}: {row}");
-        }
-        assert_ne!(row["bottleneck"], "", "{row}");
-    }
-    for part in ["disk", "net", "produce", "consume", "end_to_end"] {
-        assert!(found[part]["title"].is_string(), "{part}");
-    }
-    let words = ["topic", "list", "--json", "--bootstrap", &at];
-    let topics = Command::new(RINGMAIN).args(words).output();
-    let topics = String::from_utf8(topics.expect("it runs").stdout).expect("text");
-    assert!(!topics.contains("ringmain-bench-all"), "{topics}");
-}

@@ -9,6 +9,7 @@ mod clients;
 mod confine;
 
 mod bench;
+mod bench_all;
 mod bench_retries;
 mod broker_configs;
 mod commands;

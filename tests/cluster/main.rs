@@ -14,6 +14,7 @@ mod admin;
 mod backlog;
 mod bad_input;
 mod bootstrap_servers;
+mod bottlenecks;
 mod can_stop;
 mod cleanup;
 mod commands;

@@ -1,60 +1,108 @@
-//! `bench all`: the limits of disk and network, then what a running broker makes of them.
+//! `bench all`: raises each kind of load until throughput stops rising, and names what was full.
 //!
-//! Each part is one of the other commands with the options that a person would give it, so that
-//! every figure can be had again alone.
+//! Reading order: [`survey`] and [`hardware`] find the set-up and its limits. [`loads`] climbs the ramps of
+//! [`search`] on a [`scratch_topic`], one [`step`] at a time, while [`probes`] and [`scrape`] collect the
+//! [`evidence`]. [`shares`] and [`verdict`] judge it, and [`summary`] shows the result.
 
-use std::path::Path;
+mod evidence;
+mod hardware;
+mod loads;
+mod probes;
+mod progress;
+mod scrape;
+mod scratch_topic;
+mod search;
+mod shares;
+mod single_runs;
+mod step;
+mod summary;
+mod survey;
+mod verdict;
+mod words;
 
-use clap::{ArgMatches, Args, Command, FromArgMatches};
-use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
-use super::limit::{DiskLimit, NetworkLimit, share_warning};
+use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+
+use super::consume::ConsumeArgs;
+use super::end_to_end::EndToEndArgs;
 use super::report::Report;
-use super::{TargetArgs, consume, disk, end_to_end, net, produce, save};
+use super::results::{Generator, LoadResult, Node, RUN_KEY, Run};
+use super::{TargetArgs, consume, end_to_end, produce};
+use crate::base::TimestampMs;
 use crate::cli::options::parse_address;
-use crate::cli::output::{is_watched, tell};
 use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::cli::{Failure, bad_command_line};
-use crate::client::{ClientError, Cluster};
+use crate::client::TopicInfo;
+use evidence::{Kind, NodeSetup, Setup};
+use loads::Bench;
+use progress::Progress;
+use scratch_topic::{ROOM_BYTES_ASSUMED, ScratchTopic};
+use single_runs::SingleRuns;
+use survey::Survey;
+
+const SECONDS_MAX: f64 = 86_400.0;
+const PARTITIONS_MIN: usize = 8;
 
 #[derive(Debug, Clone, Args)]
 #[command(
-    mut_arg("connections", |arg| arg.default_value("4")),
+    mut_arg("connections", |arg| arg
+        .default_value("4")
+        .help("Connections of the latency test, and of the runs that write and read --bytes. The search chooses its own")),
     mut_arg("topic", |arg| arg
         .default_value("ringmain-bench-all")
-        .help("Topic to use. A missing topic is created with 8 partitions and deleted afterwards")),
+        .help("Topic to use. A missing topic is created, and deleted afterwards. An existing one keeps \
+               the records written for reading, and the search uses a temporary topic like it")),
     after_help = "\
-Throughput is compared with the disk's sequential write rate or with network throughput. Latency is
-compared with a 4 KiB write and fsync plus a 1 KiB network round trip. These hardware limits are
-measured in the same run. Kernel counters identify the bottleneck: load generator CPU, broker CPU,
-network or disk.
+Measures the disk and the network, then raises the load until throughput stops rising: produce with
+1 KiB, 16 KiB and 1 MiB batches, tail reads from memory, and catch-up reads from the disk. For each
+it names what was full (disk, link, a core or the generator) and the next step. It takes about two
+minutes, loads the cluster fully, and uses at most half of the free disk space.
 
-For a remote broker, run `ringmain bench net --serve` on its host and pass --net. Measure its disk
-on that host with `ringmain bench disk`.
+It works with any Kafka-compatible broker and sees the most on the broker's host, as root or the
+broker's user. From another host it needs Ringmain's admin HTTP server to see cores, and
+`ringmain bench net --serve` on the broker's host to measure the link. It says what it cannot see.
 
 Examples:
   ringmain bench all
   ringmain bench all --save                    # keep the hardware limits for the console
+  ringmain bench all --loads default,catch-up --replication-factor 3
   ringmain bench all --bytes 10GiB --rate 20000 --json
-  ringmain bench all --bootstrap 10.0.0.7:9092 --net 10.0.0.7:5210"
+  ringmain bench all --bootstrap 10.0.0.7:9092 --admin 10.0.0.7:9644 --net 10.0.0.7:5210"
 )]
 pub struct AllArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Directory on the broker's disk [default: the data directory of a local broker].
+    /// Directory on a broker's disk; repeat it for several disks [default: the data directories of the
+    /// brokers on this host].
     #[arg(long, value_name = "DIR")]
-    data_dir: Option<String>,
-    /// Address of `ringmain bench net --serve` on the broker's host [default: loopback for a local
-    /// broker].
+    data_dir: Vec<PathBuf>,
+    /// Address of `ringmain bench net --serve` on the broker's host [default: the link speed, or
+    /// loopback for a local broker].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     net: Option<String>,
-    /// Bytes to write and read in the disk and broker throughput tests.
-    #[arg(long, default_value = "2GiB", value_parser = parse_bytes)]
-    bytes: u64,
-    /// Records per second in the end-to-end test.
+    /// Comma-separated admin HTTP addresses of the nodes [default: what their settings say].
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    admin: Vec<String>,
+    /// Comma-separated loads to run [default: all].
+    #[arg(long, value_enum, value_name = "LIST", value_delimiter = ',')]
+    loads: Vec<Kind>,
+    /// Partitions of the topic that is created [default: two for each broker core, and at least 8].
+    #[arg(long, value_parser = clap::value_parser!(i32).range(1..=100_000))]
+    partitions: Option<i32>,
+    /// Replication factor of the topic that is created [default: the cluster's].
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Bytes to write and read in the disk test, and for catch-up reads [default: 2GiB, and what the
+    /// broker takes in four steps' time].
+    #[arg(long, value_parser = parse_bytes)]
+    bytes: Option<u64>,
+    /// Records per second in the latency test.
     #[arg(long, value_name = "RECORDS", default_value_t = 1_000.0)]
     rate: f64,
-    /// Duration of the end-to-end test; each timed hardware test takes a tenth of it.
+    /// Duration of the latency test. A step of the search takes a tenth of it, and the whole run about
+    /// twelve times as long.
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_seconds)]
     seconds: f64,
     /// Save the disk and network limits in the broker's data directory, where its console finds them.
@@ -62,125 +110,204 @@ pub struct AllArgs {
     save: bool,
 }
 
-pub fn run(args: &AllArgs) -> Result<Report, Failure> {
-    produce::seconds(args.target.retry_seconds, "retry-seconds")?;
-    let topic = &args.target.topic;
-    let mut cluster = args.target.connect()?;
-    let is_new = cluster.find_topic(topic)?.is_none();
-    let measured = measure(args, &mut cluster);
-    if is_new {
-        // The connection may have been closed for its long silence.
-        let deleted = args
-            .target
-            .connect()
-            .and_then(|mut cluster| cluster.controller()?.delete_topic(topic, 30_000));
-        if let (Ok(_), Err(error)) = (&measured, deleted) {
-            tell(&format!("topic `{topic}` is left behind: {error}"));
+impl AllArgs {
+    /// Refuses at once what would fail after minutes, and returns `--seconds`.
+    fn check(&self) -> Result<Duration, Failure> {
+        produce::seconds(self.target.retry_seconds, "retry-seconds")?;
+        let (rate, seconds) = (self.rate, self.seconds);
+        if !(0.001..=1e9).contains(&rate) {
+            return Err(Failure::usage(format!(
+                "--rate {rate}: give a number of records above 0"
+            )));
         }
+        if !(0.001..=SECONDS_MAX).contains(&seconds) {
+            return Err(Failure::usage(format!(
+                "--seconds {seconds}: give a number above 0, and at most one day"
+            )));
+        }
+        Ok(Duration::from_secs_f64(seconds))
     }
-    measured
+
+    fn wants(&self, kind: Kind) -> bool {
+        self.loads.is_empty() || self.loads.contains(&kind)
+    }
 }
 
-fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Report, Failure> {
-    let limits = Limits::measure(args, cluster)?;
-    let network = limits.network.as_ref().map(|it| it.receive);
-    let network_label = limits
-        .network
-        .as_ref()
-        .map_or("network", NetworkLimit::label);
-    let bytes = args.bytes.to_string();
-    let words = [
-        "--partitions",
-        "8",
-        "--batch-bytes",
-        "1MiB",
-        "--bytes",
-        &bytes,
-    ];
-    announce("produce");
-    let produced = produce::run(&on_target(args, &words)?, network)?;
-    announce("consume");
-    let consumed = consume::run(&on_target(args, &["--bytes", &bytes])?, network)?;
-    announce("end-to-end");
+pub fn run(args: &AllArgs) -> Result<Report, Failure> {
+    let time = args.check()?;
+    let (began, started_at) = (Instant::now(), TimestampMs::now());
+    let mut cluster = args.target.connect()?;
+    let existing = cluster.find_topic(&args.target.topic)?;
+    let mut survey = survey::survey(args, &mut cluster)?;
+    let volumes = hardware::volumes(args, &survey)?;
+    // Before the measurements, so that a missing permission fails at once.
+    let mut topic = create_topic(args, existing.as_ref(), &survey.setup)?;
+    let info = topic.info()?;
+    survey::note_placement(&mut survey.setup, &info);
+    if topic.capacity(&survey.setup) < 8 << 20 {
+        return Err(loads::no_space());
+    }
+    if !topic.is_space_known() {
+        survey.warnings.push(format!(
+            "A broker does not tell its free disk space, so the topic was emptied whenever it had {}.",
+            show_bytes(ROOM_BYTES_ASSUMED)
+        ));
+    }
+
+    let loads = Kind::value_variants()
+        .iter()
+        .filter(|it| args.wants(**it))
+        .count();
+    let mut progress = Progress::new(volumes.len() + loads + 3, args.target.output.json);
+    let hardware = hardware::measure(args, volumes, time, &mut survey, &mut progress)?;
+    survey::place_generator(&mut survey.setup);
+    let mut bench = Bench {
+        setup: &survey.setup,
+        probes: &survey.probes,
+        topic: &mut topic,
+        dirs: &hardware.dirs,
+        step_time: time / 10,
+        results: Vec::new(),
+    };
+    let single_runs = measure(args, &mut bench, &mut progress)?;
+    let results = bench.results;
+    drop(topic);
+
+    let mut run = describe(&survey, &info, results);
+    run.bootstrap = args.target.bootstrap().to_owned();
+    (run.started_at_ms, run.seconds) = (started_at.0, began.elapsed().as_secs_f64());
+    if existing.is_some() {
+        let name = &args.target.topic;
+        run.warnings.push(format!(
+            "Topic `{name}` existed before, so it keeps the records that were written to it."
+        ));
+    }
+    let bytes = args
+        .bytes
+        .unwrap_or(single_runs.produced.number("/bytes").unwrap_or(0.0) as u64);
+    let mut report = Report::new(
+        "all",
+        format!("all: {}, {}", run.bootstrap, show_bytes(bytes)),
+    );
+    report.show_lines(summary::lines(&run, &single_runs.latency(&hardware)));
+    report.set(RUN_KEY, serde_json::to_value(&run).map_err(Failure::run)?);
+    single_runs.add_to(&mut report, &survey.setup, hardware);
+    Ok(report)
+}
+
+/// `--topic` if that is missing; otherwise one beside it, of the same shape.
+fn create_topic(
+    args: &AllArgs,
+    existing: Option<&TopicInfo>,
+    setup: &Setup,
+) -> Result<ScratchTopic, Failure> {
+    let mut target = args.target.clone();
+    let partitions = PARTITIONS_MIN.max(2 * setup.broker_cores());
+    let mut partitions = partitions.next_multiple_of(setup.nodes.len().max(1)) as i32;
+    let mut factor = -1;
+    if let Some(first) = existing.and_then(|it| it.partitions.first()) {
+        target.topic = format!("{}-search-{}", target.topic, std::process::id());
+        partitions = existing.map_or(partitions, |it| it.partitions.len() as i32);
+        factor = first.replicas.len() as i16;
+    }
+    let partitions = args.partitions.unwrap_or(partitions);
+    ScratchTopic::create(
+        target,
+        partitions,
+        args.replication_factor.unwrap_or(factor),
+        setup,
+    )
+}
+
+fn measure(
+    args: &AllArgs,
+    bench: &mut Bench<'_>,
+    progress: &mut Progress,
+) -> Result<SingleRuns, Failure> {
+    for kind in [Kind::Small, Kind::Default, Kind::Large] {
+        if args.wants(kind) {
+            bench.produce(kind, &progress.begin(kind.title()))?;
+        }
+    }
+
+    let bar = progress.begin("writing records to read");
+    let (setup, step_time) = (bench.setup, bench.step_time);
+    let eviction_bytes = match args.wants(Kind::CatchUp) {
+        true => bench.eviction_bytes(),
+        false => 0,
+    };
+    bench.topic.empty()?;
+    let wanted_bytes = args.bytes.unwrap_or(1 << 30).saturating_add(eviction_bytes);
+    let room = bench.topic.make_room(setup, wanted_bytes, &bar)?;
+    drop(bar);
+    let eviction_bytes = eviction_bytes.min(room / 4 * 3);
+    let bytes = args.bytes.unwrap_or(u64::MAX).min(room - eviction_bytes);
+    let time = args.bytes.is_none().then_some(step_time * 4);
+    let (old, produced) = bench.fill(&args.target, bytes, time)?;
+    let scratch = bench.topic.args.clone();
+    let newer = (eviction_bytes > 0).then(|| bench.fill(&scratch, eviction_bytes, None));
+    let newer = newer.transpose()?;
+
+    if args.wants(Kind::Tail) {
+        let newest = newer.as_ref().map_or(&old, |it| &it.0);
+        bench.read_tail(newest, &progress.begin(Kind::Tail.title()))?;
+    }
+    if args.wants(Kind::CatchUp) {
+        bench.catch_up(&old, &progress.begin(Kind::CatchUp.title()))?;
+    }
+
+    progress.begin(&format!("latency at {} records/s", args.rate));
+    let link = setup
+        .link_receive_megabytes
+        .filter(|_| !setup.is_all_loopback());
+    let mut consume: ConsumeArgs = typed(&["--bytes", &old.bytes.max(1).to_string()])?;
+    consume.target = args.target.clone();
+    let consumed = consume::run(&consume, link)?;
     let (rate, seconds) = (args.rate.to_string(), args.seconds.to_string());
+    let warm_up = args.seconds.min(1.0).to_string();
     let words = [
         "--rate",
         &rate,
         "--seconds",
         &seconds,
         "--warm-up-seconds",
-        "1",
+        &warm_up,
     ];
-    let delivered = end_to_end::run(&on_target(args, &words)?, network)?;
-
-    let throughput = |what: &str, report: &Report, limit: Option<f64>, of| Row {
-        what: what.to_owned(),
-        found: report.number("/megabytes_per_second").unwrap_or(0.0),
-        unit: "MB/s",
-        limit,
-        limit_of: of,
-        bottleneck: report.text("/bottleneck/text"),
-    };
-    let latency = |percentile: &str| Row {
-        what: format!("end to end, {} records/s, {percentile}", args.rate),
-        found: delivered
-            .number(&format!("/end_to_end_ms/{percentile}"))
-            .unwrap_or(0.0),
-        unit: "ms",
-        limit: limits.latency(percentile),
-        limit_of: "flush + round trip",
-        bottleneck: delivered.text("/bottleneck/text"),
-    };
-    let rows = [
-        throughput(
-            "produce, 1 MiB batches, acks all",
-            &produced,
-            limits.disk_limit.as_ref().map(|it| it.write),
-            "disk write",
-        ),
-        throughput("consume", &consumed, network, network_label),
-        latency("p50"),
-        latency("p99"),
-    ];
-    let title = format!(
-        "all: {}, {}",
-        args.target.bootstrap(),
-        show_bytes(args.bytes)
-    );
-    let mut report = Report::new("all", title);
-    report.show_cells(["", "found", "limit", "share", "bottleneck"].map(str::to_owned));
-    for row in &rows {
-        report.show_cells(row.cells());
-        if let Some(warning) = row.share().and_then(share_warning) {
-            tell(&format!("warning: {}: {warning}", row.what));
-        }
-    }
-    for (label, key) in [
-        ("retries", "/retries"),
-        ("lost connections", "/lost_connections"),
-    ] {
-        let parts = [&produced, &consumed, &delivered];
-        let count: f64 = parts.iter().filter_map(|part| part.number(key)).sum();
-        if count > 0.0 {
-            report.show(label, count.to_string());
-        }
-    }
-    report.set("results", rows.iter().map(Row::json).collect::<Vec<_>>());
-    report.include("end_to_end", delivered);
-    report.include("produce", produced);
-    report.include("consume", consumed);
-    for (key, part) in [("disk", limits.disk), ("net", limits.net)] {
-        if let Some(part) = part {
-            report.include(key, part);
-        }
-    }
-    Ok(report)
+    let mut end_to_end: EndToEndArgs = typed(&words)?;
+    end_to_end.produce.target = args.target.clone();
+    Ok(SingleRuns {
+        produced,
+        consumed,
+        delivered: end_to_end::run(&end_to_end, link)?,
+        rate: args.rate,
+    })
 }
 
-/// Says what comes next to a person who waits.
-fn announce(part: &str) {
-    if is_watched() {
-        tell(&format!("measuring {part}"));
+fn describe(survey: &Survey, topic: &TopicInfo, loads: Vec<LoadResult>) -> Run {
+    let setup = &survey.setup;
+    let node = |it: &NodeSetup| Node {
+        id: it.id,
+        address: it.address.clone(),
+        is_local: it.pid.is_some() || it.remote_host.is_none(),
+        cores: it.cores().to_vec(),
+        data_dirs: it.data_dirs.clone(),
+    };
+    Run {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        broker: survey.product.clone(),
+        partitions: topic.partitions.len(),
+        replication_factor: topic.partitions.first().map_or(0, |it| it.replicas.len()),
+        generator: Generator {
+            host: survey::this_host(),
+            cores: setup.generator.cores.clone(),
+            shared_cores: setup.shared_cores(),
+        },
+        nodes: setup.nodes.iter().map(node).collect(),
+        disks: setup.disks.clone(),
+        link: setup.link.clone(),
+        loads,
+        warnings: survey.warnings.clone(),
+        ..Run::default()
     }
 }
 
@@ -190,168 +317,4 @@ fn typed<T: Args + FromArgMatches>(words: &[&str]) -> Result<T, Failure> {
     let parse = |matches: ArgMatches| T::from_arg_matches(&matches);
     let parsed = command.try_get_matches_from(words).and_then(parse);
     parsed.map_err(bad_command_line)
-}
-
-/// The same with the broker and the topic of this run.
-fn on_target<T: Args + FromArgMatches>(args: &AllArgs, words: &[&str]) -> Result<T, Failure> {
-    let target = &args.target;
-    let connections = target.connections.to_string();
-    let retry_seconds = target.retry_seconds.to_string();
-    let pid = target.broker_pid.map(|pid| pid.to_string());
-    let mut all = vec!["--bootstrap", target.bootstrap(), "--topic", &target.topic];
-    all.extend(["--connections", &connections]);
-    all.extend(["--retry-seconds", &retry_seconds]);
-    all.extend(pid.iter().flat_map(|pid| ["--broker-pid", pid]));
-    all.extend(
-        target
-            .config
-            .path()
-            .iter()
-            .flat_map(|path| ["--command-config", path]),
-    );
-    all.extend(words);
-    typed(&all)
-}
-
-/// The first data directory of a broker, if it tells.
-fn dir_of(cluster: &mut Cluster) -> Result<Option<String>, ClientError> {
-    let dirs = cluster.home().log_dirs()?;
-    Ok(dirs.and_then(|dirs| dirs.paths.into_iter().next()))
-}
-
-/// What the machine can do; nothing of what cannot be measured from here.
-struct Limits {
-    disk: Option<Report>,
-    net: Option<Report>,
-    disk_limit: Option<DiskLimit>,
-    network: Option<NetworkLimit>,
-}
-
-impl Limits {
-    fn measure(args: &AllArgs, cluster: &mut Cluster) -> Result<Self, Failure> {
-        let is_here = args.target.find_broker().is_some();
-        let budget = produce::seconds(args.seconds, "seconds")?;
-        let dir = match &args.data_dir {
-            Some(dir) => Some(dir.clone()),
-            None if is_here => dir_of(cluster)?,
-            None => None,
-        };
-        let save_in = dir.clone().filter(|_| args.save);
-        match &save_in {
-            Some(dir) => save::check_data_dir(Path::new(dir))?,
-            None if args.save => {
-                return Err(Failure::usage(
-                    "--save: the broker's data directory is not known; run this on its host, and give --data-dir",
-                ));
-            }
-            None => {}
-        }
-        let measure_disk = |dir: String| {
-            announce("the disk");
-            disk::find_limit(Path::new(&dir), args.bytes, budget, &|_| {})
-        };
-        let disk = dir
-            .filter(|dir| args.data_dir.is_some() || Path::new(dir).is_dir())
-            .map(measure_disk)
-            .transpose()?;
-        let (disk_limit, disk) = disk.unzip();
-        announce("the network");
-        let (network, net) =
-            net::find_limit(args.target.bootstrap(), args.net.as_deref(), budget / 2)?;
-        if let Some(dir) = save_in.as_deref().map(Path::new) {
-            disk_limit.iter().try_for_each(|it| save::disk(it, dir))?;
-            if let Some(limit) = &network {
-                save::network(limit, dir)?;
-            }
-        }
-        Ok(Self {
-            disk,
-            net,
-            disk_limit,
-            network,
-        })
-    }
-
-    /// Milliseconds of a small write that is flushed, and of a round trip.
-    fn latency(&self, percentile: &str) -> Option<f64> {
-        let flush = format!("/write_and_flush_4096_ms/{percentile}");
-        let trip = format!("/round_trip_ms/{percentile}");
-        Some(self.disk.as_ref()?.number(&flush)? + self.net.as_ref()?.number(&trip)?)
-    }
-}
-
-/// A result beside its limit.
-#[derive(Debug)]
-struct Row {
-    what: String,
-    found: f64,
-    /// `MB/s`, of which more is better, or `ms`, of which less is.
-    unit: &'static str,
-    limit: Option<f64>,
-    limit_of: &'static str,
-    bottleneck: String,
-}
-
-impl Row {
-    fn share(&self) -> Option<f64> {
-        let limit = self.limit?;
-        let share = match self.unit {
-            "ms" => limit / self.found,
-            _ => self.found / limit,
-        };
-        share.is_finite().then_some(share)
-    }
-
-    fn cells(&self) -> [String; 5] {
-        let show = |value: f64| match self.unit {
-            "ms" => format!("{value:.3} ms"),
-            unit => format!("{value:.0} {unit}"),
-        };
-        let unknown = || "not measured".to_owned();
-        let limit = |limit| format!("{}: {}", self.limit_of, show(limit));
-        [
-            self.what.clone(),
-            show(self.found),
-            self.limit.map_or_else(unknown, limit),
-            self.share()
-                .map_or_else(String::new, |share| format!("{:.0} %", share * 100.0)),
-            self.bottleneck.clone(),
-        ]
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "what": self.what,
-            "found": self.found,
-            "unit": self.unit,
-            "limit": self.limit,
-            "limit_of": self.limit_of,
-            "share": self.share(),
-            "bottleneck": self.bottleneck,
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_share_is_the_better_the_nearer_it_is_to_one() {
-        let row = |found, unit, limit| Row {
-            what: "a".to_owned(),
-            found,
-            unit,
-            limit,
-            limit_of: "disk",
-            bottleneck: "b".to_owned(),
-        };
-        assert_eq!(row(50.0, "MB/s", Some(100.0)).share(), Some(0.5));
-        assert_eq!(row(0.5, "ms", Some(0.1)).share(), Some(0.2));
-        assert_eq!(row(0.0, "ms", Some(0.1)).share(), None);
-        let cells = row(50.0, "MB/s", Some(100.0)).cells();
-        assert_eq!(cells, ["a", "50 MB/s", "disk: 100 MB/s", "50 %", "b"]);
-        let cells = row(0.5, "ms", None).cells();
-        assert_eq!(cells, ["a", "0.500 ms", "not measured", "", "b"]);
-    }
 }

@@ -8,7 +8,7 @@ use crate::io::bench_disk::sweep::{Sweep, WINDOWS};
 use crate::io::link::Link;
 
 /// Beyond this share of a limit, the limit was measured too low.
-const SHARE_MAX: f64 = 1.05;
+pub(super) const SHARE_MAX: f64 = 1.05;
 /// A write rate that ends below this share of its peak, and stays there, was a burst.
 const BURST_SHARE: f64 = 0.7;
 /// Parts of one steady write agree at least so well.

@@ -35,6 +35,7 @@ pub struct Load {
     retries: AtomicU64,
     lost_connections: AtomicU64,
     failed: AtomicBool,
+    throttled: AtomicBool,
 }
 
 impl Load {
@@ -49,6 +50,7 @@ impl Load {
             retries: AtomicU64::new(0),
             lost_connections: AtomicU64::new(0),
             failed: AtomicBool::new(false),
+            throttled: AtomicBool::new(false),
         }
     }
 
@@ -70,6 +72,22 @@ impl Load {
     /// Whether the time is up or the bytes are there. Requests that were sent are waited for.
     pub fn is_over(&self) -> bool {
         self.stopping.load(Ordering::Relaxed) || self.bytes() >= self.bytes_wanted
+    }
+
+    /// Ends the run before its goal.
+    pub fn stop(&self) {
+        self.stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes the throttle time of a response.
+    pub fn note_throttle(&self, throttle_ms: i32) {
+        if throttle_ms > 0 {
+            self.throttled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub fn was_throttled(&self) -> bool {
+        self.throttled.load(Ordering::Relaxed)
     }
 
     /// Adds what a counted request brought.
@@ -151,6 +169,22 @@ where
     W: Send,
     R: Send,
 {
+    let progress = progress_bar(goal, bytes_expected);
+    drive_with(&progress, workers, goal, broker, work)
+}
+
+/// The same with a given progress bar, which may be a hidden one.
+pub fn drive_with<W, R>(
+    progress: &ProgressBar,
+    workers: Vec<W>,
+    goal: &Goal,
+    broker: Option<u32>,
+    work: impl Fn(W, &Load) -> Result<R, String> + Sync,
+) -> Result<Outcome<R>, String>
+where
+    W: Send,
+    R: Send,
+{
     let load = Load::new(goal);
     let failure = Mutex::new(None);
     let running = AtomicU64::new(workers.len() as u64);
@@ -159,7 +193,6 @@ where
     // Without a warm-up the first request counts.
     let mut meter = goal.warm_up.is_zero().then(|| Meter::start(broker));
     load.measuring.store(meter.is_some(), Ordering::Relaxed);
-    let progress = progress_bar(goal, bytes_expected);
     let (results, mut usage) = std::thread::scope(|scope| {
         let main = std::thread::current();
         let threads: Vec<_> = workers
@@ -203,7 +236,7 @@ where
             if meter.is_some() && goal.time.is_some() && left.is_zero() {
                 load.stopping.store(true, Ordering::Relaxed);
             }
-            draw(&progress, &load, now.saturating_duration_since(begun));
+            draw(progress, &load, now.saturating_duration_since(begun));
             let pause = if left.is_zero() { TICK } else { left.min(TICK) };
             std::thread::park_timeout(pause);
         }

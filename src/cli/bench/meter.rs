@@ -2,7 +2,7 @@
 //! `/proc` (proc(5)).
 
 use std::fs;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Instant;
 
 use serde::Serialize;
@@ -157,14 +157,15 @@ fn process_memory(pid: u32) -> Option<(u64, u64)> {
 
 /// The process of this machine that listens at an address, if it is one that we may look at.
 pub fn find_listener(address: &str) -> Option<u32> {
-    let address = address.to_socket_addrs().ok()?.next()?;
-    if !is_local(address) {
-        return None;
-    }
+    let mut local = address.to_socket_addrs().ok()?.filter(|it| is_local(*it));
+    local.find_map(listener_at)
+}
+
+fn listener_at(address: SocketAddr) -> Option<u32> {
     let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .filter_map(|path| fs::read_to_string(path).ok())
-        .flat_map(|table| listening_inodes(&table, address.port()))
+        .flat_map(|table| listening_inodes(&table, address))
         .map(|inode| format!("socket:[{inode}]"))
         .collect();
     let pids = fs::read_dir("/proc").ok()?.filter_map(|entry| {
@@ -190,16 +191,35 @@ fn is_local(address: SocketAddr) -> bool {
 }
 
 /// Rows of `/proc/net/tcp`: number, local address, remote address, state, ..., inode as tenth.
-pub(super) fn listening_inodes(table: &str, port: u16) -> Vec<String> {
+pub(super) fn listening_inodes(table: &str, address: SocketAddr) -> Vec<String> {
     const LISTENING: &str = "0A";
-    let suffix = format!(":{port:04X}");
+    let suffix = format!(":{:04X}", address.port());
+    // An address is written as words of 32 bits, in the host's byte order.
+    let hex = |octets: &[u8]| -> String {
+        let words = octets.as_chunks::<4>().0.iter();
+        let words = words.map(|it| format!("{:08X}", u32::from_ne_bytes(*it)));
+        words.collect::<Vec<_>>().concat()
+    };
+    let forms = match address.ip().to_canonical() {
+        IpAddr::V4(ip) => vec![hex(&ip.octets()), hex(&ip.to_ipv6_mapped().octets())],
+        IpAddr::V6(ip) => vec![hex(&ip.octets())],
+    };
+    // Nodes of one host may have the same port on different addresses.
+    let is_ours = |ip: &str| {
+        address.ip().is_unspecified()
+            || ip.bytes().all(|it| it == b'0')
+            || forms.iter().any(|it| it == ip)
+    };
     table
         .lines()
         .skip(1)
         .filter_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
             let listens = fields.get(3) == Some(&LISTENING);
-            let matches = fields.get(1).is_some_and(|local| local.ends_with(&suffix));
+            let matches = fields
+                .get(1)
+                .and_then(|local| local.strip_suffix(&suffix))
+                .is_some_and(is_ours);
             (listens && matches).then(|| fields.get(9).map(|inode| (*inode).to_owned()))?
         })
         .collect()

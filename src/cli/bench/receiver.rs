@@ -107,6 +107,7 @@ impl Receiver {
             Ok(response) => response,
             Err(error) => return self.disconnect(broker, &error, load).map(|()| None),
         };
+        load.note_throttle(response.fetched.throttle_ms);
         if let Some(refusal) = response.fetched.refusal {
             return Err(format!("cannot read `{}`: {refusal}", self.shape.topic));
         }

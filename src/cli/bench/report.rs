@@ -20,6 +20,8 @@ use crate::client::error::io_reason;
 pub struct Report {
     title: String,
     rows: Vec<Vec<String>>,
+    /// Shown instead of the table, if there are any.
+    lines: Vec<String>,
     json: Map<String, Value>,
     /// By the key that they have in the JSON form, in nanoseconds.
     histograms: Vec<(String, Histogram<u64>)>,
@@ -34,6 +36,7 @@ impl Report {
         Self {
             title,
             rows: Vec::new(),
+            lines: Vec::new(),
             json,
             histograms: Vec::new(),
         }
@@ -53,6 +56,11 @@ impl Report {
     /// A row of any number of columns, for the table only.
     pub fn show_cells(&mut self, cells: impl Into<Vec<String>>) {
         self.rows.push(cells.into());
+    }
+
+    /// Text for people, instead of the title and the table.
+    pub fn show_lines(&mut self, lines: Vec<String>) {
+        self.lines = lines;
     }
 
     /// A figure for the JSON form only.
@@ -241,6 +249,9 @@ impl Report {
     pub fn print(&self, output: &OutputArgs) -> Result<(), String> {
         let text = if output.json {
             serde_json::to_string(&self.json).map_err(|error| error.to_string())?
+        } else if !self.lines.is_empty() {
+            let lines = self.lines.iter().map(|line| printable(line));
+            lines.collect::<Vec<_>>().join("\n")
         } else {
             let mut table = Table::new();
             table

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use procfs_core::process::Stat;
+use procfs_core::process::{Schedstat, Stat};
 use procfs_core::{DiskStats, FromRead};
 use serde::Serialize;
 
@@ -30,10 +30,12 @@ pub struct Counters {
 }
 
 #[derive(Debug, Clone)]
-struct Thread {
-    name: String,
+pub(super) struct Thread {
+    pub name: String,
     core: i32,
-    cpu_seconds: f64,
+    pub cpu_seconds: f64,
+    /// Ready to run, but without a core.
+    pub delayed_seconds: f64,
 }
 
 /// What was busy between two moments; shares are of the time between, from 0 to 1.
@@ -120,15 +122,24 @@ fn parse_cores(text: &str) -> BTreeMap<usize, (f64, f64)> {
     text.lines().skip(1).map_while(core).collect_compact()
 }
 
-fn read_threads(pid: u32) -> BTreeMap<i32, Thread> {
+/// By thread id.
+pub(super) fn read_threads(pid: u32) -> BTreeMap<i32, Thread> {
     let Ok(tasks) = fs::read_dir(format!("/proc/{pid}/task")) else {
         return BTreeMap::new();
     };
     let thread = |task: fs::DirEntry| {
         let stat = Stat::from_file(task.path().join("stat")).ok()?;
+        let scheduled = Schedstat::from_file(task.path().join("schedstat")).ok();
+        let (cpu_ns, delayed_ns) =
+            scheduled.map_or((0, 0), |it| (it.sum_exec_runtime, it.run_delay));
         let thread = Thread {
             core: stat.processor.unwrap_or(-1),
-            cpu_seconds: (stat.utime + stat.stime) as f64 / TICKS_PER_SECOND,
+            // Some kernels keep only the coarse ticks.
+            cpu_seconds: match cpu_ns {
+                0 => (stat.utime + stat.stime) as f64 / TICKS_PER_SECOND,
+                _ => cpu_ns as f64 / 1e9,
+            },
+            delayed_seconds: delayed_ns as f64 / 1e9,
             name: stat.comm,
         };
         Some((stat.pid, thread))
@@ -209,7 +220,7 @@ impl Bottleneck {
                 busy_share: Some(share),
                 text: format!("{text}, {:.0} % busy", share * 100.0),
             },
-            None => Self::none("none was full: too little was asked for at a time"),
+            None => Self::none("none at this load; try more --connections or --in-flight"),
         }
     }
 }
@@ -224,6 +235,7 @@ mod tests {
             name: name.to_owned(),
             core,
             cpu_seconds,
+            delayed_seconds: 0.0,
         };
         let disks = |busy: f64| BTreeMap::from([("vda".to_owned(), busy)]);
         let before = Counters {

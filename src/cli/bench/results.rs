@@ -73,6 +73,8 @@ pub(super) struct Disk {
     /// The nodes that store data on it.
     pub nodes: Vec<i32>,
     pub write_megabytes_per_second: Option<f64>,
+    /// Only of a disk whose write rate fell after a burst.
+    pub sustained_write_megabytes_per_second: Option<f64>,
     pub durable_write_megabytes_per_second: Option<f64>,
     pub read_megabytes_per_second: Option<f64>,
     pub fsyncs_per_second: Option<f64>,
@@ -88,7 +90,7 @@ pub(super) struct Link {
     /// Loopback is no network: its rate is what this host's CPUs can copy, and is never a limit.
     pub is_loopback: bool,
     pub interface: Option<String>,
-    /// In one direction.
+    /// Towards the brokers.
     pub megabytes_per_second: Option<f64>,
     /// Where that figure is from, such as `link speed of eth0`.
     pub source: String,

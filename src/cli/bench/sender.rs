@@ -272,6 +272,7 @@ impl Run<'_> {
         attempt: &Attempt,
         response: ProduceAnswer,
     ) -> Result<(), String> {
+        self.load.note_throttle(response.throttle_ms);
         if let Some(refusal) = response.refusal {
             return Err(format!(
                 "cannot write to `{}`: {refusal}",

@@ -318,7 +318,9 @@ fn proc_files_are_read() {
    1: 0100007F:2384 0100007F:9999 01 00000000:00000000 00:00000000 00000000     0        0 4243 1
    2: 0100007F:2385 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4244 1
 ";
-    assert_eq!(listening_inodes(table, 9_092), ["4242"]);
+    let at = |address: &str| listening_inodes(table, address.parse().unwrap());
+    assert_eq!(at("127.0.0.1:9092"), ["4242"]);
+    assert!(at("127.0.0.2:9092").is_empty());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::security::tls::Https;
 
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
-pub(super) struct AdminClient {
+pub(in crate::cli) struct AdminClient {
     /// As it was given.
     pub address: String,
     /// Scheme, host and port.
@@ -70,6 +70,16 @@ impl AdminClient {
     }
 
     fn get_status(&self, query: &str, timeout: Duration) -> Result<AdminStatus, String> {
+        let body = self.get(&format!("/v1/status{query}"), timeout)?;
+        serde_json::from_slice(&body).map_err(|error| {
+            format!(
+                "{} is not the admin address of a Ringmain broker of this version: {error}",
+                self.address
+            )
+        })
+    }
+
+    pub fn get(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, String> {
         let admin = &self.address;
         let sasl = self.connector.sasl().filter(|_| self.may_send_credentials);
         let mut config = ureq::Agent::config_builder()
@@ -83,7 +93,7 @@ impl AdminClient {
             Some(tls) => tls.clone().agent(config.build()),
             None => config.build().new_agent(),
         };
-        let mut request = agent.get(format!("{}/v1/status{query}", self.origin));
+        let mut request = agent.get(format!("{}{path}", self.origin));
         if let Some(sasl) = sasl {
             let authorization = sasl
                 .http_authorization()
@@ -97,17 +107,12 @@ impl AdminClient {
                 "{admin} redirects elsewhere, which is not followed; give the broker's --admin address"
             ));
         }
-        let body = response
+        response
             .body_mut()
             .with_config()
             .limit(BODY_BYTES_MAX)
             .read_to_vec()
-            .map_err(failed)?;
-        serde_json::from_slice(&body).map_err(|error| {
-            format!(
-                "{admin} is not the admin address of a Ringmain broker of this version: {error}"
-            )
-        })
+            .map_err(failed)
     }
 
     fn explain(&self, error: &ureq::Error) -> String {
