@@ -5,6 +5,7 @@
 //! A bare ring and nothing else: what is found are the device's limits, not ours.
 #![allow(unsafe_code)]
 
+mod compat;
 pub(crate) mod sweep;
 
 use std::fs::{self, File};
@@ -23,6 +24,8 @@ use rand::{Rng, SeedableRng};
 use rustix::mm::{Advice, madvise};
 
 use crate::base::limits::DISK_BLOCK_BYTES;
+#[allow(deprecated)]
+pub use compat::{DiskBenchError, measure};
 
 /// How the whole file is written and read: what devices do best.
 pub const WHOLE_FILE: Pieces = Pieces {
@@ -94,31 +97,6 @@ pub struct FlushedWrites {
     pub latency: Histogram<u64>,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot measure in {dir}: {}; give a directory with room for {bytes} bytes in --data-dir", .source.kind()
-)]
-pub struct DiskBenchError {
-    dir: PathBuf,
-    bytes: u64,
-    source: io::Error,
-}
-
-/// Measures on a thread of its own. `on_progress` is told the share that is done, from 0 to 1, on that
-/// thread.
-pub fn measure(
-    plan: &DiskPlan,
-    on_progress: impl Fn(f64) + Send,
-) -> Result<DiskFigures, DiskBenchError> {
-    let figures =
-        Scratch::create(&plan.dir).and_then(|mut scratch| scratch.measure(plan, None, on_progress));
-    figures.map_err(|source| DiskBenchError {
-        dir: plan.dir.clone(),
-        bytes: plan.sequential_bytes,
-        source,
-    })
-}
-
 /// A file for direct I/O that has no name: it goes with the process, however that ends.
 pub(crate) struct Scratch {
     file: File,
@@ -184,13 +162,14 @@ fn run_steps(
     }
     let all_pieces = plan.pieces.iter().chain([&WHOLE_FILE]);
     let memory_bytes = all_pieces.map(|it| it.piece_bytes * it.depth).max();
-    let mut memory = filled(memory_bytes.unwrap_or_default());
+    let mut memory = filled(memory_bytes.unwrap_or_default(), Advice::Normal);
     let pass = |access, file_bytes| Span {
         access,
         file_bytes,
         start: 0,
         bytes_max: file_bytes,
         time: pass_time.unwrap_or(Duration::MAX),
+        ends_with_flush: true,
     };
     let write = device.transfer(WHOLE_FILE, &pass(Access::Write, file_bytes), &mut memory)?;
     step_done();
@@ -228,7 +207,6 @@ fn run_steps(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
-    /// With one fsync at the end.
     Write,
     /// With an fsync after each queue depth of writes.
     DurableWrite,
@@ -244,6 +222,8 @@ struct Span {
     /// The transfer ends at the first of these two, but fills the queue at least once.
     bytes_max: u64,
     time: Duration,
+    /// Whether plain writes end with an fsync, which counts towards their time.
+    ends_with_flush: bool,
 }
 
 /// Aligned as direct I/O wants it.
@@ -294,8 +274,7 @@ impl Device {
         })
     }
 
-    /// Writes or reads one piece behind the other; writes are flushed at the end, within the time.
-    /// `memory` holds a queue depth of pieces.
+    /// Writes or reads one piece behind the other. `memory` holds a queue depth of pieces.
     fn transfer(
         &mut self,
         pieces: Pieces,
@@ -344,7 +323,7 @@ impl Device {
         if let Some(error) = failure {
             return Err(error);
         }
-        if span.access == Access::Write {
+        if span.access == Access::Write && span.ends_with_flush {
             self.flush()?;
         }
         Ok(Transfer {
@@ -459,11 +438,10 @@ pub(crate) fn new_histogram() -> Histogram<u64> {
 }
 
 /// Bytes that a device can neither compress nor recognise as zeros.
-fn filled(len: usize) -> Vec<Block> {
+fn filled(len: usize, advice: Advice) -> Vec<Block> {
     let mut blocks = Vec::<Block>::with_capacity(len / DISK_BLOCK_BYTES);
-    // Large batches lie in huge pages too, which take fewer segments of a device's request.
-    // SAFETY: the range is the vector's allocation, and this advice changes no contents.
-    let _ = unsafe { madvise(blocks.as_mut_ptr().cast(), len, Advice::LinuxHugepage) };
+    // SAFETY: the range is the vector's allocation, which has no contents yet.
+    let _ = unsafe { madvise(blocks.as_mut_ptr().cast(), len, advice) };
     blocks.resize(len / DISK_BLOCK_BYTES, Block([0; DISK_BLOCK_BYTES]));
     let mut random = Xoshiro256PlusPlus::seed_from_u64(rand::random());
     for block in &mut blocks {

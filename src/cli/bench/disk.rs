@@ -16,15 +16,18 @@ use super::{OutputArgs, disk_report, save};
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::cli::Failure;
 use crate::cli::output::{is_watched, tell};
+use crate::cli::serve::one_line;
 use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::error::io_reason;
 use crate::cluster::directory_check::check_directory;
+use crate::cluster::quorum::is_single_node;
+use crate::config::{BrokerConfig, Overrides};
 use crate::io::bench_disk::sweep::{Sweep, SweepPlan, TRIALS};
 use crate::io::bench_disk::{
     DEPTH_MAX, DiskFigures, DiskPlan, FILE_BYTES_MIN, FLUSHED_WRITE_BYTES, PIECE_BYTES_MAX, Pieces,
     Scratch, WHOLE_FILE, open_unnamed,
 };
-use crate::io::mounts;
+use crate::io::{mounts, probe};
 
 /// Of the scratch file, in bytes, unless the disk has too little space.
 pub(super) const FILE_BYTES_DEFAULT: u64 = 2 << 30;
@@ -52,6 +55,7 @@ Examples:
   ringmain bench disk --data-dir /var/lib/ringmain
   ringmain bench disk --data-dir /var/lib/ringmain --save   # for the console
   ringmain bench disk --data-dir /mnt/a --data-dir /mnt/b
+  ringmain bench disk --config server.properties --save     # each of log.dirs
   ringmain bench disk --sustain-seconds 600
   ringmain bench disk --block-bytes 16KiB,128KiB --depth 1,4,16,64
   ringmain bench disk --data-dir . --bytes 8GiB --seconds 10 --json")]
@@ -59,6 +63,9 @@ pub struct DiskArgs {
     /// Existing directory on the disk to measure. Repeat it for several disks, which are measured in turn.
     #[arg(long, value_name = "DIR", default_value = ".")]
     data_dir: Vec<PathBuf>,
+    /// Broker configuration file: measure each directory of its `log.dirs`.
+    #[arg(long, value_name = "FILE", conflicts_with = "data_dir")]
+    config: Option<PathBuf>,
     /// Size of the temporary file [default: 2GiB, or half of the free space if that is less].
     #[arg(long, value_parser = parse_bytes)]
     bytes: Option<u64>,
@@ -144,7 +151,10 @@ pub fn run(args: &DiskArgs) -> Result<Report, Failure> {
             core: args.core,
         },
     };
-    let dirs = &args.data_dir;
+    let dirs = &match &args.config {
+        Some(file) => configured_dirs(file)?,
+        None => args.data_dir.clone(),
+    };
     check_all(dirs, &plan, args.save)?;
     let mut reports = Vec::new();
     for dir in dirs {
@@ -164,6 +174,15 @@ pub fn run(args: &DiskArgs) -> Result<Report, Failure> {
         reports.push(report);
     }
     Report::join("disks", reports).ok_or_else(|| Failure::usage("give a --data-dir"))
+}
+
+fn configured_dirs(file: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let overrides = Overrides {
+        config: Some(file.to_owned()),
+        ..Overrides::default()
+    };
+    let loaded = BrokerConfig::load_with(overrides, &Default::default(), is_single_node);
+    Ok(loaded.map_err(one_line)?.0.log_dirs())
 }
 
 /// Refuses a wrong directory before the first is measured.
@@ -273,11 +292,14 @@ fn prepare(dir: &Path, plan: &Plan) -> Result<(Scratch, u64), Failure> {
 
 fn failed(dir: &Path, error: &io::Error) -> Failure {
     let reason = match error.raw_os_error() {
+        Some(libc::ENOSYS | libc::EPERM) if let Err(refusal) = probe::check_ring() => {
+            return Failure::run(refusal);
+        }
         Some(libc::EINVAL) => "its file system has no direct I/O (O_DIRECT)".to_owned(),
         _ => io_reason(error),
     };
     Failure::run(format!(
-        "cannot measure in {}: {reason}; give a writable directory on a disk in --data-dir",
+        "cannot measure in {}: {reason}; it must be an existing, writable directory on a disk (--data-dir)",
         dir.display()
     ))
 }

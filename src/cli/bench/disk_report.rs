@@ -34,12 +34,12 @@ pub(super) fn report(
 }
 
 fn add_limit(report: &mut Report, sweep: &Sweep, limit: &DiskLimit) {
-    let write = match sweep.durable_write.bytes_per_second() / 1e6 >= limit.write {
+    let write = match limit.durable_write >= limit.write {
         true => &sweep.durable_write,
         false => &sweep.write,
     };
     for (label, rate, trial) in [
-        ("best write, MB/s", limit.write, write),
+        ("best write without fsync, MB/s", limit.write, write),
         (
             "best durable write, MB/s",
             limit.durable_write,
@@ -59,6 +59,11 @@ fn add_limit(report: &mut Report, sweep: &Sweep, limit: &DiskLimit) {
     let (burst, sustained) = (limit.burst_write, limit.sustained_write);
     let shown = format!("{burst:.0} / {sustained:.0} ({verdict})");
     report.show("burst / sustained write, MB/s", shown);
+    let shown = format!(
+        "{:.0} / {:.0}",
+        limit.huge_page_durable_write, limit.huge_page_read
+    );
+    report.show("from huge pages, durable write / read, MB/s", shown);
     for reason in &limit.unsure {
         report.show("warning: the limit is unsure", reason.clone());
     }
@@ -92,6 +97,7 @@ fn add_trials(report: &mut Report, sweep: &Sweep) {
             "block_bytes": trial.shape.block_bytes,
             "depth": trial.shape.depth,
             "writers": trial.shape.writers,
+            "huge_pages": trial.has_huge_pages,
             "seconds": trial.transfer.took.as_secs_f64(),
             "megabytes_per_second": megabytes_per_second(&trial.transfer),
         })

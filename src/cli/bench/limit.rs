@@ -11,7 +11,7 @@ use crate::io::link::Link;
 pub(super) const SHARE_MAX: f64 = 1.05;
 /// A write rate that ends below this share of its peak, and stays there, was a burst.
 const BURST_SHARE: f64 = 0.7;
-/// Parts of one steady write agree at least so well.
+/// Two measurements of one limit agree at least so well.
 const STEADY_SHARE: f64 = 0.75;
 
 /// The warning that goes with a share of a limit, where 1 is all of it.
@@ -28,10 +28,10 @@ pub(super) fn share_warning(share: f64) -> Option<String> {
 pub(super) struct DiskLimit {
     #[serde(rename = "read_megabytes_per_second")]
     pub read: f64,
-    /// The best write rate, to compare a broker with. It is at least `durable_write` and `sustained_write`.
+    /// Without fsync, so a volatile cache may flatter it. It is at least `durable_write`.
     #[serde(rename = "write_megabytes_per_second")]
     pub write: f64,
-    /// With an fsync after each queue depth of writes.
+    /// With an fsync after each queue depth of writes: the limit of a broker's writes.
     #[serde(rename = "durable_write_megabytes_per_second")]
     pub durable_write: f64,
     /// Of 4 KiB writes with an fsync each, by the best number of writers.
@@ -41,11 +41,16 @@ pub(super) struct DiskLimit {
     /// The fastest short write.
     #[serde(rename = "burst_write_megabytes_per_second")]
     pub burst_write: f64,
-    /// The last third of the long write.
+    /// The last third of a long durable write.
     #[serde(rename = "sustained_write_megabytes_per_second")]
     pub sustained_write: f64,
     /// Whether the rate fell well below the burst and stayed there.
     pub has_burst: bool,
+    /// From huge pages, as the broker has them for large batches.
+    #[serde(rename = "huge_page_durable_write_megabytes_per_second")]
+    pub huge_page_durable_write: f64,
+    #[serde(rename = "huge_page_read_megabytes_per_second")]
+    pub huge_page_read: f64,
     /// Why the figures are unsure; empty if they are not.
     pub unsure: Vec<String>,
 }
@@ -62,9 +67,9 @@ impl DiskLimit {
         });
         let thirds: Vec<f64> = thirds.collect();
         let (middle, sustained_write) = (thirds[1], thirds[2]);
-        let durable_write = rate(&sweep.durable_write.transfer);
-        let swept = rate(&sweep.write.transfer).max(durable_write);
-        let write = thirds.iter().copied().fold(swept, f64::max);
+        let swept = rate(&sweep.durable_write.transfer);
+        let durable_write = thirds.iter().copied().fold(swept, f64::max);
+        let write = rate(&sweep.write.transfer).max(durable_write);
         let short_writes = sweep.windows.iter().chain([&first_write]);
         let burst_write = short_writes.map(rate).fold(write, f64::max);
         let mut last = sweep.windows[WINDOWS * 2 / 3..].iter();
@@ -73,6 +78,12 @@ impl DiskLimit {
         let unsteady = (low < high * STEADY_SHARE).then(|| {
             format!(
                 "a steady write went from {middle:.0} to {sustained_write:.0} MB/s; measure for longer with `ringmain bench disk --sustain-seconds 60`"
+            )
+        });
+        let huge = rate(&sweep.huge_page_durable_write.transfer);
+        let memory_bound = (durable_write < huge * STEADY_SHARE).then(|| {
+            format!(
+                "from huge pages, which the broker has for large batches, durable writes reached {huge:.0} MB/s"
             )
         });
         Self {
@@ -84,7 +95,9 @@ impl DiskLimit {
             burst_write,
             sustained_write,
             has_burst,
-            unsure: unsteady.into_iter().collect(),
+            huge_page_durable_write: huge,
+            huge_page_read: rate(&sweep.huge_page_read.transfer),
+            unsure: unsteady.into_iter().chain(memory_bound).collect(),
         }
     }
 
@@ -92,7 +105,7 @@ impl DiskLimit {
     pub fn lasting_write(&self) -> f64 {
         match self.has_burst {
             true => self.sustained_write,
-            false => self.write,
+            false => self.durable_write,
         }
     }
 }
@@ -177,6 +190,7 @@ mod tests {
                 depth: 1,
                 writers: 1,
             },
+            has_huge_pages: false,
             transfer: transfer(megabytes),
         };
         let credits_end = [900, 900, 900, 300, 300, 300, 300, 300, 300];
@@ -195,7 +209,9 @@ mod tests {
                 trials: Vec::new(),
                 read: trial(1000),
                 write: trial(swept),
-                durable_write: trial(200),
+                durable_write: trial(swept),
+                huge_page_durable_write: trial(swept),
+                huge_page_read: trial(2000),
                 fsyncs: trial(4),
                 small_writes: trial(40),
                 windows: windows.map(transfer),

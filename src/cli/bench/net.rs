@@ -60,7 +60,7 @@ pub struct NetArgs {
     #[arg(long, value_name = "NUMBER", default_value_t = CONNECTIONS_DEFAULT, requires = "connect")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(CONNECTIONS_MAX)))]
     connections: u16,
-    /// Duration of each test: four over loopback, six to a second host.
+    /// Duration of each test: four over loopback, seven to a second host.
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0, value_parser = parse_seconds)]
     seconds: f64,
     /// Save the limit in --data-dir, where the node's console finds it. A loopback rate is never
@@ -139,7 +139,7 @@ pub(super) fn find_limit(
         cores: Vec::new(),
         piece_bytes: 256 << 10,
         connections: CONNECTIONS_DEFAULT,
-        time: budget / if server.is_some() { 6 } else { 4 },
+        time: budget / if server.is_some() { 7 } else { 4 },
     };
     let (limit, report) = measure(server, &plan)?;
     if !is_local && limit.source == NetworkSource::Loopback {
@@ -184,7 +184,9 @@ fn measure(server: Option<&str>, plan: &Plan) -> Result<(NetworkLimit, Report), 
     let (connections, time) = (plan.connections, plan.time);
     let rates = on_core(core, || {
         let sent = net_traffic::send_rate(address, connections, time)?;
-        Ok((sent, net_traffic::receive_rate(address, connections, time)?))
+        let alone = net_traffic::receive_rate(address, 1, time)?;
+        let together = net_traffic::receive_rate(address, connections, time)?;
+        Ok((sent, alone.zip(together).map(|(one, all)| one.max(all))))
     });
     let (sent, received) = rates.map_err(lost)?;
     let link = Link::towards(address);
@@ -198,7 +200,7 @@ fn measure(server: Option<&str>, plan: &Plan) -> Result<(NetworkLimit, Report), 
     };
     limit.unsure = doubts(&limit, link.as_ref(), time, received.is_some());
     let mut report = Report::new("net", format!("net: TCP to {name}, sender on core {first}"));
-    let shown = format!("{:.0} / {:.0}", limit.send, limit.receive);
+    let shown = format!("{:.1} / {:.1}", limit.send, limit.receive);
     report.show("network limit, send / receive, MB/s", shown);
     for reason in &limit.unsure {
         report.show("warning: the limit is unsure", reason.clone());

@@ -6,11 +6,13 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use rustix::fs::{MemfdFlags, memfd_create, sendfile};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 
 use super::meter::{Meter, Usage};
 use crate::base::time::nanoseconds;
@@ -136,7 +138,7 @@ impl Source {
                     let left = bytes - position as usize;
                     match sendfile(&*stream, file, Some(&mut position), left) {
                         Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                        Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                        Ok(_) | Err(Errno::INTR) => {}
                         Err(error) => return Err(error.into()),
                     }
                 }
@@ -148,8 +150,13 @@ impl Source {
 
 /// A tunnel cannot compress them.
 fn random_bytes(len: usize) -> Vec<u8> {
-    let mut bytes = vec![0; len];
-    rand::fill(&mut bytes[..]);
+    static BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let mut bytes = vec![0; READ_BYTES];
+        rand::fill(&mut bytes[..]);
+        bytes
+    });
+    let mut bytes = BYTES.repeat(len.div_ceil(READ_BYTES));
+    bytes.truncate(len);
     bytes
 }
 
@@ -196,21 +203,27 @@ fn drain(address: SocketAddr, time: Duration) -> io::Result<u64> {
     let mut buffer = vec![0; READ_BYTES];
     let began = Instant::now();
     let mut total = 0;
-    while total == 0 || began.elapsed() < time {
+    let mut is_ending = false;
+    loop {
+        if !is_ending && began.elapsed() >= time {
+            // What is under way counts too: after a lost packet, much has arrived that cannot be read yet.
+            stream.shutdown(Shutdown::Write)?;
+            is_ending = true;
+        }
         match stream.read(&mut buffer) {
-            Ok(0) if total == 0 => break,
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(0) => return Ok(total),
             Ok(count) => total += count as u64,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(total)
 }
 
 /// Serves each connection on a thread, until accepting fails for good.
 pub(super) fn serve(listener: &TcpListener, on_lost: fn(&io::Error)) -> io::Error {
     let open = Arc::new(());
+    // The first client is not to wait for them.
+    random_bytes(0);
     loop {
         let stream = match listener.accept() {
             Ok((stream, _)) => stream,
@@ -247,9 +260,13 @@ fn serve_one(mut stream: TcpStream) -> io::Result<()> {
     stream.read_exact(&mut task)?;
     if task == [SEND] {
         let source = Source::file(READ_BYTES)?;
-        // The client ends the test by closing the connection.
-        while source.send(&mut stream).is_ok() {}
-        return Ok(());
+        // The client ends the test by shutting down its side.
+        loop {
+            source.send(&mut stream)?;
+            if recv(&stream, &mut task[..], RecvFlags::DONTWAIT).err() != Some(Errno::AGAIN) {
+                return Ok(());
+            }
+        }
     }
     let mut buffer = vec![0; READ_BYTES];
     let mut total = 0_u64;

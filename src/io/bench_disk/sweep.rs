@@ -1,14 +1,18 @@
 //! The search for a device's best rates, over I/O size, queue depth and number of writers.
 //!
 //! Each shape gets a short trial. The fastest of many short trials is partly luck, so the two fastest
-//! run again for longer, and the better of those counts. The best shape for writes then runs without a
-//! pause, which shows whether its rate was a burst.
+//! run again for longer, and the better of those counts. The best shape for durable writes then runs
+//! without a pause, which shows whether its rate was a burst.
+//!
+//! The memory is of ordinary pages, as in other tools. On some virtual machines huge pages are much faster,
+//! and the broker has them for large batches, so the best shapes are also tried with those.
 
 use std::io;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
 use core_affinity::CoreId;
+use rustix::mm::Advice;
 
 use super::{Access, Block, Device, Pieces, Scratch, Span, Transfer, filled, panicked};
 use crate::base::compact::SortCompact;
@@ -58,7 +62,7 @@ const MEMORY_BYTES: usize = 64 << 20;
 const FINALISTS: usize = 2;
 const FINAL_TRIALS: u32 = 2;
 /// The length of a sweep without its long write, in trials.
-pub(crate) const TRIALS: u32 = SHAPES as u32 + 3 * FINALISTS as u32 * FINAL_TRIALS;
+pub(crate) const TRIALS: u32 = SHAPES as u32 + (3 * FINALISTS as u32 + 2) * FINAL_TRIALS;
 const SHAPES: usize = 2 * STREAMING.len() + DURABLE.len() + FSYNCS.len() + SMALL.len();
 /// The long write is timed in so many parts.
 pub(crate) const WINDOWS: usize = 9;
@@ -76,6 +80,7 @@ pub(crate) struct SweepPlan {
 pub(crate) struct Trial {
     pub access: Access,
     pub shape: Shape,
+    pub has_huge_pages: bool,
     pub transfer: Transfer,
 }
 
@@ -84,13 +89,16 @@ pub(crate) struct Sweep {
     /// All but the long write, in the order in which they ran.
     pub trials: Vec<Trial>,
     pub read: Trial,
+    /// Without any fsync, so a volatile cache may have taken it.
     pub write: Trial,
     pub durable_write: Trial,
     /// Of 4 KiB writes with an fsync each.
     pub fsyncs: Trial,
     /// Of 4 KiB, without fsyncs between them.
     pub small_writes: Trial,
-    /// The parts of the long write, in order.
+    pub huge_page_read: Trial,
+    pub huge_page_durable_write: Trial,
+    /// The parts of the long durable write, in order.
     pub windows: [Transfer; WINDOWS],
 }
 
@@ -118,20 +126,27 @@ impl Scratch {
             scratch: self,
             plan,
             on_progress,
-            memory: filled(MEMORY_BYTES),
+            memory: filled(MEMORY_BYTES, Advice::Normal),
+            huge_pages: filled(MEMORY_BYTES, Advice::LinuxHugepage),
             position: 0,
             began: Instant::now(),
             trials: Vec::new(),
         };
         let read = runner.best(Access::Read, &STREAMING, FINALISTS)?;
+        let huge_page_read = runner.with_huge_pages(read)?;
         let fsyncs = runner.best(Access::DurableWrite, &FSYNCS, 0)?;
         let small_writes = runner.best(Access::Write, &SMALL, 0)?;
-        let durable_write = runner.best(Access::DurableWrite, &DURABLE, FINALISTS)?;
         let write = runner.best(Access::Write, &STREAMING, FINALISTS)?;
-        let mut windows = [write.transfer; WINDOWS];
+        // Else the next trial would pay for what those left in the device's cache.
+        self.file.sync_data()?;
+        let durable_write = runner.best(Access::DurableWrite, &DURABLE, FINALISTS)?;
+        let huge_page_durable_write = runner.with_huge_pages(durable_write)?;
+        let mut windows = [durable_write.transfer; WINDOWS];
         for window in &mut windows {
             let time = plan.sustain_time / WINDOWS as u32;
-            *window = runner.run(Access::Write, write.shape, time)?.transfer;
+            *window = runner
+                .run(Access::DurableWrite, durable_write.shape, time, false)?
+                .transfer;
         }
         Ok(Sweep {
             trials: runner.trials,
@@ -140,6 +155,8 @@ impl Scratch {
             durable_write,
             fsyncs,
             small_writes,
+            huge_page_read,
+            huge_page_durable_write,
             windows,
         })
     }
@@ -150,6 +167,7 @@ struct Runner<'a> {
     plan: SweepPlan,
     on_progress: &'a dyn Fn(f64),
     memory: Vec<Block>,
+    huge_pages: Vec<Block>,
     /// Each trial continues where the last ended, so that a cache sees the whole file.
     position: u64,
     began: Instant,
@@ -165,18 +183,25 @@ impl Runner<'_> {
             let bytes_max = round.iter().map(|it| it.transfer.bytes).max();
             let is_too_deep = |max| shape.bytes_in_flight() as u64 > u64::max(4 * max, 4 << 20);
             if !bytes_max.is_some_and(is_too_deep) {
-                round.push(self.run(access, *shape, time)?);
+                round.push(self.run(access, *shape, time, false)?);
             }
         }
         self.rank(&mut round);
         if finalists > 0 {
             round.truncate(finalists);
             for trial in &mut round {
-                *trial = self.run(access, trial.shape, time * FINAL_TRIALS)?;
+                *trial = self.run(access, trial.shape, time * FINAL_TRIALS, false)?;
             }
             self.rank(&mut round);
         }
         Ok(round[0])
+    }
+
+    fn with_huge_pages(&mut self, best: Trial) -> io::Result<Trial> {
+        let time = self.plan.trial_time * FINAL_TRIALS;
+        let trial = self.run(best.access, best.shape, time, true)?;
+        self.trials.push(trial);
+        Ok(trial)
     }
 
     /// Records the trials, and puts the fastest first.
@@ -185,7 +210,13 @@ impl Runner<'_> {
         round.sort_compact_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
     }
 
-    fn run(&mut self, access: Access, shape: Shape, time: Duration) -> io::Result<Trial> {
+    fn run(
+        &mut self,
+        access: Access,
+        shape: Shape,
+        time: Duration,
+        has_huge_pages: bool,
+    ) -> io::Result<Trial> {
         let pieces = Pieces {
             piece_bytes: shape.block_bytes,
             depth: shape.depth,
@@ -194,7 +225,11 @@ impl Runner<'_> {
         let devices = (0..shape.writers).map(|_| Device::new(&self.scratch.file));
         let devices = devices.collect::<io::Result<Vec<_>>>()?;
         let blocks = shape.block_bytes * shape.depth / DISK_BLOCK_BYTES;
-        let writers = devices.into_iter().zip(self.memory.chunks_mut(blocks));
+        let memory = match has_huge_pages {
+            true => &mut self.huge_pages,
+            false => &mut self.memory,
+        };
+        let writers = devices.into_iter().zip(memory.chunks_mut(blocks));
         let ready = Barrier::new(shape.writers);
         let (ready, position) = (&ready, self.position);
         let parts = std::thread::scope(|scope| {
@@ -206,6 +241,7 @@ impl Runner<'_> {
                     start: position + writer * file_bytes / shape.writers as u64,
                     bytes_max: u64::MAX,
                     time,
+                    ends_with_flush: false,
                 };
                 threads.push(scope.spawn(move || {
                     if let Some(id) = core {
@@ -234,6 +270,7 @@ impl Runner<'_> {
         Ok(Trial {
             access,
             shape,
+            has_huge_pages,
             transfer,
         })
     }
