@@ -190,7 +190,7 @@ impl Node {
             state.clone(),
             console.routes(),
         ));
-        runtime.spawn(admin::stats::sample(state.clone(), config.data_dir.clone()));
+        runtime.spawn(admin::stats::sample(state.clone(), Arc::clone(&config)));
         let lifecycle = Lifecycle {
             config,
             cluster,

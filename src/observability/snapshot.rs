@@ -21,6 +21,8 @@ pub(crate) struct ShardSnapshot {
     /// The core's online replicas, in no order.
     pub partitions: Vec<PartitionSnapshot>,
     pub disk_writes: DiskWrites,
+    /// The bytes of `disk_writes`, by the position of their directory in `log.dirs`.
+    pub written_bytes_by_dir: Vec<(u16, u64)>,
     pub backlog: BacklogSnapshot,
     pub memory: Vec<MemoryUse>,
 }

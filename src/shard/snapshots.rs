@@ -48,6 +48,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             taken_at: Some(Instant::now()),
             traffic,
             disk_writes: partitions.disk_writes(),
+            written_bytes_by_dir: partitions.written_bytes_by_dir(),
             backlog: partitions.backlog(),
             memory,
             partitions: partitions.snapshots().await,

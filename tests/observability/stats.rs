@@ -234,22 +234,17 @@ fn saved_limits_reach_a_running_node_and_a_damaged_file_is_ignored() {
         assert!(output.status.success(), "{output:?}");
         serde_json::from_slice(&output.stdout).unwrap()
     };
-    let disk = report(bench(
+    report(bench(
         "disk --bytes 4MiB --block-bytes 4KiB --depth 1",
         &dir,
     ));
-    report(bench("net", &dir));
+    fs::write(dir.join("bench-net.json"), r#"{"bytes_per_second": 1e8}"#).unwrap();
     let http = Http::of_broker(&broker);
     let cores = wait_page(&http, "/v1/cores", |it| {
         is_positive(&it["nodes"][0]["network"]["limit_bytes_per_second"])
     });
-    let shown = cores["nodes"][0]["disk"]["limit_bytes_per_second"]
-        .as_f64()
-        .unwrap();
-    let measured = disk["sequential_write_megabytes_per_second"]
-        .as_f64()
-        .unwrap();
-    assert!((shown - measured * 1e6).abs() < 2.0, "{shown} {measured}");
+    assert_eq!(cores["nodes"][0]["disk"]["source"], "sweep");
+    assert_eq!(cores["nodes"][0]["is_loopback"], true);
 
     let elsewhere = temp_dir();
     let refused = bench("disk", elsewhere.path());

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use super::lag::TopicFilter;
 use super::query::{
-    Answer, CoreStats, NodeCores, NodeOverview, NodeStats, Query, Symptoms, TrafficStep,
+    Answer, CoreStats, DiskStats, NodeCores, NodeOverview, NodeStats, Query, Symptoms, TrafficStep,
 };
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
@@ -174,12 +174,30 @@ fn cores(state: &AdminState) -> NodeCores {
     });
     let received = samples.node_rate(|it| it.in_bytes + it.replication_in_bytes);
     let sent = samples.node_rate(|it| it.out_bytes + it.replication_out_bytes);
+    let dirs = state.log_dirs();
+    let disks = dirs.iter().flat_map(|it| it.iter()).map(|(index, dir)| {
+        let (path, recent) = (
+            dir.absolute_path(),
+            samples.dir_writes.latest(RECENT_SAMPLES),
+        );
+        DiskStats {
+            path: path.to_string_lossy().into_owned(),
+            is_offline: dir.failure().is_some(),
+            bytes_per_second: mean(recent.map(|it| it.get(&index.0).copied().unwrap_or(0.0))),
+            limit: samples.hardware.disk(&path),
+        }
+    });
+    let online: Vec<_> = match &dirs {
+        Some(dirs) => dirs.online().map(|(_, it)| it.absolute_path()).collect(),
+        None => vec![samples.data_dir.clone().into()],
+    };
     NodeCores {
         time_ms: samples.cores.iter().map(|(at, _)| *at).collect(),
         cores: cores.collect(),
         disk_bytes_per_second: samples.node_rate(|it| it.disk_bytes),
         network_bytes_per_second: received.max(sent),
-        limits: samples.limits,
+        limits: samples.hardware.limits(&online),
+        disks: disks.collect(),
         data_dir: samples.data_dir.clone(),
     }
 }

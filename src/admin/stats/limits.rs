@@ -1,4 +1,4 @@
-//! The hardware limits that `ringmain bench --save` leaves in the data directory, one file for each.
+//! The hardware limits that `ringmain bench --save` leaves in a data directory, one file for each.
 //!
 //! ```json
 //! { "bytes_per_second": 712000000.0, "measured_at_ms": 1767225600000, "source": "sweep" }
@@ -43,8 +43,18 @@ pub(crate) enum Source {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Limits {
+    /// Of all online disks together.
     pub disk: Option<Limit>,
     pub network: Option<Limit>,
+    /// Whether only clients on the node's own host can reach it.
+    pub is_loopback: bool,
+}
+
+impl Limit {
+    /// Whether a network limit may be a loopback rate: earlier releases saved those, and no source.
+    pub fn may_be_loopback(&self) -> bool {
+        self.measured_at_ms.is_some() && self.source.is_none()
+    }
 }
 
 impl Resource {
@@ -87,7 +97,13 @@ impl Resource {
     /// `None` if there is no file. Blocks.
     pub(super) fn load(self, data_dir: &Path) -> Result<Option<Limit>, String> {
         let path = self.path(data_dir);
-        match read(&path) {
+        let loaded = read(&path).and_then(|limit| match self {
+            Self::Network if limit.may_be_loopback() => Err(io::Error::other(
+                "an earlier release saved it, which may have measured loopback",
+            )),
+            _ => Ok(limit),
+        });
+        match loaded {
             Ok(limit) => Ok(Some(limit)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(format!(
@@ -147,7 +163,8 @@ mod tests {
         let limit = Resource::Network.load(dir.path()).unwrap().unwrap();
         assert_eq!(limit.bytes_per_second, 1.25e9);
         let long = " ".repeat(5000);
-        for damaged in ["", "{", "{}", r#"{"bytes_per_second": 0}"#, &long] {
+        let old = r#"{"bytes_per_second": 4e9, "measured_at_ms": 5}"#;
+        for damaged in ["", "{", "{}", r#"{"bytes_per_second": 0}"#, &long, old] {
             fs::write(&path, damaged).unwrap();
             let message = Resource::Network.load(dir.path()).unwrap_err();
             assert!(message.contains("bench-net.json is ignored"), "{message}");

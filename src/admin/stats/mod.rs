@@ -1,11 +1,13 @@
 //! This node's recent history, for the console's charts.
 //!
 //! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`] and [`lag`] (what is kept),
-//! [`query`] and [`answer`] (how it is read), [`limits`] (what `ringmain bench` measured).
+//! [`query`] and [`answer`] (how it is read), [`limits`] (what `ringmain bench` measured) and
+//! [`hardware`] (which of them hold).
 //!
 //! Samples are aligned to the wall clock, so that those of several nodes add up. Nothing is stored on disk.
 
 mod answer;
+mod hardware;
 mod hot;
 mod lag;
 pub(crate) mod limits;
@@ -13,6 +15,7 @@ pub(crate) mod query;
 mod sampler;
 mod series;
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
@@ -23,9 +26,9 @@ pub(crate) use lag::{LAG_POINTS, LAG_STEP_MS};
 pub(crate) use query::{Answer, Query};
 pub(crate) use sampler::sample;
 
+use hardware::Hardware;
 use hot::Hot;
 use lag::LagHistory;
-use limits::Limits;
 use series::{CoreSample, Series, TrafficSample};
 
 pub(crate) const SAMPLE_MS: i64 = 1000;
@@ -50,7 +53,9 @@ struct Samples {
     cores: Series<Box<[CoreSample]>, CORE_SAMPLES>,
     hot: Hot,
     lag: LagHistory,
-    limits: Limits,
+    /// Bytes written per second, by the position of the directory in `log.dirs`.
+    dir_writes: Series<BTreeMap<u16, f32>, RECENT_SAMPLES>,
+    hardware: Hardware,
     data_dir: String,
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::Limits;
+use super::limits::{Limit, Limits};
 use crate::config::per_core::EffectiveSetting;
 use crate::net::console_link::User;
 
@@ -120,6 +120,17 @@ pub(crate) struct NodeCores {
     pub network_bytes_per_second: f64,
     pub limits: Limits,
     pub data_dir: String,
+    /// In the order of `log.dirs`. Empty from an earlier release, and until the node has joined.
+    pub disks: Vec<DiskStats>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DiskStats {
+    pub path: String,
+    pub is_offline: bool,
+    pub bytes_per_second: f64,
+    pub limit: Option<Limit>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

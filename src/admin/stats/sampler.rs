@@ -1,19 +1,18 @@
 //! Reads the shards' counters once a second. It never waits for a shard or the disk.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::warn;
 
 use super::answer::total_lag;
-use super::limits::{Limits, Resource};
 use super::series::{CoreSample, CoreShares, Rates, TrafficSample};
-use super::{RECENT_SAMPLES, SAMPLE_MS};
+use super::{RECENT_SAMPLES, SAMPLE_MS, hardware};
 use crate::admin::AdminState;
 use crate::base::TimestampMs;
+use crate::cluster::log_dirs::absolute;
+use crate::config::BrokerConfig;
 use crate::observability::ShardActivity;
 use crate::observability::histogram::HistogramSnapshot;
 use crate::observability::snapshot::{DiskWrites, ShardSnapshot};
@@ -21,11 +20,10 @@ use crate::observability::traffic::Traffic;
 
 /// A tick this early still counts for the coming second.
 const EARLY_MS: i64 = 100;
-const LIMITS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
-pub(crate) async fn sample(state: AdminState, data_dir: PathBuf) {
-    let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
+pub(crate) async fn sample(state: AdminState, config: Arc<BrokerConfig>) {
+    let data_dir = absolute(&config.data_dir);
     state.history().samples().data_dir = data_dir.to_string_lossy().into_owned();
     let sampling = async {
         let mut sampler = Sampler::default();
@@ -36,34 +34,11 @@ pub(crate) async fn sample(state: AdminState, data_dir: PathBuf) {
             sampler.tick(&state, TimestampMs::now().0);
         }
     };
-    tokio::join!(sampling, follow_limits(&state, data_dir));
+    tokio::join!(sampling, hardware::follow(&state, &config));
 }
 
 fn second_of(time_ms: i64) -> i64 {
     (time_ms + EARLY_MS).div_euclid(SAMPLE_MS) * SAMPLE_MS
-}
-
-/// Reads the files at startup, and again while somebody looks at them.
-async fn follow_limits(state: &AdminState, data_dir: PathBuf) {
-    let mut logged = [None, None];
-    loop {
-        let dir = data_dir.clone();
-        let load = move || [Resource::Disk, Resource::Network].map(|it| it.load(&dir));
-        let Ok(loaded) = spawn_blocking(load).await else {
-            return;
-        };
-        for (loaded, logged) in loaded.iter().zip(&mut logged) {
-            let problem = loaded.clone().err();
-            if let Some(problem) = problem.as_ref().filter(|_| problem != *logged) {
-                warn!("{problem}");
-            }
-            *logged = problem;
-        }
-        let [disk, network] = loaded.map(Result::unwrap_or_default);
-        state.history().samples().limits = Limits { disk, network };
-        sleep(LIMITS_PAUSE).await;
-        state.history().limits_wanted.notified().await;
-    }
 }
 
 #[derive(Default)]
@@ -107,6 +82,11 @@ impl Sampler {
             let began_ms = second_of(now_ms) - SAMPLE_MS;
             samples.traffic.push(began_ms, traffic);
             samples.cores.push(began_ms, cores);
+            let mut dir_writes = BTreeMap::new();
+            for (dir, rate) in self.cores.iter().flat_map(|it| &it.dir_rates) {
+                *dir_writes.entry(*dir).or_default() += rate;
+            }
+            samples.dir_writes.push(began_ms, dir_writes);
         }
         if self.ticks.is_multiple_of(RECENT_SAMPLES) {
             let image = state.image();
@@ -141,6 +121,9 @@ pub(super) struct CoreCounters {
     snapshot: Option<(Instant, Traffic, DiskWrites)>,
     /// Snapshots have their own timer, so a tick may find the same one again. It then repeats this, once.
     repeat: Option<(Rates, Option<f32>)>,
+    /// Bytes written to each directory, and their rate in the last sample.
+    dir_bytes: Vec<(u16, u64)>,
+    dir_rates: Vec<(u16, f32)>,
 }
 
 impl CoreCounters {
@@ -153,6 +136,9 @@ impl CoreCounters {
         let total = busy + idle + spent(|it| it.delayed_ns);
         let fresh = self.rates(snapshot);
         let repeated = std::mem::replace(&mut self.repeat, fresh);
+        if fresh.or(repeated).is_none() {
+            self.dir_rates.clear();
+        }
         let (rates, flush_seconds) = fresh.or(repeated).unwrap_or_default();
         CoreSample {
             time: (total > 0.0).then(|| CoreShares {
@@ -168,9 +154,16 @@ impl CoreCounters {
     /// With the mean flush time. `None` without a new snapshot.
     fn rates(&mut self, snapshot: &ShardSnapshot) -> Option<(Rates, Option<f32>)> {
         let (at, now, writes) = (snapshot.taken_at?, snapshot.traffic, snapshot.disk_writes);
+        let dirs_before =
+            std::mem::replace(&mut self.dir_bytes, snapshot.written_bytes_by_dir.clone());
         let (before_at, before, before_writes) = self.snapshot.replace((at, now, writes))?;
         let seconds = Some((at - before_at).as_secs_f32()).filter(|it| *it > 0.0)?;
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f32 / seconds;
+        let dir_rates = self.dir_bytes.iter().filter_map(|(dir, bytes)| {
+            let (_, before) = dirs_before.iter().find(|it| it.0 == *dir)?;
+            Some((*dir, rate(*bytes, *before)))
+        });
+        self.dir_rates = dir_rates.collect();
         let rates = Rates {
             in_bytes: rate(now.in_bytes, before.in_bytes),
             out_bytes: rate(now.out_bytes, before.out_bytes),

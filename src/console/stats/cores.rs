@@ -3,14 +3,15 @@
 use serde::Serialize;
 
 use super::{CLUSTER, require_cluster, wrong_answer};
-use crate::admin::stats::limits::{self, Resource};
+use crate::admin::stats::limits::{self, Resource, Source};
 use crate::admin::stats::query::{CoreStats, NodeCores};
-use crate::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query};
+use crate::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
 use crate::console::{ApiError, Json, Session};
 use crate::security::acl::{Operation, ResourceType};
 
 /// Of one node. Padding the series of any number of cores would multiply the size of a response.
 const CORES_MAX: usize = 1024;
+const DISKS_MAX: usize = 1024;
 
 #[derive(Serialize)]
 pub(super) struct Cores {
@@ -23,8 +24,20 @@ struct Node {
     error: Option<String>,
     time_ms: Vec<i64>,
     cores: Vec<CoreStats>,
+    /// All disks together.
     disk: Option<Limit>,
+    disks: Vec<Disk>,
     network: Option<Limit>,
+    /// Whether its clients' traffic is loopback.
+    is_loopback: bool,
+}
+
+#[derive(Serialize)]
+struct Disk {
+    path: String,
+    is_offline: bool,
+    #[serde(flatten)]
+    limit: Limit,
 }
 
 #[derive(Serialize)]
@@ -32,6 +45,7 @@ struct Limit {
     used_bytes_per_second: f64,
     limit_bytes_per_second: Option<f64>,
     measured_at_ms: Option<i64>,
+    source: Option<Source>,
     command: String,
 }
 
@@ -71,13 +85,31 @@ impl Node {
             used_bytes_per_second: used,
             limit_bytes_per_second: measured.map(|it| it.bytes_per_second),
             measured_at_ms: measured.and_then(|it| it.measured_at_ms),
+            source: measured.and_then(|it| it.source),
             command: resource.command(&node.data_dir),
         };
-        let disk = limit(Resource::Disk, node.disk_bytes_per_second, node.limits.disk);
+        let disks = node.disks.iter().take(DISKS_MAX).map(|it| Disk {
+            path: it.path.clone(),
+            is_offline: it.is_offline,
+            limit: Limit {
+                command: Resource::Disk.command(&it.path),
+                ..limit(Resource::Disk, it.bytes_per_second, it.limit)
+            },
+        });
+        let disks: Vec<Disk> = disks.collect();
+        let mut disk = limit(Resource::Disk, node.disk_bytes_per_second, node.limits.disk);
+        let mut online = disks.iter().filter(|it| !it.is_offline);
+        if let Some(first) = online.next() {
+            disk.command.clone_from(&first.limit.command);
+            for other in online {
+                disk.command += &format!(" --data-dir {}", shell_word(&other.path));
+            }
+        }
         let network = limit(
             Resource::Network,
             node.network_bytes_per_second,
-            node.limits.network,
+            // A node of an earlier release takes any file.
+            node.limits.network.filter(|it| !it.may_be_loopback()),
         );
         Self {
             id,
@@ -85,7 +117,9 @@ impl Node {
             time_ms: node.time_ms,
             cores: node.cores,
             disk: Some(disk),
+            disks,
             network: Some(network),
+            is_loopback: node.limits.is_loopback,
         }
     }
 }
@@ -106,5 +140,14 @@ mod tests {
         assert_eq!(core.flush_seconds, [Some(1.0), Some(2.0)]);
         assert_eq!(core.hottest.len(), 1);
         assert_eq!(core.hottest[0].topic, "open");
+    }
+
+    #[test]
+    fn the_network_limit_of_an_earlier_release_may_be_loopback_and_is_not_shown() {
+        let saved = json!({"bytes_per_second": 4e9, "measured_at_ms": 5});
+        let answer = json!({"limits": {"disk": saved, "network": saved}});
+        let node = Node::new(1, serde_json::from_value(answer).unwrap(), |_| true);
+        assert_eq!(node.disk.unwrap().limit_bytes_per_second, Some(4e9));
+        assert_eq!(node.network.unwrap().limit_bytes_per_second, None);
     }
 }

@@ -79,19 +79,19 @@ impl Partitions {
 
     pub(in crate::shard) fn disk_writes(&self) -> DiskWrites {
         let mut writes = DiskWrites::default();
-        for storage in self.stores().iter().map(|it| &it.storage) {
-            let segments = storage.segment_writes();
-            writes.bytes += segments.bytes + storage.backlog.written_back_bytes.get();
-            writes.flushes += segments.flushes;
-            writes.flush_time += segments.flush_time;
-            if let Some(commit_log) = storage.commit_log() {
-                let counters = commit_log.counters();
-                writes.bytes += counters.bytes.get();
-                writes.flushes += counters.groups.get();
-                writes.flush_time += counters.write_time.get();
-            }
+        for store in self.stores() {
+            store.add_writes(&mut writes);
         }
         writes
+    }
+
+    pub(in crate::shard) fn written_bytes_by_dir(&self) -> Vec<(u16, u64)> {
+        let written = |store: &Store| {
+            let mut writes = DiskWrites::default();
+            store.add_writes(&mut writes);
+            (store.dir.0, writes.bytes)
+        };
+        self.stores().iter().map(|it| written(it)).collect()
     }
 
     pub(in crate::shard) fn backlog(&self) -> BacklogSnapshot {
@@ -135,5 +135,20 @@ impl Partitions {
                 Some(config.producer_state_bytes),
             ),
         ]
+    }
+}
+
+impl Store {
+    fn add_writes(&self, writes: &mut DiskWrites) {
+        let segments = self.storage.segment_writes();
+        writes.bytes += segments.bytes + self.storage.backlog.written_back_bytes.get();
+        writes.flushes += segments.flushes;
+        writes.flush_time += segments.flush_time;
+        if let Some(commit_log) = self.storage.commit_log() {
+            let counters = commit_log.counters();
+            writes.bytes += counters.bytes.get();
+            writes.flushes += counters.groups.get();
+            writes.flush_time += counters.write_time.get();
+        }
     }
 }

@@ -63,7 +63,13 @@ export const monitoring: Steps = {
         ...(real[core % real.length] as (typeof real)[0]),
         core,
       }));
-      node.disk = { used_bytes_per_second: 4e8, limit_bytes_per_second: 5e8, measured_at_ms: Date.now(), command: "" };
+      node.disk = {
+        used_bytes_per_second: 4e8,
+        limit_bytes_per_second: 5e8,
+        measured_at_ms: Date.now(),
+        source: "sweep",
+        command: "",
+      };
     }
     await tab.page.route("**/v1/cores", (route) => route.fulfill({ json: { nodes } }));
     await tab.go("/cores");

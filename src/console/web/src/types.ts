@@ -95,6 +95,7 @@ export interface Limit {
   used_bytes_per_second: number;
   limit_bytes_per_second: number | null;
   measured_at_ms: number | null;
+  source: "sweep" | "second_host" | "link_speed" | "other" | null;
   /** The command that measures it. */
   command: string;
 }
@@ -106,8 +107,12 @@ export interface Cores {
     error: string | null;
     time_ms: number[];
     cores: Core[];
+    /** All disks together. */
     disk: Limit | null;
+    disks: (Limit & { path: string; is_offline: boolean })[];
     network: Limit | null;
+    /** Whether only clients on the node's own host can reach it. */
+    is_loopback: boolean;
   }[];
 }
 

@@ -76,8 +76,18 @@ export function NodeCores({
         <Hottest cores={shown} shown={hottestRows(node.cores.length)} />
       </div>
       <div class="gauges">
-        {node.disk && <Gauge title="Disk writes" limit={node.disk} />}
-        {node.network && <Gauge title="Network" limit={node.network} />}
+        {node.disks.length > 1
+          ? node.disks.map((disk) => (
+              <Gauge
+                key={disk.path}
+                title={`Writes to ${disk.path}${disk.is_offline ? " (offline)" : ""}`}
+                limit={disk}
+              />
+            ))
+          : node.disk && <Gauge title="Disk writes" limit={node.disk} />}
+        {node.network && (
+          <Gauge title={node.is_loopback ? "Network (clients on loopback)" : "Network"} limit={node.network} />
+        )}
       </div>
     </Card>
   );
