@@ -7,9 +7,13 @@ mod support;
 mod clients;
 #[path = "../support/confine.rs"]
 mod confine;
+#[path = "../cluster/harness/network.rs"]
+#[allow(dead_code)] // its faults
+mod network;
 
 mod bench;
 mod bench_all;
+mod bench_limits;
 mod bench_retries;
 mod broker_configs;
 mod commands;
