@@ -18,7 +18,7 @@ pub(crate) mod cluster;
 mod core_keys;
 pub mod cores;
 pub mod describe;
-mod encoding;
+pub(crate) mod encoding;
 pub mod endpoint;
 mod environment;
 mod error;

@@ -27,6 +27,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 
 use super::consume::ConsumeArgs;
 use super::end_to_end::EndToEndArgs;
+use super::host::this_host;
 use super::report::Report;
 use super::results::{Generator, LoadResult, Node, RUN_KEY, Run};
 use super::{TargetArgs, consume, end_to_end, produce};
@@ -298,7 +299,7 @@ fn describe(survey: &Survey, topic: &TopicInfo, loads: Vec<LoadResult>) -> Run {
         partitions: topic.partitions.len(),
         replication_factor: topic.partitions.first().map_or(0, |it| it.replicas.len()),
         generator: Generator {
-            host: survey::this_host(),
+            host: this_host(),
             cores: setup.generator.cores.clone(),
             shared_cores: setup.shared_cores(),
         },

@@ -5,12 +5,14 @@
 //! and [`net`] (each measures a [`limit`], which [`save`] stores), [`all`], then what they share: [`load`] (duration and progress),
 //! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
 //! Producers (over a [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the
-//! [`target`] topic through a [`router`].
+//! [`target`] topic through a [`router`]. [`scale`] runs `produce` against scratch brokers, [`compare`] reads
+//! saved results, and [`page`] writes `--report`.
 //!
 //! Deliberately absent: the ordinary client's batching. The generator sends the same bytes again
 //! and again, so that a broker is measured and not the client.
 
 mod all;
+mod compare;
 mod consume;
 mod disk;
 mod disk_report;
@@ -19,11 +21,13 @@ mod fetcher;
 mod fetching;
 mod flights;
 mod histogram;
+mod host;
 mod limit;
 mod load;
 mod meter;
 mod net;
 mod net_traffic;
+mod page;
 mod pipeline;
 mod produce;
 mod receiver;
@@ -33,6 +37,7 @@ mod resources;
 mod results;
 mod router;
 mod save;
+mod scale;
 mod sender;
 mod skew;
 mod target;
@@ -54,7 +59,9 @@ pub use consume::ConsumeArgs;
 pub use disk::DiskArgs;
 pub use end_to_end::EndToEndArgs;
 pub use net::NetArgs;
+use page::{Page, PageArgs};
 pub use produce::ProduceArgs;
+use report::Report;
 
 /// Benchmark a broker, or this machine's disk and network.
 #[derive(Debug, Args)]
@@ -66,7 +73,10 @@ Examples:
   ringmain bench end-to-end --rate 20000 --partitions 100 --histogram out.hgrm
   ringmain bench disk --data-dir /var/lib/ringmain   # disk throughput and fsync latency
   ringmain bench net                                 # loopback throughput and latency
-  ringmain bench all                                 # compare the broker with the hardware limits")]
+  ringmain bench all                                 # compare the broker with the hardware limits
+  ringmain bench all --report run.html               # the same, and a page with charts
+  ringmain bench scale --cores 0-15                  # throughput on 1, 2, 4, 8 and 16 cores
+  ringmain bench compare kafka.json ringmain.json    # two results of --json")]
 pub struct BenchArgs {
     #[command(subcommand)]
     command: BenchCommand,
@@ -86,6 +96,10 @@ enum BenchCommand {
     Net(NetArgs),
     /// Run all benchmarks, compare them with the hardware limits and report the bottleneck.
     All(AllArgs),
+    /// Measure how throughput and CPU per record scale with the number of cores.
+    Scale(scale::ScaleArgs),
+    /// Compare two saved results, with their spread.
+    Compare(compare::CompareArgs),
 }
 
 /// Options of both halves of the load generator.
@@ -145,17 +159,29 @@ struct OutputArgs {
     /// written to NAME.KIND.hgrm.
     #[arg(long, value_name = "FILE")]
     histogram: Option<PathBuf>,
+    #[command(flatten)]
+    page: PageArgs,
 }
 
 /// Runs a benchmark and prints its report.
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
-    let (report, output) = match &args.command {
-        BenchCommand::Produce(args) => (produce::run(args, None)?, &args.target.output),
-        BenchCommand::Consume(args) => (consume::run(args, None)?, &args.target.output),
-        BenchCommand::EndToEnd(args) => (end_to_end::run(args, None)?, args.output()),
-        BenchCommand::Disk(args) => (disk::run(args)?, &args.output),
-        BenchCommand::Net(args) => (net::run(args)?, &args.output),
-        BenchCommand::All(args) => (all::run(args)?, &args.target.output),
-    };
-    report.print(output).map_err(Failure::run)
+    match &args.command {
+        BenchCommand::Produce(args) => measure(&args.target.output, &|| produce::run(args, None)),
+        BenchCommand::Consume(args) => measure(&args.target.output, &|| consume::run(args, None)),
+        BenchCommand::EndToEnd(args) => measure(args.output(), &|| end_to_end::run(args, None)),
+        BenchCommand::Disk(args) => measure(&args.output, &|| disk::run(args)),
+        BenchCommand::Net(args) => measure(&args.output, &|| net::run(args)),
+        BenchCommand::All(args) => measure(&args.target.output, &|| all::run(args)),
+        BenchCommand::Scale(args) => scale::run(args),
+        BenchCommand::Compare(args) => compare::run(args),
+    }
+}
+
+fn measure(output: &OutputArgs, run: &dyn Fn() -> Result<Report, Failure>) -> Result<(), Failure> {
+    output.page.check()?;
+    let mut report = run()?;
+    report.set("host", serde_json::json!(host::this_host()));
+    let printed = report.print(output).map_err(Failure::run);
+    output.page.write(|| Page::of(&report))?;
+    printed
 }

@@ -44,7 +44,7 @@ pub struct NetArgs {
     /// authentication: keep the port open only during the test.
     #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "0.0.0.0:5210")]
     #[arg(value_parser = parse_address)]
-    #[arg(conflicts_with_all = ["connect", "cores", "json", "histogram", "save"])]
+    #[arg(conflicts_with_all = ["connect", "cores", "json", "histogram", "report", "save"])]
     serve: Option<String>,
     /// Address of a host running `ringmain bench net --serve` [default: loopback].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]

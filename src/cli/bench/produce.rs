@@ -129,6 +129,7 @@ pub fn run(args: &ProduceArgs, network_limit: Option<f64>) -> Result<Report, Fai
     report.add_retries(outcome.retries, outcome.lost_connections);
     report.add_bottleneck(&outcome.bottleneck(args.rate, network_limit));
     args.describe(&shape, &mut report);
+    report.set("partitions", prepared.topic.partitions.len());
     Ok(report)
 }
 

@@ -94,6 +94,14 @@ impl Report {
         Some(all)
     }
 
+    pub fn json(&self) -> &Map<String, Value> {
+        &self.json
+    }
+
+    pub fn rows(&self) -> &[Vec<String>] {
+        &self.rows
+    }
+
     /// A figure by its JSON pointer, `/latency_ms/p50`.
     pub fn number(&self, pointer: &str) -> Option<f64> {
         self.figure(pointer)?.as_f64()

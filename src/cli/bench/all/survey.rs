@@ -17,7 +17,6 @@ use super::words::nodes;
 use crate::cli::Failure;
 use crate::cli::bench::meter::find_listener;
 use crate::cli::bench::resources::read_threads;
-use crate::cli::bench::results::Host;
 use crate::cli::cluster::admin_client::AdminClient;
 use crate::cli::options::ConnectArgs;
 use crate::client::configs::Resource;
@@ -271,28 +270,6 @@ pub(super) fn note_placement(setup: &mut Setup, topic: &TopicInfo) {
             .filter(|it| it.replicas.contains(&node.id))
             .count() as f64
             / all;
-    }
-}
-
-pub(super) fn this_host() -> Host {
-    let field = |path: &str, name: &str| {
-        let text = fs::read_to_string(path).ok()?;
-        let line = text.lines().find(|line| line.starts_with(name))?;
-        Some(line.split_once(':')?.1.trim().to_owned())
-    };
-    let memory = field("/proc/meminfo", "MemTotal");
-    let kibibytes = memory.and_then(|it| it.split(' ').next()?.parse::<u64>().ok());
-    let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let names = rustix::system::uname();
-    Host {
-        name: names.nodename().to_string_lossy().into_owned(),
-        cpu_model: field("/proc/cpuinfo", "model name").unwrap_or_default(),
-        cores: cpus
-            .lines()
-            .filter(|it| it.starts_with("processor"))
-            .count(),
-        memory_bytes: kibibytes.unwrap_or(0) << 10,
-        kernel: names.release().to_string_lossy().into_owned(),
     }
 }
 
