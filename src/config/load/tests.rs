@@ -198,7 +198,7 @@ fn errors_name_their_source_and_no_secret() {
             "s.properties:2: `--config` has a line that is no setting",
         ),
         (assign("num.partitions=0"), "--override: Invalid value 0"),
-        (assign("log.dirs=/a,/b"), "--override: `log.dirs` names 2"),
+        (assign("log.dirs=,"), "--override: `log.dirs` is empty"),
         (
             assign("ssl.key.passwordsecret"),
             "`--override` expects KEY=VALUE",
