@@ -5,6 +5,7 @@
 pub mod bench_disk;
 pub mod blocks;
 pub(crate) mod cgroup;
+pub(crate) mod device;
 pub mod disk;
 pub mod executor;
 pub(crate) mod link;

@@ -8,16 +8,19 @@
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::fs::OFlags;
 
+use super::device::{self, Descriptor, Device, Kind, Ticket};
 use super::disk::{Disk, OpenMode, Space, is_gone};
 use super::workers::{self, Lane};
 use super::{executor, ring};
 use crate::base::TimestampMs;
 pub(crate) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile, RealShared};
+pub(super) use removed::FreeSpaceThread;
 use removed::Removed;
 
 mod file;
@@ -31,7 +34,7 @@ const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(100);
 /// The machine's file systems, from inside one executor.
 #[derive(Debug, Clone, Default)]
 pub struct RealDisk {
-    _private: (),
+    device: Option<Arc<Device>>,
 }
 
 impl RealDisk {
@@ -41,7 +44,7 @@ impl RealDisk {
     /// The file is missing, or the file system has no direct I/O.
     pub async fn new(probe_file: &Path) -> io::Result<Self> {
         let path = probe_file.to_owned();
-        blocking(move || check_direct_io(&path)).await?;
+        executor::run_blocking(move || check_direct_io(&path)).await?;
         Ok(Self::probed_elsewhere())
     }
 
@@ -49,13 +52,37 @@ impl RealDisk {
     pub fn probed_elsewhere() -> Self {
         Self::default()
     }
-}
 
-/// Runs `work` on the executor's helper thread.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    executor::run_blocking(work).await
+    /// One whose operations fail with `device`, and wait for no other.
+    pub(crate) fn on(device: Option<Arc<Device>>) -> Self {
+        Self { device }
+    }
+
+    pub(crate) fn device(&self) -> Option<&Arc<Device>> {
+        self.device.as_ref()
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        kind: Kind,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        device::blocking(self.device(), kind, work).await
+    }
+
+    fn free(&self, file: Removed) -> Result<(), Removed> {
+        file.free(self.device().map_or(&removed::THREAD, |it| &it.free_space))
+    }
+
+    async fn open_descriptor(&self, path: &Path, flags: OFlags) -> io::Result<Arc<Descriptor>> {
+        let kind = match flags.contains(OFlags::CREATE) {
+            true => Kind::Change,
+            false => Kind::Lookup,
+        };
+        let open = async |_ticket| ring::current()?.open(path, flags).await;
+        let descriptor = device::submit(self.device(), kind, open).await?;
+        Ok(Descriptor::new(descriptor, self.device.clone()))
+    }
 }
 
 fn with_path(path: &Path, error: io::Error) -> io::Error {
@@ -66,12 +93,12 @@ impl Disk for RealDisk {
     type File = RealFile;
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<RealFile> {
-        RealFile::open(path, mode).await
+        RealFile::open(self, path, mode).await
     }
 
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let path = path.to_owned();
-        blocking(move || {
+        self.blocking(Kind::Lookup, move || {
             std::fs::read_dir(&path)
                 .map_err(|error| with_path(&path, error))?
                 .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
@@ -82,7 +109,7 @@ impl Disk for RealDisk {
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
         let path = path.to_owned();
-        blocking(move || {
+        self.blocking(Kind::Lookup, move || {
             let mut files = Vec::new();
             for entry in std::fs::read_dir(&path).map_err(|error| with_path(&path, error))? {
                 let entry = entry?;
@@ -101,7 +128,7 @@ impl Disk for RealDisk {
 
     async fn space(&self, path: &Path) -> io::Result<Space> {
         let path = path.to_owned();
-        blocking(move || {
+        self.blocking(Kind::Lookup, move || {
             let found =
                 rustix::fs::statvfs(&path).map_err(|error| with_path(&path, error.into()))?;
             Ok(Space {
@@ -114,28 +141,30 @@ impl Disk for RealDisk {
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        blocking(move || std::fs::create_dir_all(&path).map_err(|error| with_path(&path, error)))
-            .await
+        self.blocking(Kind::Change, move || {
+            std::fs::create_dir_all(&path).map_err(|error| with_path(&path, error))
+        })
+        .await
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (from.to_owned(), to.to_owned());
-        blocking(move || {
+        let (this, from, to) = (self.clone(), from.to_owned(), to.to_owned());
+        self.blocking(Kind::Change, move || {
             let replaced = Removed::open(&to);
             std::fs::rename(&from, &to).map_err(|error| with_path(&from, error))?;
             // Without room its space goes at once.
-            let _ = replaced.map(Removed::free);
+            let _ = replaced.map(|file| this.free(file));
             Ok(())
         })
         .await
     }
 
     async fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let path = path.to_owned();
-        blocking(move || {
+        let (this, path) = (self.clone(), path.to_owned());
+        self.blocking(Kind::Change, move || {
             let removed = Removed::open(&path);
             std::fs::remove_file(&path).map_err(|error| with_path(&path, error))?;
-            let _ = removed.map(Removed::free);
+            let _ = removed.map(|file| this.free(file));
             Ok(())
         })
         .await
@@ -144,6 +173,7 @@ impl Disk for RealDisk {
     async fn remove_files(&self, paths: Vec<PathBuf>) -> io::Result<()> {
         let mut paths = paths.into_iter();
         loop {
+            let this = self.clone();
             let remove = move || {
                 let mut without_room = None;
                 while without_room.is_none()
@@ -152,15 +182,20 @@ impl Disk for RealDisk {
                     let removed = Removed::open(&path);
                     is_gone(std::fs::remove_file(&path))
                         .map_err(|error| with_path(&path, error))?;
-                    without_room = removed.and_then(|file| file.free().err());
+                    without_room = removed.and_then(|file| this.free(file).err());
                 }
                 Ok((paths, without_room))
             };
-            let (left, without_room) = blocking(remove).await?;
+            let (left, without_room) = self.blocking(Kind::Change, remove).await?;
             let Some(mut file) = without_room else {
                 return Ok(());
             };
-            while let Err(again) = file.free() {
+            while let Err(again) = self.free(file) {
+                if self.device().is_some_and(|it| it.failure().is_some()) {
+                    // The close may hang.
+                    std::mem::forget(again);
+                    return Err(io::Error::other("the disk has failed"));
+                }
                 file = again;
                 executor::sleep(LOOK_FOR_ROOM_EVERY).await;
             }
@@ -173,33 +208,45 @@ impl Disk for RealDisk {
         let files = files.into_iter().map(|(name, _)| path.join(name));
         self.remove_files(files.collect()).await?;
         let path = path.to_owned();
-        blocking(move || std::fs::remove_dir_all(&path).map_err(|error| with_path(&path, error)))
-            .await
+        self.blocking(Kind::Change, move || {
+            std::fs::remove_dir_all(&path).map_err(|error| with_path(&path, error))
+        })
+        .await
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let synced = async {
-            let ring = ring::current()?;
-            ring.sync_all(ring.open(path, OFlags::RDONLY).await?).await
+            let dir = self.open_descriptor(path, OFlags::RDONLY).await?;
+            let sync = async |ticket: Ticket| ring::current()?.sync_all(ticket.with(dir)).await;
+            device::submit(self.device(), Kind::Write, sync).await
         };
         synced.await.map_err(|error| with_path(path, error))
     }
 
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let path = path.to_owned();
-        blocking(move || read_whole(&path)).await
+        self.blocking(Kind::Lookup, move || read_whole(&path)).await
     }
 
     async fn read_files(&self, paths: Vec<PathBuf>) -> Vec<io::Result<Vec<u8>>> {
-        let read_all = move || paths.iter().map(|path| read_whole(path)).collect();
-        executor::run_blocking(read_all).await
+        let count = paths.len();
+        let read_all = move || Ok(paths.iter().map(|path| read_whole(path)).collect());
+        let files = self.blocking(Kind::Lookup, read_all).await;
+        files.unwrap_or_else(|error| {
+            let failed = |_| Err(io::Error::new(error.kind(), error.to_string()));
+            (0..count).map(failed).collect()
+        })
     }
 
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
         let (owned, contents) = (path.to_owned(), contents.to_vec());
         let written = async {
-            let file = blocking(move || write_whole(&owned, &contents)).await?;
-            ring::current()?.sync_data(file).await
+            let file = self
+                .blocking(Kind::Change, move || write_whole(&owned, &contents))
+                .await?;
+            let file = Descriptor::new(file.into(), self.device.clone());
+            let sync = async |ticket: Ticket| ring::current()?.sync_data(ticket.with(file)).await;
+            device::submit(self.device(), Kind::Write, sync).await
         };
         written.await.map_err(|error| with_path(path, error))
     }
@@ -210,12 +257,16 @@ impl Disk for RealDisk {
             let file = std::fs::OpenOptions::new().write(true).open(owned)?;
             file.write_all_at(&bytes, position)
         };
-        blocking(write).await.map_err(|it| with_path(path, it))
+        self.blocking(Kind::Change, write)
+            .await
+            .map_err(|it| with_path(path, it))
     }
 
     async fn modified(&self, path: &Path) -> io::Result<Option<TimestampMs>> {
         let path = path.to_owned();
-        let metadata = blocking(move || std::fs::metadata(path)).await?;
+        let metadata = self
+            .blocking(Kind::Lookup, move || std::fs::metadata(path))
+            .await?;
         let time_ms = metadata.mtime().saturating_mul(1000);
         let time_ms = time_ms.saturating_add(metadata.mtime_nsec() / 1_000_000);
         Ok(Some(TimestampMs(time_ms)))
@@ -224,7 +275,10 @@ impl Disk for RealDisk {
     async fn set_modified(&self, path: &Path, time: TimestampMs) -> io::Result<()> {
         let path = path.to_owned();
         let time = UNIX_EPOCH + Duration::from_millis(time.0.try_into().unwrap_or(0));
-        blocking(move || std::fs::File::open(path)?.set_modified(time)).await
+        self.blocking(Kind::Change, move || {
+            std::fs::File::open(path)?.set_modified(time)
+        })
+        .await
     }
 
     async fn settle(&self) {

@@ -142,7 +142,9 @@ pub(super) async fn end() {
 pub struct Ring {
     state: RefCell<State>,
     eventfd: OwnedFd,
-    permits: Semaphore,
+    permits: RefCell<Semaphore>,
+    /// What the [devices](Ring::add_device) may have in flight together.
+    device_operations: Cell<u32>,
     flushes: Cell<u64>,
     bell: Arc<Bell>,
     /// How long the executor waited in the kernel for completions.
@@ -165,7 +167,8 @@ impl Ring {
         Ok(Rc::new(Self {
             state: RefCell::new(State::new(&eventfd)?),
             eventfd,
-            permits: Semaphore::new(OPERATIONS_MAX as usize),
+            permits: RefCell::new(Semaphore::new(OPERATIONS_MAX as usize)),
+            device_operations: Cell::new(0),
             flushes: Cell::new(0),
             bell: Arc::new(Bell::new()?),
             waited: Cell::new(Duration::ZERO),
@@ -180,7 +183,17 @@ impl Ring {
 
     /// Operations that the kernel has, abandoned ones included; watches are none.
     pub fn in_flight(&self) -> usize {
-        self.permits.capacity() - self.permits.free()
+        let permits = self.permits.borrow();
+        permits.capacity() - permits.free()
+    }
+
+    /// Makes room for a device that keeps at most so many operations in flight, and may never complete them. From now
+    /// on kernel workers start all operations: ext4 can wait for its journal in one that is not to block.
+    pub(super) fn add_device(&self, operations: u32) {
+        self.device_operations.update(|all| all + operations);
+        let all = self.device_operations.get();
+        (self.permits).replace(Semaphore::new(all.max(OPERATIONS_MAX) as usize));
+        self.state.borrow().allow_workers(all);
     }
 
     fn usage(&self) -> RingUsage {
@@ -190,7 +203,7 @@ impl Ring {
             operations: handed_over.operations,
             flushes: self.flushes.get(),
             in_flight: self.in_flight() as u64,
-            waiting: self.permits.waiters() as u64,
+            waiting: self.permits.borrow().waiters() as u64,
         }
     }
 
@@ -422,7 +435,12 @@ impl Ring {
         entry: squeue::Entry,
         kept: T,
     ) -> (io::Result<usize>, T) {
-        let permit = self.permits.acquire(1).await;
+        let permit = self.permits.borrow().acquire(1);
+        let permit = permit.await;
+        let entry = match self.device_operations.get() {
+            0 => entry,
+            _ => entry.flags(squeue::Flags::ASYNC),
+        };
         Operation {
             ring: Rc::clone(self),
             key: self.submit(&entry),

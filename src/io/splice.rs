@@ -25,6 +25,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::device::{self, Descriptor, Device, Kind, Ticket};
 use super::executor::{self, Task};
 use super::local::Semaphore;
 use super::pace;
@@ -42,11 +43,15 @@ mod tests;
 
 /// A file's descriptor that reads through the page cache.
 #[derive(Debug, Clone)]
-pub struct SpliceSource(Arc<OwnedFd>);
+pub struct SpliceSource(Arc<Descriptor>);
 
 impl SpliceSource {
     pub fn new(descriptor: OwnedFd) -> Self {
-        Self(Arc::new(descriptor))
+        Self::on(descriptor, None)
+    }
+
+    pub(super) fn on(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Self {
+        Self(Descriptor::new(descriptor, device))
     }
 }
 
@@ -190,9 +195,12 @@ async fn send_part(
 async fn fill(ring: Rc<Ring>, part: Part, pipe: Pipe) -> Filled {
     pace::before_read(part.len).await;
     let len = u32::try_from(part.len).unwrap_or(u32::MAX);
-    let moved = ring
-        .splice(part.source, Some(part.position), pipe.writer(), len)
-        .await?;
+    let splice = async |ticket: Ticket| {
+        let source = ticket.with(part.source.clone());
+        ring.splice(source, Some(part.position), pipe.writer(), len)
+            .await
+    };
+    let moved = device::submit(part.source.0.device.as_ref(), Kind::Reply, splice).await?;
     if moved == 0 {
         return Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,

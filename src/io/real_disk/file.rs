@@ -3,9 +3,9 @@
 //! Deliberately absent: glommio's `DmaFile`. Opening one looks its device up in sysfs, and panics where device 259:0
 //! is a partition, as on many NVMe hosts.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::ops::{Deref, DerefMut};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use glommio::io::DmaBuffer;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::io::Errno;
 
-use super::{blocking, with_path};
+use super::{RealDisk, with_path};
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::io::blocks::HugeBlocks;
+use crate::io::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
 use crate::io::disk::{DiskFile, OpenMode};
 use crate::io::pace;
 use crate::io::ring::{self, StableBytes, StableBytesMut};
@@ -26,38 +27,48 @@ use crate::io::splice::SpliceSource;
 
 /// A segment file, opened with O_DIRECT.
 #[derive(Debug)]
-pub struct RealFile(Arc<SharedFile>);
+pub struct RealFile {
+    file: Arc<SharedFile>,
+    read_kind: Kind,
+}
 
 impl RealFile {
-    pub(super) async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
+    pub(super) async fn open(disk: &RealDisk, path: &Path, mode: OpenMode) -> io::Result<Self> {
         let flags = match mode {
             OpenMode::Existing => OFlags::RDWR,
             OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
         };
         let opened = async {
-            let descriptor = ring::current()?.open(path, flags).await?;
-            bypass_page_cache(&descriptor)?;
+            let descriptor = disk.open_descriptor(path, flags).await?;
+            bypass_page_cache(descriptor.as_fd())?;
             Ok(descriptor)
         };
         let descriptor = opened.await.map_err(|error| with_path(path, error))?;
-        Ok(Self(Arc::new(SharedFile {
-            descriptor: Arc::new(descriptor),
-            cached: OnceLock::new(),
-        })))
+        Ok(Self {
+            file: Arc::new(SharedFile {
+                descriptor,
+                cached: OnceLock::new(),
+            }),
+            read_kind: Kind::Read,
+        })
     }
 
     /// Keeps the file open while the kernel uses it.
-    fn descriptor(&self) -> Arc<OwnedFd> {
-        Arc::clone(&self.0.descriptor)
+    fn descriptor(&self) -> Arc<Descriptor> {
+        Arc::clone(&self.file.descriptor)
+    }
+
+    fn device(&self) -> Option<&Arc<Device>> {
+        self.file.descriptor.device.as_ref()
     }
 }
 
 /// Fails unless the file exists and can be read directly. Blocks.
 pub(crate) fn check_direct_io(path: &Path) -> io::Result<()> {
-    bypass_page_cache(&std::fs::File::open(path)?.into())
+    bypass_page_cache(std::fs::File::open(path)?.as_fd())
 }
 
-fn bypass_page_cache(descriptor: &OwnedFd) -> io::Result<()> {
+fn bypass_page_cache(descriptor: BorrowedFd<'_>) -> io::Result<()> {
     // Before Linux 6.6 tmpfs refuses the flag. It has no device that the cache could hide.
     let is_tmpfs =
         || rustix::fs::fstatfs(descriptor).is_ok_and(|it| it.f_type == libc::TMPFS_MAGIC);
@@ -65,6 +76,12 @@ fn bypass_page_cache(descriptor: &OwnedFd) -> io::Result<()> {
         Err(Errno::INVAL) if is_tmpfs() => Ok(()),
         set => Ok(set?),
     }
+}
+
+/// Blocks.
+fn write_pieces_now(descriptor: impl AsFd, pieces: &[Bytes], position: u64) -> io::Result<usize> {
+    let slices: Vec<_> = pieces.iter().map(|it| IoSlice::new(it)).collect();
+    Ok(rustix::io::pwritev(descriptor, &slices, position)?)
 }
 
 async fn write_pieces(
@@ -159,7 +176,7 @@ pub struct RealShared(Arc<SharedFile>);
 
 #[derive(Debug)]
 struct SharedFile {
-    descriptor: Arc<OwnedFd>,
+    descriptor: Arc<Descriptor>,
     /// Opened at the first use; nothing where that failed.
     cached: OnceLock<Option<SpliceSource>>,
 }
@@ -168,10 +185,10 @@ impl SharedFile {
     /// The same file once more, without O_DIRECT, for splices from the page cache and writes into it.
     fn cached(&self) -> Option<SpliceSource> {
         let open = || {
-            let path = format!("/proc/self/fd/{}", self.descriptor.as_raw_fd());
+            let path = format!("/proc/self/fd/{}", self.descriptor.as_fd().as_raw_fd());
             let flags = OFlags::RDWR | OFlags::CLOEXEC;
             let descriptor = rustix::fs::open(path, flags, Mode::empty()).ok()?;
-            Some(SpliceSource::new(descriptor))
+            Some(SpliceSource::on(descriptor, self.descriptor.device.clone()))
         };
         self.cached.get_or_init(open).clone()
     }
@@ -193,11 +210,12 @@ impl DiskFile for RealFile {
 
     async fn write_at(&self, buffer: Rc<RealBuffer>, position: u64) -> io::Result<()> {
         let wanted = buffer.len();
-        let descriptor = self.descriptor();
-        let (written, _) = ring::current()?
-            .write_at(descriptor, buffer, position)
-            .await;
-        check_written(written?, wanted, position)
+        let write = async |ticket: Ticket| {
+            let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
+            ring.write_at(descriptor, buffer, position).await.0
+        };
+        let written = submit(self.device(), Kind::Write, write).await?;
+        check_written(written, wanted, position)
     }
 
     async fn write_durably_at(
@@ -206,27 +224,39 @@ impl DiskFile for RealFile {
         len: usize,
         position: u64,
     ) -> io::Result<Duration> {
-        let descriptor = self.descriptor();
-        let ring = ring::current()?;
-        let started = Instant::now();
-        let (written, _) = ring
-            .write_durably_at(descriptor, buffer, len, position)
-            .await;
-        let took = started.elapsed();
-        pace::flushed(len, took);
-        check_written(written?, len, position)?;
-        Ok(took)
+        let write = async |ticket: Ticket| {
+            let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
+            let started = Instant::now();
+            let (written, _) = ring
+                .write_durably_at(descriptor, buffer, len, position)
+                .await;
+            let took = started.elapsed();
+            pace::flushed(len, took);
+            check_written(written?, len, position)?;
+            Ok(took)
+        };
+        submit(self.device(), Kind::Write, write).await
     }
 
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
-        write_pieces(self.descriptor(), pieces, position).await
+        let write = async |ticket: Ticket| {
+            write_pieces(ticket.with(self.descriptor()), pieces, position).await
+        };
+        submit(self.device(), Kind::Write, write).await
     }
 
     async fn write_cached_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
-        match self.0.cached() {
-            Some(descriptor) => write_pieces(descriptor, pieces, position).await,
-            None => self.write_pieces_at(pieces, position).await,
+        let Some(descriptor) = self.file.cached() else {
+            return self.write_pieces_at(pieces, position).await;
+        };
+        if self.device().is_none() {
+            return write_pieces(descriptor, pieces, position).await;
         }
+        // The ring's workers run such writes in turn if their inodes have the same hash, whichever disks they are on.
+        let wanted = pieces.iter().map(Bytes::len).sum();
+        let write = move || write_pieces_now(descriptor, &pieces, position);
+        let written = blocking(self.device(), Kind::Append, write).await?;
+        check_written(written, wanted, position)
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
@@ -234,9 +264,13 @@ impl DiskFile for RealFile {
         let first = position - position % block;
         let skip = (position - first) as usize;
         let buffer = self.allocate((skip + len).next_multiple_of(DISK_BLOCK_BYTES));
-        let descriptor = self.descriptor();
-        let (read, blocks) = ring::current()?.read_at(descriptor, buffer, first).await;
-        let end = (skip + len).min(read?);
+        let read = async |ticket: Ticket| {
+            let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
+            let (read, blocks) = ring.read_at(descriptor, buffer, first).await;
+            Ok((read?, blocks))
+        };
+        let (read, blocks) = submit(self.device(), self.read_kind, read).await?;
+        let end = (skip + len).min(read);
         Ok(RealBytes {
             start: skip.min(end),
             end,
@@ -245,27 +279,37 @@ impl DiskFile for RealFile {
     }
 
     async fn sync_data(&self) -> io::Result<()> {
-        let descriptor = self.descriptor();
-        ring::current()?.sync_data(descriptor).await
+        let sync = async |ticket: Ticket| {
+            let descriptor = ticket.with(self.descriptor());
+            ring::current()?.sync_data(descriptor).await
+        };
+        submit(self.device(), Kind::Write, sync).await
     }
 
     async fn preallocate(&self, len: u64) -> io::Result<()> {
-        ring::current()?.allocate(self.descriptor(), len).await
+        let descriptor = self.descriptor();
+        if self.device().is_none() {
+            return ring::current()?.allocate(descriptor, len).await;
+        }
+        // Not in the ring, for the reason in `write_cached_at`.
+        let allocate = move || Ok(fallocate(descriptor, FallocateFlags::empty(), 0, len)?);
+        blocking(self.device(), Kind::Append, allocate).await
     }
 
     async fn truncate(&self, len: u64) -> io::Result<()> {
         let descriptor = self.descriptor();
-        blocking(move || Ok(rustix::fs::ftruncate(descriptor, len)?)).await
+        let truncate = move || Ok(rustix::fs::ftruncate(descriptor, len)?);
+        blocking(self.device(), Kind::Change, truncate).await
     }
 
     async fn size(&self) -> io::Result<u64> {
         // The inode of an open file is in memory.
-        let size = rustix::fs::fstat(&self.0.descriptor)?.st_size;
+        let size = rustix::fs::fstat(&self.file.descriptor)?.st_size;
         u64::try_from(size).map_err(io::Error::other)
     }
 
     fn share(&self) -> io::Result<RealShared> {
-        Ok(RealShared(Arc::clone(&self.0)))
+        Ok(RealShared(Arc::clone(&self.file)))
     }
 
     fn splice_source(shared: &RealShared) -> Option<SpliceSource> {
@@ -273,6 +317,9 @@ impl DiskFile for RealFile {
     }
 
     fn from_shared(shared: &RealShared) -> io::Result<Self> {
-        Ok(Self(Arc::clone(&shared.0)))
+        Ok(Self {
+            file: Arc::clone(&shared.0),
+            read_kind: Kind::Reply,
+        })
     }
 }

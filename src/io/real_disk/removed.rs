@@ -14,7 +14,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::Duration;
@@ -27,15 +27,29 @@ const SMALL_FILE_BYTES: u64 = 512 << 10;
 /// How long a file is left alone that somebody reads.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// The process's one thread for this; nothing where it could not be had. What is left when the process ends
-/// goes then.
-static THREAD: LazyLock<Option<SyncSender<Removed>>> = LazyLock::new(|| {
-    let (sender, receiver) = sync_channel(REMOVED_FILES_MAX);
-    let again = sender.clone();
-    let thread = thread::Builder::new().name("free-space".into());
-    let spawned = thread.spawn(move || free_all(&receiver, &again));
-    spawned.is_ok().then_some(sender)
-});
+/// For the files of no [device](crate::io::device). Each device has its own, because a close may hang with it.
+pub(super) static THREAD: FreeSpaceThread = FreeSpaceThread::new();
+
+/// Started on demand; nothing where it could not be had. What is left when the process ends goes then.
+#[derive(Debug)]
+pub(in crate::io) struct FreeSpaceThread(OnceLock<Option<SyncSender<Removed>>>);
+
+impl FreeSpaceThread {
+    pub const fn new() -> Self {
+        Self(OnceLock::new())
+    }
+
+    fn sender(&self) -> Option<&SyncSender<Removed>> {
+        let start = || {
+            let (sender, receiver) = sync_channel(REMOVED_FILES_MAX);
+            let again = sender.clone();
+            let thread = thread::Builder::new().name("free-space".into());
+            let spawned = thread.spawn(move || free_all(&receiver, &again));
+            spawned.is_ok().then_some(sender)
+        };
+        self.0.get_or_init(start).as_ref()
+    }
+}
 
 /// A large file that is open, so that its space stays taken when its name goes. Dropping it frees all of that at
 /// once.
@@ -62,8 +76,8 @@ impl Removed {
     ///
     /// # Errors
     /// Too many files wait already: this is the file again.
-    pub fn free(self) -> Result<(), Self> {
-        match &*THREAD {
+    pub(super) fn free(self, thread: &FreeSpaceThread) -> Result<(), Self> {
+        match thread.sender() {
             Some(thread) => thread.try_send(self).map_err(|refused| match refused {
                 TrySendError::Full(file) | TrySendError::Disconnected(file) => file,
             }),

@@ -91,6 +91,11 @@ impl State {
         })
     }
 
+    /// Sets the limit of the ring's workers for files.
+    pub fn allow_workers(&self, count: u32) {
+        let _ = (self.ring.submitter()).register_iowq_max_workers(&mut [count, 0]);
+    }
+
     /// Puts an entry into the queue; the next turn hands it over.
     pub fn enter(&mut self, entry: &squeue::Entry, slot: Slot) -> usize {
         let key = self.slots.insert(slot);

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock, Weak};
@@ -21,6 +21,7 @@ use super::SpliceSource;
 use super::shared_pages::SharedPages;
 use crate::base::limits::SHARED_PAGES_MEMORY_DIVISOR;
 use crate::io::cgroup::CgroupLimits;
+use crate::io::device::Descriptor;
 
 /// How often reports are taken and pages dropped.
 const PERIOD: Duration = Duration::from_millis(20);
@@ -59,7 +60,8 @@ fn run(reports: &Receiver<Report>) {
         let _ = sched_setaffinity(None, &cores);
     }
     // Weak, so that a deleted segment's space and a closed one's descriptor are freed at once.
-    let mut pages = SharedPages::<Weak<OwnedFd>>::new(memory_bytes() / SHARED_PAGES_MEMORY_DIVISOR);
+    let mut pages =
+        SharedPages::<Weak<Descriptor>>::new(memory_bytes() / SHARED_PAGES_MEMORY_DIVISOR);
     loop {
         let first = pages.is_empty().then(|| reports.recv().ok()).flatten();
         let now = Instant::now();
@@ -69,7 +71,7 @@ fn run(reports: &Receiver<Report>) {
             .take(REPORTS_MAX)
         {
             let descriptor = &report.source.0;
-            let link = format!("/proc/self/fd/{}", descriptor.as_raw_fd());
+            let link = format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd());
             if let Ok(path) = std::fs::read_link(link) {
                 let file = Arc::downgrade(descriptor);
                 pages.record(report.reader, &path, file, report.range, now);

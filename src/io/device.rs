@@ -1,0 +1,176 @@
+//! One of a node's several disks, which may fail or hang without harm to the others.
+//!
+//! ```text
+//!   working <--- an operation completes ---> stalled --- an operation exceeds the timeout ---> failed
+//!      |          or none does for a few seconds                                                 ^
+//!      +------------------------------------ a write fails --------------------------------------+
+//! ```
+//! A failure lasts for the life of the process: operations in flight return an error, and no other reaches the kernel.
+//! A stall only ends the reads for responses; the layers above refuse new work meanwhile.
+//!
+//! Devices share nothing that a hung operation could hold. Each has its own threads, and on each executor its own
+//! [`queue`]. A node with one disk has no `Device`.
+
+mod queue;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Duration;
+
+use rustix::io::Errno;
+
+use super::real_disk::FreeSpaceThread;
+pub(super) use queue::{Kind, Ticket, blocking, submit};
+
+/// Shared and virtual disks pause for a second or two now and then.
+const STALL_TIME_MIN: Duration = Duration::from_secs(3);
+
+/// Shared by all threads.
+#[derive(Debug)]
+pub(crate) struct Device {
+    timeout: Duration,
+    failure: OnceLock<String>,
+    /// Counts the completions that show that the device responds.
+    progress: AtomicU64,
+    /// The device is stalled while `progress` has this value.
+    stalled_at: AtomicU64,
+    closer: OnceLock<Option<Sender<OwnedFd>>>,
+    pub(super) free_space: FreeSpaceThread,
+}
+
+impl Device {
+    /// It fails when an operation takes longer than `timeout`.
+    pub fn new(timeout: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            timeout,
+            failure: OnceLock::new(),
+            progress: AtomicU64::new(0),
+            stalled_at: AtomicU64::new(u64::MAX),
+            closer: OnceLock::new(),
+            free_space: FreeSpaceThread::new(),
+        })
+    }
+
+    /// The first reason stays. True for that one.
+    pub fn fail(&self, reason: &str) -> bool {
+        self.failure.set(reason.to_owned()).is_ok()
+    }
+
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+
+    /// Whether operations are in flight and none has completed for [`Self::stall_time`].
+    pub fn is_stalled(&self) -> bool {
+        self.stalled_at.load(Relaxed) == self.progress.load(Relaxed)
+    }
+
+    pub fn stall_time(&self) -> Duration {
+        (self.timeout / 10)
+            .max(STALL_TIME_MIN)
+            .min(self.timeout / 2)
+    }
+
+    /// Runs blocking work for a thread that is no executor. If it exceeds the timeout, the device fails and the work is
+    /// left to its thread.
+    pub fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.check()?;
+        let output = within(self.timeout, work).inspect_err(|error| {
+            self.fail(&error.to_string());
+        })?;
+        Ok(output)
+    }
+
+    fn check(&self) -> io::Result<()> {
+        match self.failure() {
+            None => Ok(()),
+            Some(reason) => Err(io::Error::other(format!("the disk has failed ({reason})"))),
+        }
+    }
+
+    /// The last close of a file may wait for the journal.
+    fn close(&self, descriptor: OwnedFd) {
+        let closer = self.closer.get_or_init(|| {
+            let (sender, descriptors) = mpsc::channel::<OwnedFd>();
+            let thread = thread::Builder::new().name("close".into());
+            let spawned = thread.spawn(move || descriptors.into_iter().for_each(drop));
+            spawned.is_ok().then_some(sender)
+        });
+        if let Some(closer) = closer {
+            let _ = closer.send(descriptor);
+        }
+    }
+}
+
+/// Runs blocking work on a thread of its own, which is left behind if it takes longer than `timeout`.
+pub(crate) fn within<T: Send + 'static>(
+    timeout: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (sender, output) = mpsc::channel();
+    let thread = thread::Builder::new().name("disk".into());
+    thread.spawn(move || drop(sender.send(work())))?;
+    let output = output.recv_timeout(timeout);
+    output.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, no_response(timeout)))
+}
+
+fn no_response(time: Duration) -> String {
+    format!("it has not responded for {} s", time.as_secs_f32())
+}
+
+/// Whether the device or its file system is at fault, and not a file, a permission or a lack of space.
+pub(crate) fn is_device_error(error: &io::Error) -> bool {
+    // An error with a path added keeps only its text.
+    let text = error.to_string();
+    [
+        Errno::IO,
+        Errno::ROFS,
+        Errno::NODEV,
+        Errno::NXIO,
+        Errno::UCLEAN,
+        Errno::NOTCONN,
+    ]
+    .iter()
+    .any(|errno| text.ends_with(&errno.to_string()))
+}
+
+/// An open file, and the device that it is on.
+#[derive(Debug)]
+pub(super) struct Descriptor {
+    /// `None` only while it is dropped.
+    descriptor: Option<OwnedFd>,
+    pub device: Option<Arc<Device>>,
+}
+
+impl Descriptor {
+    pub fn new(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Arc<Self> {
+        Arc::new(Self {
+            descriptor: Some(descriptor),
+            device,
+        })
+    }
+}
+
+impl AsFd for Descriptor {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        let descriptor = self.descriptor.as_ref();
+        descriptor.expect("it is open until it is dropped").as_fd()
+    }
+}
+
+impl Drop for Descriptor {
+    fn drop(&mut self) {
+        if let Some((device, descriptor)) = self.device.as_ref().zip(self.descriptor.take()) {
+            device.close(descriptor);
+        }
+    }
+}

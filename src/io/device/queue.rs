@@ -1,0 +1,282 @@
+//! The operations that one executor has in flight on one device, and the task that times them.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use slab::Slab;
+
+use super::{Device, is_device_error, no_response};
+use crate::io::executor;
+use crate::io::local::{Notify, Permit, Semaphore, oneshot};
+use crate::io::ring::{self, across_threads};
+
+/// Times are counted in ticks, so that a pause of the process is not taken for one of the disk.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Operations in the ring. Each may occupy a kernel worker until the device responds.
+const OPERATIONS_MAX: u32 = 128;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::io) enum Kind {
+    /// Changes nothing, and may be served from memory.
+    Lookup,
+    /// Changes files or folders, perhaps only in memory.
+    Change,
+    /// A change on the path of appends, which must not wait behind the removal of files.
+    Append,
+    /// A direct read.
+    Read,
+    /// A read for a response, which gives up at a stall because other partitions share its connection.
+    Reply,
+    /// A direct write or a flush.
+    Write,
+}
+
+type Job = Box<dyn FnOnce() + Send>;
+
+struct Queue {
+    device: Arc<Device>,
+    permits: Semaphore,
+    /// For [`Kind::Append`], and for the others.
+    helpers: [Helper; 2],
+    in_flight: RefCell<Slab<Started>>,
+    ticks: Cell<u32>,
+    is_watched: Cell<bool>,
+    /// Rings at each tick of a device that is stalled or has failed.
+    troubled: Notify,
+}
+
+#[derive(Clone, Copy)]
+struct Started {
+    tick: u32,
+    is_in_ring: bool,
+}
+
+/// A thread for blocking calls, started on demand.
+struct Helper {
+    jobs: OnceCell<Option<flume::Sender<Job>>>,
+    permit: Semaphore,
+}
+
+/// Counts an operation as in flight until it is dropped.
+pub(in crate::io) struct Ticket(Option<(Rc<Queue>, usize, Permit)>);
+
+/// A descriptor with a ticket. The ring keeps it until the kernel has completed the operation, also an abandoned one.
+pub(in crate::io) struct Ticketed<F> {
+    descriptor: F,
+    _ticket: Ticket,
+}
+
+thread_local! {
+    static QUEUES: RefCell<Vec<Rc<Queue>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Runs an operation of the ring.
+pub(in crate::io) async fn submit<T>(
+    device: Option<&Arc<Device>>,
+    kind: Kind,
+    operation: impl AsyncFnOnce(Ticket) -> io::Result<T>,
+) -> io::Result<T> {
+    let Some(device) = device else {
+        return operation(Ticket(None)).await;
+    };
+    // Boxed, so that the futures of a node with one disk stay small.
+    Box::pin(async move {
+        let queue = Queue::of(device)?;
+        let submitted = async {
+            let permit = queue.permits.acquire(1).await;
+            device.check()?;
+            let output = operation(queue.ticket(permit, true)).await?;
+            if matches!(kind, Kind::Read | Kind::Write) {
+                device.progress.fetch_add(1, Relaxed);
+            }
+            Ok(output)
+        };
+        queue.guard(kind, submitted).await
+    })
+    .await
+}
+
+/// Runs a blocking call on a helper thread.
+pub(in crate::io) async fn blocking<T: Send + 'static>(
+    device: Option<&Arc<Device>>,
+    kind: Kind,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let Some(device) = device else {
+        return executor::run_blocking(work).await;
+    };
+    let (sender, output) = flume::bounded(1);
+    let job = Box::new(move || drop(sender.send(work())));
+    let queue = Queue::of(device)?;
+    let called = async {
+        queue.call(kind, job).await?;
+        output.try_recv().map_err(io::Error::other)?
+    };
+    Box::pin(queue.guard(kind, called)).await
+}
+
+impl Queue {
+    fn of(device: &Arc<Device>) -> io::Result<Rc<Self>> {
+        let is_its = |queue: &&Rc<Self>| Arc::ptr_eq(&queue.device, device);
+        if let Some(queue) = QUEUES.with_borrow(|all| all.iter().find(is_its).cloned()) {
+            return Ok(queue);
+        }
+        ring::current()?.add_device(OPERATIONS_MAX);
+        let queue = Rc::new(Self {
+            device: Arc::clone(device),
+            permits: Semaphore::new(OPERATIONS_MAX as usize),
+            helpers: std::array::from_fn(|_| Helper {
+                jobs: OnceCell::new(),
+                permit: Semaphore::new(1),
+            }),
+            in_flight: RefCell::default(),
+            ticks: Cell::new(0),
+            is_watched: Cell::new(false),
+            troubled: Notify::new(),
+        });
+        QUEUES.with_borrow_mut(|all| all.push(Rc::clone(&queue)));
+        Ok(queue)
+    }
+
+    /// Drops the operation when the device fails, and fails the device when a change does.
+    async fn guard<T>(
+        &self,
+        kind: Kind,
+        operation: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let interrupted = async {
+            loop {
+                self.device.check()?;
+                if kind == Kind::Reply && self.device.is_stalled() {
+                    let reason = "the disk does not respond";
+                    return Err::<T, _>(io::Error::new(io::ErrorKind::TimedOut, reason));
+                }
+                self.troubled.notified().await;
+            }
+        };
+        // In this order, nothing that completes after a failure is acknowledged.
+        let result = or(interrupted, operation).await;
+        if let (Kind::Change | Kind::Append | Kind::Write, Err(error)) = (kind, &result)
+            && is_device_error(error)
+        {
+            self.device.fail(&error.to_string());
+        }
+        result
+    }
+
+    /// Resolves when the job has run.
+    async fn call(self: &Rc<Self>, kind: Kind, job: Job) -> io::Result<()> {
+        let helper = &self.helpers[usize::from(kind != Kind::Append)];
+        let permit = helper.permit.acquire(1).await;
+        self.device.check()?;
+        let ticket = self.ticket(permit, false);
+        let Some(jobs) = helper.jobs.get_or_init(start_helper) else {
+            executor::run_blocking(job).await;
+            return Ok(());
+        };
+        let (running, ended) = flume::bounded::<()>(0);
+        let _ = jobs.send(Box::new(move || {
+            job();
+            drop(running);
+        }));
+        // The ticket is held until the job ends, even if the caller is cancelled.
+        let (done, is_done) = oneshot();
+        executor::spawn_local(async move {
+            let _ = across_threads(ended.recv_async()).await;
+            drop(ticket);
+            let _ = done.send(());
+        })
+        .detach();
+        is_done.await.map_err(io::Error::other)
+    }
+
+    fn ticket(self: &Rc<Self>, permit: Permit, is_in_ring: bool) -> Ticket {
+        let tick = self.ticks.get();
+        let key = (self.in_flight.borrow_mut()).insert(Started { tick, is_in_ring });
+        if !self.is_watched.replace(true) {
+            executor::spawn_local(Rc::clone(self).watch()).detach();
+        }
+        Ticket(Some((Rc::clone(self), key, permit)))
+    }
+
+    /// Runs while operations are in flight.
+    async fn watch(self: Rc<Self>) {
+        let device = &self.device;
+        let (mut progress, mut quiet) = (device.progress.load(Relaxed), Duration::ZERO);
+        while !self.in_flight.borrow().is_empty() && device.failure().is_none() {
+            executor::sleep(TICK).await;
+            self.ticks.update(|ticks| ticks.wrapping_add(1));
+            let former = std::mem::replace(&mut progress, device.progress.load(Relaxed));
+            quiet = if former == progress {
+                quiet + TICK
+            } else {
+                Duration::ZERO
+            };
+            if self.oldest(|_| true) > device.timeout {
+                device.fail(&no_response(device.timeout));
+            }
+            // A helper thread may take seconds to remove a file from a disk that works.
+            if quiet.min(self.oldest(|it| it.is_in_ring)) > device.stall_time() {
+                device.stalled_at.store(progress, Relaxed);
+            }
+            if device.is_stalled() {
+                self.troubled.notify_all();
+            }
+        }
+        self.is_watched.set(false);
+        self.troubled.notify_all();
+    }
+
+    fn oldest(&self, counts: impl Fn(&Started) -> bool) -> Duration {
+        let in_flight = self.in_flight.borrow();
+        let counted = in_flight.iter().map(|(_, it)| it).filter(|it| counts(it));
+        counted.map(|it| self.age(it)).max().unwrap_or_default()
+    }
+
+    fn age(&self, started: &Started) -> Duration {
+        TICK * self.ticks.get().wrapping_sub(started.tick)
+    }
+}
+
+fn start_helper() -> Option<flume::Sender<Job>> {
+    let (sender, jobs) = flume::unbounded::<Job>();
+    let thread = thread::Builder::new().name("disk".into());
+    let spawned = thread.spawn(move || jobs.into_iter().for_each(|job| job()));
+    spawned.is_ok().then_some(sender)
+}
+
+impl Ticket {
+    pub fn with<F>(self, descriptor: F) -> Ticketed<F> {
+        Ticketed {
+            descriptor,
+            _ticket: self,
+        }
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let Some((queue, key, _)) = &self.0 else {
+            return;
+        };
+        let started = queue.in_flight.borrow_mut().remove(*key);
+        // The end of whatever caused a stall ends it.
+        if started.is_in_ring && queue.age(&started) > queue.device.stall_time() {
+            queue.device.progress.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+impl<F: AsFd> AsFd for Ticketed<F> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+}

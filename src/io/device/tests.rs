@@ -1,0 +1,98 @@
+use std::path::Path;
+
+use futures_lite::future::{poll_once, zip};
+
+use super::*;
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::io::executor::tests::{PATIENCE, on_an_executor, run};
+use crate::io::executor::{sleep, timeout};
+use crate::io::real_disk::RealDisk;
+use crate::io::ring;
+
+/// A read of a pipe that nobody writes hangs as one of a dead disk does.
+async fn read(device: &Arc<Device>, kind: Kind, pipe: OwnedFd) -> io::Result<usize> {
+    submit(Some(device), kind, async |ticket| {
+        let ring = ring::current()?;
+        ring.read_at(ticket.with(pipe), vec![0; 1], 0).await.0
+    })
+    .await
+}
+
+async fn write_and_flush(disk: &RealDisk, path: &Path) -> io::Result<()> {
+    let file = disk.open(path, OpenMode::Create).await?;
+    file.preallocate(8192).await?;
+    file.write_at(file.allocate(4096).into(), 0).await?;
+    file.sync_data().await
+}
+
+#[test]
+fn a_hung_device_stalls_and_fails_while_another_works() {
+    on_an_executor(|dir| async move {
+        let (hung, healthy) = (Device::new(Duration::from_secs(1)), Device::new(PATIENCE));
+        let (reader, _writer) = rustix::pipe::pipe().unwrap();
+        let (_release, held) = mpsc::channel::<()>();
+        let call = blocking(Some(&hung), Kind::Change, move || Ok(held.recv().is_ok()));
+        let hanging = zip(read(&hung, Kind::Read, reader), call);
+        let disk = RealDisk::on(Some(Arc::clone(&healthy)));
+        let working = async {
+            disk.create_dir_all(&dir.join("a")).await.unwrap();
+            write_and_flush(&disk, &dir.join("a/file")).await.unwrap();
+        };
+        let ((read, call), ()) = timeout(PATIENCE, zip(hanging, working)).await.unwrap();
+        let expected = "the disk has failed (it has not responded for 1 s)";
+        assert_eq!(read.unwrap_err().to_string(), expected);
+        assert_eq!(call.unwrap_err().to_string(), expected);
+        assert_eq!(healthy.failure(), None);
+
+        let refused = RealDisk::on(Some(hung));
+        assert!(write_and_flush(&refused, &dir.join("b")).await.is_err());
+        assert!(refused.create_dir_all(&dir.join("b")).await.is_err());
+        assert!(!dir.join("b").exists());
+    });
+}
+
+#[test]
+fn a_stall_ends_reads_for_responses_and_passes_with_its_cause() {
+    run(|| async {
+        let device = Device::new(Duration::from_secs(3));
+        let (reader, writer) = rustix::pipe::pipe().unwrap();
+        let mut patient = Box::pin(read(&device, Kind::Read, reader));
+        assert!(poll_once(&mut patient).await.is_none());
+        let (other, _writer) = rustix::pipe::pipe().unwrap();
+        let error = read(&device, Kind::Reply, other).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+
+        rustix::io::write(&writer, b"x").unwrap();
+        assert_eq!(patient.await.unwrap(), 1);
+        sleep(Duration::from_millis(300)).await;
+        assert!(!device.is_stalled());
+        assert_eq!(device.failure(), None);
+    });
+}
+
+#[test]
+fn only_a_change_that_the_device_refuses_fails_it() {
+    run(|| async {
+        for (kind, errno, fails) in [
+            (Kind::Change, Errno::IO, true),
+            (Kind::Append, Errno::ROFS, true),
+            (Kind::Change, Errno::NOSPC, false),
+            (Kind::Change, Errno::NOENT, false),
+            (Kind::Lookup, Errno::IO, false),
+        ] {
+            let device = Device::new(PATIENCE);
+            let failing = move || Err::<(), _>(io::Error::from(errno));
+            assert!(blocking(Some(&device), kind, failing).await.is_err());
+            assert_eq!(device.failure().is_some(), fails, "{kind:?} {errno}");
+        }
+    });
+}
+
+#[test]
+fn blocking_work_beyond_the_timeout_fails_the_device() {
+    assert_eq!(Device::new(PATIENCE).run(|| 7).unwrap(), 7);
+    let device = Device::new(Duration::from_millis(10));
+    let (_release, held) = mpsc::channel::<()>();
+    assert!(device.run(move || held.recv()).is_err());
+    assert_eq!(device.failure(), Some("it has not responded for 0.01 s"));
+}
