@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::base::{LeaderEpoch, NodeId, Offset};
 use crate::storage::log_manager::PartitionKey;
@@ -44,10 +44,20 @@ pub(crate) struct ReplicaReport {
     /// Are open, but have batches that cannot be read.
     pub damaged: Vec<PartitionKey>,
     pub is_disk_full: bool,
-    /// Had records, but their folder was missing at startup. Counts at registration only.
+    /// Had records, but their folder was missing at startup, or the operator has given up their disk. In a heartbeat, it
+    /// counts only for those that are `offline` too.
     pub lost: Vec<PartitionKey>,
     /// Of the partitions without a leader, with the leader epoch in which they have none.
     pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
+    /// On a disk that is full or stalled, while another disk of the node is not. Earlier releases neither send nor read
+    /// it, so nothing may follow it in a frame.
+    #[serde(deserialize_with = "trailing")]
+    pub unwritable: Vec<PartitionKey>,
+}
+
+/// Postcard ignores bytes after a value, and fails for one that is not there.
+fn trailing<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<PartitionKey>, D::Error> {
+    Ok(Vec::deserialize(deserializer).unwrap_or_default())
 }
 
 /// The replicas that their nodes report as [damaged](ReplicaReport::damaged). The image does not show them.

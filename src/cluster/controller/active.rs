@@ -319,7 +319,7 @@ impl Controller {
         let damaged: DamagedReplicas = self
             .sessions
             .iter()
-            .flat_map(|(node, it)| it.damaged.iter().map(|key| (*node, *key)))
+            .flat_map(|(node, it)| it.damaged.union(&it.unwritable).map(|key| (*node, *key)))
             .collect_compact();
         let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None, &damaged);
         let partitions = partitions.truncated();

@@ -63,16 +63,16 @@ impl Failover<'_> {
             self.remove_failed(key, partition, &mut draft);
             // A damaged replica cannot take over from an intact one, whatever space it has.
             let can_take_over =
-                |node: &NodeId| !image.is_disk_full(*node) && !self.is_damaged(key, *node);
+                |node: &NodeId| !self.is_full(key, *node) && !self.is_damaged(key, *node);
             if draft.partition.isr.iter().any(can_take_over) {
-                draft.avoid_full_disks(|node| image.is_disk_full(node));
+                draft.avoid_full_disks(|node| self.is_full(key, node));
             }
             if draft.partition.leader == NO_LEADER {
                 let candidates = self.candidates(key, topic, &draft).into_iter();
                 let rank = |node: &NodeId| {
                     (
                         self.is_damaged(key, *node),
-                        image.is_disk_full(*node),
+                        self.is_full(key, *node),
                         partition.replicas.first() != Some(node),
                         gained.get(node).copied(),
                     )
@@ -82,7 +82,10 @@ impl Failover<'_> {
                     draft.elect(leader);
                 }
             }
-            draft.begin_rebuilds(&former, self.is_intact(key, draft.partition.leader));
+            let has_intact_leader = self.is_intact(key, draft.partition.leader);
+            // What a former controller has listed as offline may be intact, and only short of space.
+            draft.begin_rebuilds(&former, |node| has_intact_leader && self.has_reported(node));
+            draft.hold_out_of_isr(|node| self.is_unwritable(key, node));
             draft.finish_reassignment(|node| self.is_intact(key, node));
             if draft.partition != *partition || draft.replica_states != former {
                 drafts.insert(key, draft);
@@ -97,8 +100,24 @@ impl Failover<'_> {
             && partition
                 .isr
                 .iter()
-                .all(|node| self.stays_in_sync(*node, partition) && !self.image.is_disk_full(*node))
+                .all(|node| self.stays_in_sync(*node, partition) && !self.is_full(key, *node))
             && self.offline(key, partition).is_empty()
+    }
+
+    /// Whether the replica's disk takes no records at present.
+    fn is_full(&self, key: PartitionKey, node: NodeId) -> bool {
+        self.image.is_disk_full(node) || self.is_unwritable(key, node)
+    }
+
+    fn is_unwritable(&self, key: PartitionKey, node: NodeId) -> bool {
+        let session = self.sessions.get(&node);
+        !self.restarts.contains_key(&node)
+            && session.is_some_and(|it| it.is_alive() && it.unwritable.contains(&key))
+    }
+
+    fn has_reported(&self, node: NodeId) -> bool {
+        let session = self.sessions.get(&node);
+        self.restarts.contains_key(&node) || session.is_some_and(|it| it.offline().is_some())
     }
 
     fn stays_in_sync(&self, node: NodeId, partition: &PartitionImage) -> bool {
@@ -201,7 +220,13 @@ impl Failover<'_> {
         });
         // The cause may pass. Recovery opens a log only with all that it has acknowledged, or reports it as lost.
         for node in &offline {
-            draft.mark_crashed(*node);
+            let session = self.sessions.get(node);
+            match !self.restarts.contains_key(node)
+                && session.is_some_and(|it| it.lost.contains(&key))
+            {
+                true => draft.disqualify(*node),
+                false => draft.mark_crashed(*node),
+            }
         }
         draft.replica_states.offline = offline;
         for (node, restart) in self.restarts {

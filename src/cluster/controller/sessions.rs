@@ -35,6 +35,9 @@ pub(super) struct Session {
     pub wants_shutdown: bool,
     pub is_disk_full: bool,
     pub damaged: BTreeSet<PartitionKey>,
+    pub unwritable: BTreeSet<PartitionKey>,
+    /// The offline replicas whose records are gone for good.
+    pub lost: BTreeSet<PartitionKey>,
     sequence: Option<u64>,
     published_version: i64,
     /// The version that a fenced broker must reach: the controller's when it first heard from it.
@@ -52,6 +55,8 @@ impl Session {
             wants_shutdown: false,
             is_disk_full: false,
             damaged: BTreeSet::new(),
+            unwritable: BTreeSet::new(),
+            lost: BTreeSet::new(),
             sequence: None,
             published_version: -1,
             catch_up_to: None,
@@ -65,7 +70,10 @@ impl Session {
         if heartbeat.epoch != self.epoch || Some(heartbeat.sequence) <= self.sequence {
             return false;
         }
-        let offline = heartbeat.report.offline.into_iter().collect_compact();
+        let offline: BTreeSet<_> = heartbeat.report.offline.into_iter().collect_compact();
+        let lost = heartbeat.report.lost.into_iter();
+        let lost = lost.filter(|key| offline.contains(key)).collect_compact();
+        let unwritable = heartbeat.report.unwritable.into_iter().collect_compact();
         let damaged = heartbeat.report.damaged.into_iter().collect_compact();
         let log_ends = heartbeat
             .report
@@ -76,11 +84,15 @@ impl Session {
         let is_news = !self.is_heard()
             || self.offline != offline
             || self.damaged != damaged
+            || self.unwritable != unwritable
+            || self.lost != lost
             || self.log_ends != log_ends;
         *self = Self {
             wants_shutdown: heartbeat.wants_shutdown,
             is_disk_full: heartbeat.report.is_disk_full,
             damaged,
+            unwritable,
+            lost,
             sequence: Some(heartbeat.sequence),
             published_version: heartbeat.published_version,
             catch_up_to: fenced_in.map(|version| self.catch_up_to.unwrap_or(version)),

@@ -50,7 +50,7 @@ pub(crate) struct ReplicaStates {
     pub eligible: Vec<NodeId>,
     /// The eligible ones that have restarted without a clean stop.
     pub crashed: Vec<NodeId>,
-    /// Their nodes could not open them, or found them damaged.
+    /// Their nodes could not open them or found them damaged, or their disk has failed or takes no records.
     pub offline: Vec<NodeId>,
     /// Are new or have lost their log, and have not been in sync since. An unclean election takes them last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

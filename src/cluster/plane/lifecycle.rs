@@ -189,10 +189,7 @@ impl Lifecycle {
             sequence: self.sequence,
             published_version: published.version(),
             wants_shutdown,
-            report: ReplicaReport {
-                lost: Vec::new(),
-                ..self.request.report.clone()
-            },
+            report: self.request.report.clone(),
         }))
     }
 }

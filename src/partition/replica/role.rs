@@ -43,7 +43,7 @@ pub(super) struct Replication {
 pub(super) struct RoleState {
     pub role: Role,
     image_version: i64,
-    /// The image lists the replica as offline, so it may be emptied and must not report progress.
+    /// By the image the replica awaits its rebuild, so it may be emptied and must not report progress.
     pub is_suspended: bool,
     /// The log is from another history of the cluster, so the replica takes no role.
     pub is_diverged: bool,
@@ -154,7 +154,7 @@ impl<D: Disk> Partition<D> {
         replication.image_version = image.version();
         replication.is_suspended = image
             .replica_states(key)
-            .is_some_and(|it| it.offline.contains(&node))
+            .is_some_and(|it| it.awaits_rebuild(node))
             && !flaw!(ProgressBeforeRebuild);
         replication.may_lose_committed = image.has_relaxed_flushing(topic)
             || image

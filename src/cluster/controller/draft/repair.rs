@@ -21,10 +21,27 @@ impl PartitionDraft {
         self.set_isr(|node| isr.contains(&node));
     }
 
-    /// Lets the offline replicas be [rebuilt](ReplicaStates::awaits_rebuild) if there is an intact leader to copy from.
-    pub fn begin_rebuilds(&mut self, former: &ReplicaStates, has_intact_leader: bool) {
+    /// Lists as offline the replicas on one full disk of several, so that their leader does not add them to an ISR that
+    /// can do without them. The image has no other place for it. An emptied one would be taken to await its rebuild.
+    pub fn hold_out_of_isr(&mut self, is_unwritable: impl Fn(NodeId) -> bool) {
+        if self.partition.isr.len() < self.min_in_sync() {
+            return;
+        }
+        let (partition, states) = (&self.partition, &mut self.replica_states);
+        let is_offline = |node: &NodeId| {
+            states.offline.contains(node)
+                || (is_unwritable(*node)
+                    && !partition.isr.contains(node)
+                    && !states.emptied.contains(node))
+        };
+        let offline = partition.replicas.iter().copied().filter(is_offline);
+        states.offline = offline.collect();
+    }
+
+    /// Lets the offline replicas be [rebuilt](ReplicaStates::awaits_rebuild) that can be copied from an intact leader.
+    pub fn begin_rebuilds(&mut self, former: &ReplicaStates, can_copy: impl Fn(NodeId) -> bool) {
         for node in self.replica_states.offline.clone() {
-            if has_intact_leader {
+            if can_copy(node) {
                 self.disqualify(node);
             }
             if self.replica_states.awaits_rebuild(node) && !former.awaits_rebuild(node) {

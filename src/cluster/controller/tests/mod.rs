@@ -7,6 +7,7 @@ use uuid::Uuid;
 mod brokers;
 mod cluster;
 mod configs;
+mod disks;
 mod elections;
 mod features;
 mod partitions;
