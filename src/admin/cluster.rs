@@ -30,6 +30,9 @@ pub(crate) struct ClusterStatus {
     pub cordoned_brokers: Vec<i32>,
     #[serde(default)]
     pub reassigning_partitions: Vec<String>,
+    /// This node's replicas that are outside their ISR.
+    #[serde(default)]
+    pub own_replicas_out_of_sync: Vec<String>,
     /// The followers that are behind in partitions that this node leads, the furthest first.
     pub replica_lag: Vec<FollowerLag>,
     #[serde(skip)]
@@ -178,6 +181,9 @@ impl ClusterStatus {
                 let replicas = reassignment.map_or(&partition.replicas, |it| &it.original);
                 if reassignment.is_some() {
                     self.reassigning_partitions.push(name());
+                }
+                if partition.replicas.contains(&node) && !partition.isr.contains(&node) {
+                    self.own_replicas_out_of_sync.push(name());
                 }
                 let own = usize::from(partition.leader == node);
                 if partition.leader == NO_LEADER {

@@ -14,6 +14,8 @@
 pub mod balancer;
 pub(crate) mod can_stop;
 pub(crate) mod cluster;
+pub(crate) mod disk_problems;
+pub(crate) mod forget;
 mod guard;
 mod listener;
 pub(crate) mod login;

@@ -15,6 +15,7 @@ use tokio::task::spawn_blocking;
 
 use super::can_stop::{self, StopCheck};
 use super::cluster::ClusterStatus;
+use super::disk_problems::{self, DiskProblem};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
 use super::state::AdminState;
@@ -132,6 +133,7 @@ async fn metrics(State(state): State<AdminState>) -> Response {
         if let Some(cluster) = state.cluster() {
             cluster.append_metrics(&mut text);
         }
+        disk_problems::append_metrics(&state, &mut text);
         text
     });
     match rendered.await {
@@ -144,6 +146,7 @@ async fn metrics(State(state): State<AdminState>) -> Response {
 struct StatusBody {
     #[serde(flatten)]
     node: Status,
+    disk_problems: Vec<DiskProblem>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -158,6 +161,7 @@ async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> J
     };
     Json(StatusBody {
         node: Status::of(&state),
+        disk_problems: DiskProblem::all(&state),
         cluster: state.cluster(),
         stop_checks,
     })

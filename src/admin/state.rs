@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use serde::Serialize;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::cluster::{ClusterStatus, QuorumSummary};
+use super::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use super::stats::History;
 use crate::base::sync::lock;
 use crate::base::{NodeId, ShardId, TimestampMs};
@@ -44,6 +45,7 @@ struct Inner {
     control: OnceLock<ControlHandle>,
     security: OnceLock<Arc<NodeSecurity>>,
     log_dirs: OnceLock<Arc<LogDirs>>,
+    forget_calls: OnceLock<flume::Sender<ForgetCall>>,
     replica_lag: Mutex<Vec<ReplicaLag>>,
     history: History,
     /// Without the dynamic settings.
@@ -113,6 +115,7 @@ impl AdminState {
             control: OnceLock::new(),
             security: OnceLock::new(),
             log_dirs: OnceLock::new(),
+            forget_calls: OnceLock::new(),
             replica_lag: Mutex::default(),
             history: History::default(),
             config: OnceLock::new(),
@@ -235,6 +238,34 @@ impl AdminState {
     /// `None` until the node has joined its cluster.
     pub(crate) fn log_dirs(&self) -> Option<Arc<LogDirs>> {
         self.0.log_dirs.get().cloned()
+    }
+
+    pub(crate) fn set_forget_calls(&self, calls: flume::Sender<ForgetCall>) {
+        let _ = self.0.forget_calls.set(calls);
+    }
+
+    pub(crate) async fn forget_disk(
+        &self,
+        request: ForgetRequest,
+    ) -> Result<ForgetPlan, ForgetError> {
+        let unavailable = |reason: &str| ForgetError::Unavailable(reason.to_owned());
+        let calls = self.0.forget_calls.get().filter(|_| self.is_serving());
+        let calls = calls.ok_or_else(|| {
+            unavailable("this node is starting or stopping; /readyz says what it waits for")
+        })?;
+        let (reply, plan) = oneshot::channel();
+        (calls.try_send((request, reply)))
+            .map_err(|_| unavailable("another disk is being forgotten; try again"))?;
+        plan.await
+            .map_err(|_| unavailable("this node is stopping"))?
+    }
+
+    /// These partitions are on their home shards again.
+    pub(crate) fn forget_moves(&self, keys: &[PartitionKey]) {
+        let mut moves = lock(&self.0.moves);
+        for key in keys {
+            moves.owners.remove(key);
+        }
     }
 
     /// Newest first.

@@ -19,8 +19,7 @@ use super::Broker;
 use super::errors::{ResponseError, text};
 use crate::base::PartitionIndex;
 use crate::base::compact::CollectCompact;
-use crate::io::disk::Disk;
-use crate::io::real_disk::RealDisk;
+use crate::io::disk::{Disk, Space};
 use crate::partition::Partition;
 use crate::shard::messages::PartitionKey;
 use crate::shard::offsets::Inspect;
@@ -35,9 +34,14 @@ pub async fn describe_log_dirs(
         let path = dir.absolute_path();
         let described =
             DescribeLogDirsResult::default().with_log_dir(text(&path.to_string_lossy()));
-        let space = match dir.failure() {
-            Some(reason) => Err(std::io::Error::other(reason)),
-            None => RealDisk::probed_elsewhere().space(&dir.path).await,
+        // The last look, so that the response does not wait for a disk that hangs.
+        let known = dir.space().filter(|_| homes.dirs.has_map());
+        let space = match (dir.failure(), known) {
+            (None, Some(known)) => Ok(Space {
+                total_bytes: known.total_bytes,
+                free_bytes: known.free_bytes,
+            }),
+            _ => homes.dirs.disk(index).space(&dir.path).await,
         };
         // What is still free then is the reserve, which no new replica may use.
         let is_full = match homes.dirs.has_map() {

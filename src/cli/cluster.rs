@@ -11,6 +11,7 @@ use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_lines, printable};
 use super::reassign::report::running_text;
 use crate::admin::cluster::why_leaderless;
+use crate::admin::disk_problems::DiskProblem;
 use crate::base::compact::CollectCompact;
 use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
@@ -23,6 +24,7 @@ pub(super) mod admin_client;
 mod can_stop;
 mod cores;
 mod dev;
+mod disks;
 mod reassignments;
 mod recover;
 mod replication;
@@ -124,6 +126,7 @@ struct Report {
     brokers: Vec<BrokerRow>,
     topic_count: usize,
     partition_count: usize,
+    disk_problems: Vec<DiskProblem>,
     offline_partitions: Vec<Trouble>,
     under_replicated_partitions: Vec<Trouble>,
     /// None if the broker cannot list them.
@@ -160,11 +163,13 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     // The rest of the report matters most when this fails.
     let running = cluster.home().reassignments().ok();
     let home = cluster.home().address().to_owned();
+    let mut disk_problems = Vec::new();
     let (node, offline, replication) = match find_node(args, &info, &home)? {
         Some((admin, first)) => {
             std::thread::sleep(WATCHED);
             let second = admin.status(args.connect.timeout)?;
             let offline = second.offline_partitions.clone();
+            disk_problems.clone_from(&second.disk_problems);
             // Apart from the two samples, because the checks can take seconds.
             let checked = admin
                 .status_with_stop_checks(args.connect.timeout)
@@ -178,18 +183,17 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
                 replication,
             )
         }
-        None if args.cores => {
-            let reason = format!(
-                "no admin HTTP of a Ringmain broker at port {ADMIN_PORT} of {home}'s host; give --admin HOST:PORT"
-            );
-            return Err(Failure::run(reason));
-        }
+        None if args.cores => return Err(no_admin(&home)),
         None => (None, Vec::new(), None),
     };
     let mut report = report(&info, node, offline, running.as_ref());
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
+    }
+    disks::add_failed(&cluster, &info.brokers, &mut disk_problems);
+    if !disk_problems.is_empty() {
+        (report.is_healthy, report.disk_problems) = (Some(false), disk_problems);
     }
     match args.json {
         true => print_json(&report),
@@ -208,10 +212,32 @@ fn find_node(
         let status = admin.status(args.connect.timeout)?;
         return Ok(Some((admin, status)));
     }
+    guess_node(&args.connect, info, home)
+}
+
+/// The admin HTTP server at the usual port of the bootstrap broker's host.
+pub(super) fn find_admin(connect: &ConnectArgs) -> Result<AdminClient, Failure> {
+    let mut cluster = connect.connect()?;
+    let (info, home) = (cluster.info()?, cluster.home().address().to_owned());
+    let found = guess_node(connect, &info, &home)?.map(|(admin, _)| admin);
+    found.ok_or_else(|| no_admin(&home))
+}
+
+fn no_admin(home: &str) -> Failure {
+    Failure::run(format!(
+        "no admin HTTP of a Ringmain broker at port {ADMIN_PORT} of {home}'s host; give --admin HOST:PORT"
+    ))
+}
+
+fn guess_node(
+    connect: &ConnectArgs,
+    info: &ClusterInfo,
+    home: &str,
+) -> Result<Option<(AdminClient, AdminStatus)>, Failure> {
     let Some((host, _)) = home.rsplit_once(':') else {
         return Ok(None);
     };
-    let guess = AdminClient::guessed(&format!("{host}:{ADMIN_PORT}"), &args.connect)?;
+    let guess = AdminClient::guessed(&format!("{host}:{ADMIN_PORT}"), connect)?;
     let patience = match guess.has_tls() {
         true => SECURED_GUESS_PATIENCE,
         false => GUESS_PATIENCE,
@@ -285,6 +311,7 @@ fn report(
             .into_iter()
             .map(|(partition, reason)| Trouble { partition, reason })
             .collect(),
+        disk_problems: Vec::new(),
         under_replicated_partitions: under_replicated,
         reassignments: None,
         node,
@@ -337,6 +364,7 @@ impl Report {
         if let Some(replication) = &self.replication {
             text.push_str(&replication.text());
         }
+        text.push_str(&disks::text(&self.disk_problems));
         for (title, troubles) in [
             ("offline", &self.offline_partitions),
             ("not fully replicated", &self.under_replicated_partitions),

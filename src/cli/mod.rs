@@ -20,6 +20,7 @@ pub mod txn;
 mod acl;
 mod command_config;
 mod config;
+mod disk;
 mod generate;
 mod interrupt;
 mod options;
@@ -75,6 +76,7 @@ enum Command {
     Acl(acl::AclArgs),
     Quota(quota::QuotaArgs),
     Cluster(cluster::ClusterArgs),
+    Disk(disk::DiskArgs),
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
@@ -137,6 +139,7 @@ pub fn main() -> ExitCode {
             Command::Acl(args) => acl::run(args),
             Command::Quota(args) => quota::run(args),
             Command::Cluster(args) => cluster::run(args),
+            Command::Disk(args) => disk::run(args),
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),

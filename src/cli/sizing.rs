@@ -2,6 +2,7 @@
 //! to the disk. What is set stays as it is. `serve` runs with the result, and `tune` judges it.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use procfs_core::{FromRead, Meminfo};
 
@@ -13,6 +14,7 @@ use crate::cluster::pools::CoreLayout;
 use crate::config::memory::{self, COMMIT_LOG, MEMORY};
 use crate::config::{BrokerConfig, Entries};
 use crate::io::cgroup::CgroupLimits;
+use crate::io::device::within;
 use crate::io::disk::Space;
 use crate::io::mounts;
 use crate::storage::checkpoint::core_dir;
@@ -20,6 +22,8 @@ use crate::storage::commit::files::{FILE_COUNT, file_path};
 use crate::storage::log::RESERVE_PART;
 
 const COMMIT_LOG_BYTES_MIN: u64 = 4 << 20;
+/// For one of several disks.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// What the process may use.
 #[derive(Debug, Clone)]
@@ -38,6 +42,7 @@ pub(super) struct Host {
 }
 
 /// One data directory's part of [`Host`].
+#[derive(Default)]
 struct DiskFacts {
     space: Option<Space>,
     commit_logs: Vec<u64>,
@@ -94,10 +99,15 @@ impl Host {
             .ok()
             .map(|it| it.mem_total);
         let mut disks = Vec::new();
-        for dir in config.log_dirs() {
-            disks.push(DiskFacts::look(
-                &std::path::absolute(dir).map_err(Failure::run)?,
-            ));
+        let dirs = config.log_dirs();
+        for dir in &dirs {
+            let dir = std::path::absolute(dir).map_err(Failure::run)?;
+            let look = move || DiskFacts::look(&dir);
+            disks.push(match dirs.len() {
+                1 => look(),
+                // The node finds out whether that disk has failed.
+                _ => within(DISK_WAIT_MAX, look).unwrap_or_default(),
+            });
         }
         let spaces = disks
             .iter()

@@ -180,7 +180,18 @@ impl Client {
         Ok(self.log_dirs_and_fullness()?.map(|(dirs, _)| dirs))
     }
 
-    /// The same, and whether no directory has usable space.
+    /// The paths of the directories that the broker reports with an error.
+    pub(crate) fn failed_log_dirs(&mut self) -> Result<Vec<String>, ClientError> {
+        let version = self.version(ApiKey::DescribeLogDirs, 1, 4)?;
+        let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
+        let body: Bytes = self.call(ApiKey::DescribeLogDirs, version, &request)?;
+        let mut failed = Vec::new();
+        read_log_dirs_with(&body, version, |path| failed.push(path.to_owned()))
+            .map_err(|source| self.unreadable(ApiKey::DescribeLogDirs, source))?;
+        Ok(failed)
+    }
+
+    /// [`Self::log_dirs`], and whether no directory has usable space.
     pub(crate) fn log_dirs_and_fullness(&mut self) -> Result<Option<(LogDirs, bool)>, ClientError> {
         let found = self.describe_log_dirs(None)?;
         let is_full = |usable: &[i64]| !usable.is_empty() && usable.iter().all(|it| *it == 0);
@@ -270,6 +281,14 @@ fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, 
 
 /// DescribeLogDirs 1 to 4. A folder with an error has no partitions.
 pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, Vec<i64>), WireError> {
+    read_log_dirs_with(body, version, |_| {})
+}
+
+fn read_log_dirs_with(
+    body: &[u8],
+    version: i16,
+    mut on_failed: impl FnMut(&str),
+) -> Result<(LogDirs, Vec<i64>), WireError> {
     let flexible = version >= 2;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
@@ -278,8 +297,11 @@ pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, Vec<i
     }
     let (mut dirs, mut usable) = (LogDirs::default(), Vec::new());
     for _ in 0..reader.read_count(flexible, 4)? {
-        reader.read_i16()?;
-        dirs.paths.push(reader.read_string(flexible)?.to_owned());
+        let (code, path) = (reader.read_i16()?, reader.read_string(flexible)?);
+        if code != 0 {
+            on_failed(path);
+        }
+        dirs.paths.push(path.to_owned());
         for _ in 0..reader.read_count(flexible, 2)? {
             let topic = reader.read_string(flexible)?;
             for _ in 0..reader.read_count(flexible, 21)? {

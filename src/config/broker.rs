@@ -245,6 +245,14 @@ impl BrokerConfig {
         Duration::from_millis(self.unsigned("ringmain.scrub.interval.ms"))
     }
 
+    pub(crate) fn log_dir_io_timeout(&self) -> Duration {
+        Duration::from_millis(self.unsigned("ringmain.log.dir.io.timeout.ms"))
+    }
+
+    pub(crate) fn log_dir_failure_timeout(&self) -> Duration {
+        Duration::from_millis(self.unsigned("log.dir.failure.timeout.ms"))
+    }
+
     pub(crate) fn offsets_commit_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
     }

@@ -125,6 +125,15 @@ impl Session {
         })
     }
 
+    /// For a change that this node makes itself, without a Kafka request.
+    pub fn require_changes(&self) -> Result<(), ApiError> {
+        self.restriction.clone().map_or(Ok(()), Err)
+    }
+
+    pub fn log_change(&self, what: &str) {
+        audit::changed(self.caller(), VIA, format_args!("{what}"));
+    }
+
     /// The response of every registered node, by id. ACLs are not applied: filter with [`Self::may`].
     pub async fn ask_nodes(
         &self,

@@ -15,13 +15,15 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{self, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, OnceLock};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustix::io::Errno;
 
@@ -77,17 +79,31 @@ impl Device {
             .min(self.timeout / 2)
     }
 
-    /// Runs blocking work for a thread that is no executor. If it exceeds the timeout, the device fails and the work is
-    /// left to its thread.
+    /// Runs blocking work for a thread that is no executor. It may take long, so the device fails only if meanwhile
+    /// `probe_file` cannot be touched and flushed within the timeout. The work is then left to its thread.
     pub fn run<T: Send + 'static>(
         &self,
+        probe_file: &Path,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         self.check()?;
-        let output = within(self.timeout, work).inspect_err(|error| {
-            self.fail(&error.to_string());
-        })?;
-        Ok(output)
+        let output = start(work)?;
+        loop {
+            match output.recv_timeout(self.timeout / 100) {
+                Err(RecvTimeoutError::Timeout) => {}
+                ended => return ended.map_err(io::Error::other),
+            }
+            let path = probe_file.to_owned();
+            let probe = move || {
+                let file = File::options().write(true).open(path)?;
+                file.set_modified(SystemTime::now())?;
+                file.sync_all()
+            };
+            if let Err(error) = within(self.timeout, probe) {
+                self.fail(&error.to_string());
+                return Err(error);
+            }
+        }
     }
 
     fn check(&self) -> io::Result<()> {
@@ -116,11 +132,15 @@ pub(crate) fn within<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
+    let output = start(work)?.recv_timeout(timeout);
+    output.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, no_response(timeout)))
+}
+
+fn start<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<Receiver<T>> {
     let (sender, output) = mpsc::channel();
     let thread = thread::Builder::new().name("disk".into());
     thread.spawn(move || drop(sender.send(work())))?;
-    let output = output.recv_timeout(timeout);
-    output.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, no_response(timeout)))
+    Ok(output)
 }
 
 fn no_response(time: Duration) -> String {

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::listeners::Listeners;
-use super::log_dirs::{HeldDirs, Joined};
+use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, watch};
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, security};
@@ -91,7 +92,14 @@ impl Lifecycle {
             config: &self.config,
         };
         let log_dirs = held.prepare(&joined).map_err(NodeError::Run)?;
+        let own_identity = joined.identity;
         self.state.set_log_dirs(Arc::clone(&log_dirs));
+        if log_dirs.has_map() {
+            exit_if_fatal(&log_dirs);
+            let (dirs, locks) = (Arc::clone(&log_dirs), Arc::clone(&held.locks));
+            let timeout = self.config.log_dir_failure_timeout();
+            tokio::spawn(watch(dirs, self.state.clone(), locks, timeout));
+        }
         let previous_epoch = clean_stop::take(&data_dir).map_err(|error| {
             NodeError::run(format!(
                 "cannot read the data directory {}: {error}",
@@ -110,6 +118,7 @@ impl Lifecycle {
             && handle.start().await
             && let Some(status) = handle.replica_status().await
         {
+            exit_if_fatal(&log_dirs);
             let identity = self.identity(directory_id, previous_epoch);
             self.quorum
                 .send(Event::ShardsStarted {
@@ -118,7 +127,20 @@ impl Lifecycle {
                     report: status.report,
                 })
                 .await;
-            self.spawn_tasks(&shards, &log_dirs, &moving);
+            let publishing = Arc::default();
+            self.spawn_tasks(&shards, &log_dirs, &moving, &publishing);
+            let forgetter = Forgetter {
+                dirs: Arc::clone(&log_dirs),
+                state: self.state.clone(),
+                shards: handle.clone(),
+                locks: Arc::clone(&held.locks),
+                publishing,
+                identity: own_identity,
+                config: Arc::clone(&self.config),
+            };
+            let (calls, received) = flume::bounded(1);
+            self.state.set_forget_calls(calls);
+            tokio::spawn(forgetter.serve(received));
             epoch = self.serve(&mut signals).await;
             info!("stopping: flushing and closing all partitions");
         }
@@ -205,13 +227,20 @@ impl Lifecycle {
         .map_err(NodeError::run)
     }
 
-    fn spawn_tasks(&self, shards: &Shards, log_dirs: &Arc<LogDirs>, moving: &MoveTurn) {
+    fn spawn_tasks(
+        &self,
+        shards: &Shards,
+        log_dirs: &Arc<LogDirs>,
+        moving: &MoveTurn,
+        publishing: &Arc<Mutex<()>>,
+    ) {
         let bridge = Bridge {
             quorum: self.quorum.clone(),
             shards: shards.handle(),
             state: self.state.clone(),
             log_dirs: Arc::clone(log_dirs),
             config: Arc::clone(&self.config),
+            publishing: Arc::clone(publishing),
         };
         if self.cluster.is_clustered() {
             tokio::spawn(
@@ -285,6 +314,8 @@ struct Bridge {
     state: AdminState,
     log_dirs: Arc<LogDirs>,
     config: Arc<BrokerConfig>,
+    /// Held while the map of replicas and an image go to the shards.
+    publishing: Arc<Mutex<()>>,
 }
 
 impl Bridge {
@@ -299,6 +330,7 @@ impl Bridge {
             if let Some(settings) = defaults.apply(&image) {
                 update_connection_limits(&quotas, &settings).await;
             }
+            let _publishing = self.publishing.lock().await;
             let former = self.state.image();
             self.place_new_replicas(&former, &image).await;
             self.shards.publish(Arc::clone(&image)).await;

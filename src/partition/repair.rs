@@ -79,10 +79,25 @@ where
         }
     }
 
+    /// Gives up all replicas, because their disk has failed. Returns them with their folder names. The caller reports
+    /// them as offline from now on.
+    pub fn fail(&self, reason: &str) -> Vec<(PartitionKey, String)> {
+        self.copies.borrow_mut().clear();
+        let give_up = |(key, slot): (_, Slot<Rc<Partition<D>>>)| match slot {
+            Slot::Online(replica) => {
+                replica.resign();
+                let folder = replica.log().dir().file_name().unwrap_or_default();
+                (key, folder.to_string_lossy().into_owned())
+            }
+            Slot::Offline(offline) => (key, offline.folder.clone()),
+        };
+        self.logs.fail(reason).into_iter().map(give_up).collect()
+    }
+
     /// Adds the offline and damaged replicas, and whether the disk is full.
     pub fn report(&self, report: &mut ReplicaReport, now: Duration) {
         let storage = self.logs.storage();
-        let mut is_full = storage.refuses_appends();
+        let mut is_full = storage.is_full();
         report.offline.extend(self.logs.offline());
         for (key, replica) in self.logs.online() {
             let log = replica.log();
@@ -97,6 +112,14 @@ where
         self.full_until
             .update(|until| until.filter(|until| now < *until));
         report.is_disk_full |= self.is_disk_full();
+    }
+
+    /// For one of several disks, after [`Self::report`]: its replicas, if it takes no records.
+    pub fn unwritable(&self) -> Vec<PartitionKey> {
+        if !self.is_disk_full() && !self.logs.storage().is_stalled() {
+            return Vec::new();
+        }
+        self.logs.online().into_iter().map(|it| it.0).collect()
     }
 
     /// As of the last report.

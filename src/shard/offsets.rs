@@ -30,9 +30,16 @@ impl PartitionCall for ListOffsets {
             for it in items {
                 replies.push(match partitions.get(it.key) {
                     Ok(partition) => {
-                        partition
-                            .list_offset(it.timestamp, it.version, it.leader_epoch, it.isolation)
+                        let listed = partition.list_offset(
+                            it.timestamp,
+                            it.version,
+                            it.leader_epoch,
+                            it.isolation,
+                        );
+                        partitions
+                            .unless_stalled(it.key, listed)
                             .await
+                            .and_then(|it| it)
                     }
                     Err(error) => Err(error),
                 });

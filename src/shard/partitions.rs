@@ -1,6 +1,7 @@
 //! The partitions that this shard owns, and who waits for them.
 
 mod dropping;
+mod failure;
 mod high_watermarks;
 mod metrics;
 mod moving;
@@ -11,7 +12,7 @@ mod roles;
 mod settings;
 mod store;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
@@ -23,6 +24,7 @@ use tracing::{error, info};
 
 use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
+use super::startup::StoreSetup;
 use crate::base::{LeaderEpoch, TimestampMs};
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::cluster::reports::Incarnation;
@@ -31,6 +33,7 @@ use crate::config::per_core::CoreConfig;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
 use crate::io::executor;
+use crate::io::local::Notify;
 use crate::observability::traffic::CoreTraffic;
 use crate::observability::{CommitLogUsage, ShardMetrics};
 use crate::partition::admission::Admission;
@@ -38,7 +41,9 @@ use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError, PartitionSetup};
 use crate::storage::log_manager::{ManagedLog, Slot};
 use crate::storage::{CoreStorage, Log};
+use failure::FailedReplicas;
 pub(super) use store::Store;
+use store::StoreList;
 
 pub use crate::storage::log_manager::Found;
 
@@ -58,7 +63,13 @@ struct Inner {
     core_config: Cell<CoreConfig>,
     commit_log_bytes: usize,
     dirs: Arc<LogDirs>,
-    stores: Vec<Rc<Store>>,
+    stores: StoreList,
+    store_added: Notify,
+    /// For the store on a disk that replaces a failed one.
+    store_setup: OnceCell<StoreSetup>,
+    failed: RefCell<FailedReplicas>,
+    /// [`LogDirs::rebuild_count`] as of the last image.
+    rebuild_count: Cell<u64>,
     /// In force by the newest image. This core's own copy, so that requests share no reference count with other cores.
     config: RefCell<Arc<BrokerConfig>>,
     /// The image whose topics the slots follow.
@@ -117,7 +128,11 @@ impl Partitions {
         admission.update(0, core_config.producer_state_bytes, TimestampMs::now());
         Self(Rc::new(Inner {
             dirs,
-            stores,
+            stores: StoreList::new(stores),
+            store_added: Notify::new(),
+            store_setup: OnceCell::new(),
+            failed: RefCell::default(),
+            rebuild_count: Cell::new(0),
             core_config: Cell::new(core_config),
             commit_log_bytes: config.commit_log_bytes as usize,
             config: RefCell::new(Arc::new(BrokerConfig::clone(&config))),
@@ -165,11 +180,8 @@ impl Partitions {
     /// Why the directory of a replica of this node has failed, if it has.
     fn failure_of(&self, key: PartitionKey) -> Option<String> {
         let dir = self.0.dirs.get(self.0.router.routes().dir_of(key)?);
-        let reason = dir.failure().filter(|_| !self.is_assigned_elsewhere(key))?;
-        Some(format!(
-            "its data directory {} has failed: {reason}",
-            dir.path.display()
-        ))
+        dir.offline_reason()
+            .filter(|_| !self.is_assigned_elsewhere(key))
     }
 
     /// How large the file system of the data is; of several, the first that this shard uses.
@@ -207,13 +219,17 @@ impl Partitions {
 
     /// [`Self::apply`] with what a startup found for each store.
     pub(super) async fn apply_with(&self, image: &MetadataImage, found: &mut [Found]) {
+        let rebuild_count = self.0.dirs.rebuild_count();
+        let has_rebuilds = self.0.rebuild_count.replace(rebuild_count) != rebuild_count;
         self.0.router.routes().follow_dirs(&self.0.dirs);
+        // A replica of a forgotten directory is opened anew only once its old slot is gone.
+        self.give_up_failed_stores();
         let former_id = self.own_id();
         let mut former = self.0.image.replace(image.clone());
         self.drop_deleted(&former, image).await;
         let unassigned = self.unassigned_since(&former, image);
         let has_new_settings = self.follow_settings(image);
-        if has_new_settings || self.own_id() != former_id {
+        if has_new_settings || has_rebuilds || self.own_id() != former_id {
             // The defaults or the roles of all topics may have changed.
             former = MetadataImage::empty("");
         }
@@ -247,6 +263,8 @@ impl Partitions {
         }
         self.drop_all(unassigned).await;
         let new: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
+        // Before any is opened, which may fail and be listed under the same name.
+        self.find_failed_replicas();
         self.open_all(missing, found).await;
         self.assign_roles(new).await;
     }
@@ -284,7 +302,9 @@ impl Partitions {
             let own: Vec<_> = own.collect();
             let mut found = found.get_mut(index).map(std::mem::take).unwrap_or_default();
             async move {
-                this.open_in(&store, own, &mut found).await;
+                if !store.has_failed() {
+                    this.open_in(&store, own, &mut found).await;
+                }
                 found
             }
         });
@@ -347,7 +367,7 @@ impl Partitions {
             checkpoint: None,
             logged: Vec::new(),
             on_commit: Box::new(move || listener.wake_all()),
-            on_failed: Box::new(super::end_process),
+            on_failed: store.on_failed(),
             now: TimestampMs::now(),
         }
     }
@@ -369,7 +389,7 @@ impl Partitions {
                 });
                 store.saved_expiry.take();
                 this.restore_high_watermarks(&store).await;
-                store.logs.finish_recovery(found).await
+                store.or_fail(store.logs.finish_recovery(found).await)
             }
         });
         finished.await.into_iter().collect()
@@ -399,8 +419,10 @@ impl Partitions {
     /// # Errors
     /// The device failed or is full.
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
-        self.try_each_store(|store| async move { store.logs.save_first_checkpoint().await })
-            .await
+        self.try_each_store(|store| async move {
+            store.or_fail(store.logs.save_first_checkpoint().await)
+        })
+        .await
     }
 
     /// Begins a commit log of this run. To be called when all shards have saved their first
@@ -410,8 +432,13 @@ impl Partitions {
     /// The device failed or is full.
     pub async fn start_commit_log(&self) -> io::Result<()> {
         self.check_producer_budget(TimestampMs::now());
-        self.try_each_store(|store| async move { store.logs.start_commit_log().await })
-            .await
+        self.try_each_store(
+            |store| async move { store.or_fail(store.logs.start_commit_log().await) },
+        )
+        .await?;
+        self.give_up_failed_stores();
+        self.find_failed_replicas();
+        Ok(())
     }
 
     /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;
@@ -421,7 +448,9 @@ impl Partitions {
         let bytes_max = || self.core_config().network_in_bytes + self.0.commit_log_bytes;
         let is_behind = |store: &Rc<Store>| {
             let storage = &store.storage;
-            storage.unwritten_bytes() > bytes_max() && !storage.refuses_appends()
+            storage.unwritten_bytes() > bytes_max()
+                && !storage.refuses_appends()
+                && !store.has_failed()
         };
         while self.stores().iter().any(is_behind) {
             // A task of its own: who waits is not polled while a peer reads no replies, and a timer that is due
@@ -547,7 +576,7 @@ impl Partitions {
         /// The default of Kafka's internal `producer.id.expiration.check.interval.ms`.
         const PRODUCER_EXPIRY_CHECK_MS: u64 = 600_000;
         let interval_ms = config.checkpoint_interval_ms;
-        let stores = self.for_each_store(|this, store, _| this.keep_store_up(store, interval_ms));
+        let stores = self.keep_each_store(|this, store| this.keep_store_up(store, interval_ms));
         let shared = async {
             let mut since_expiry_ms = 0;
             loop {

@@ -48,9 +48,9 @@ impl PartitionCall for Read {
             for item in &items {
                 let is_full = !is_first && room < self.bytes_max / ROOM_WORTH_A_READ_DIVISOR;
                 let bytes_max = if is_full { 0 } else { item.bytes_max.min(room) };
-                let reply = shard
-                    .read_replica(item, bytes_max, is_first, self.is_debugging)
-                    .await;
+                let read = shard.read_replica(item, bytes_max, is_first, self.is_debugging);
+                let reply = shard.partitions().unless_stalled(item.key, read).await;
+                let reply = reply.and_then(|it| it);
                 match (&reply, self.watcher) {
                     (Ok(CountedRead { read, .. }), _) => {
                         is_first &= read.bytes == 0;

@@ -68,8 +68,7 @@ impl Doomed {
 /// Removes again and again what the topics need not keep, until the task is dropped. It may wait for
 /// writes, which [`Partitions::keep_up`] keeps going.
 pub async fn keep_short(partitions: Partitions) {
-    let each = |partitions, store, _| keep_store_short(partitions, store);
-    partitions.for_each_store(each).await;
+    partitions.keep_each_store(keep_store_short).await;
 }
 
 async fn keep_store_short(partitions: Partitions, store: Rc<Store>) {

@@ -24,8 +24,8 @@ use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
 use super::startup::{DirReaders, StoreSetup};
 use crate::base::ShardId;
-use crate::cluster::MetadataImage;
-use crate::cluster::log_dirs::LogDirs;
+use crate::cluster::log_dirs::{DirIndex, LogDirs};
+use crate::cluster::{MetadataImage, placement};
 use crate::config::BrokerConfig;
 use crate::io::disk::Disk;
 use crate::io::executor::{
@@ -39,6 +39,7 @@ use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{CoreTime, ShardMetrics};
 use crate::security::node::NodeSecurity;
+use crate::storage::log_manager::StartupReader;
 
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
@@ -65,6 +66,9 @@ pub struct Shards {
     addresses: Vec<Address>,
     handles: Vec<ExecutorHandle<Result<bool, String>>>,
     ready: flume::Receiver<()>,
+    /// What each shard returns, before its thread ends.
+    ended: flume::Receiver<Result<bool, String>>,
+    log_dirs: Arc<LogDirs>,
     connection_quotas: Arc<ConnectionQuotas>,
 }
 
@@ -166,6 +170,29 @@ impl ShardsHandle {
         Some(status)
     }
 
+    /// Resolves when the shards of a directory that replaces a forgotten one have started their stores in it.
+    pub(crate) async fn add_stores(&self, dirs: Arc<LogDirs>, dir: DirIndex) {
+        let (path, count) = (&dirs.get(dir).path, dirs.get(dir).shard_count());
+        let reader = Arc::new(StartupReader::new(path, count, placement::shard_of));
+        let (running, ended) = flume::bounded::<()>(0);
+        for address in &self.0 {
+            let (dirs, reader, running) = (Arc::clone(&dirs), Arc::clone(&reader), running.clone());
+            let add = move |shard: &Rc<Shard>| {
+                // The map is without the directory's replicas now, so this ends the routes of those that had migrated.
+                shard.router().routes().follow_dirs(&dirs);
+                let partitions = shard.partitions().clone();
+                executor::spawn_local(async move {
+                    partitions.add_store(dir, reader).await;
+                    drop(running);
+                })
+                .detach();
+            };
+            let _ = address.send_job(Job::Run(Box::new(add)));
+        }
+        drop(running);
+        let _ = ended.recv_async().await;
+    }
+
     /// Asks all shards to flush and end.
     pub async fn stop(&self) {
         for address in &self.0 {
@@ -198,7 +225,8 @@ impl Shards {
                 shard_count,
             )),
         };
-        let readers = DirReaders::new(log_dirs);
+        let readers = DirReaders::new(Arc::clone(&log_dirs));
+        let (ending, ended) = flume::bounded(cores.len());
         let is_pinned = setup.config.unpinned_shards().is_none();
         let mut handles = Vec::new();
         let mut sockets: Vec<Vec<_>> = cores.iter().map(|_| Vec::new()).collect();
@@ -238,15 +266,19 @@ impl Shards {
                 metrics,
                 ready: ready_sender.clone(),
             };
-            let make_services = make_services.clone();
-            handles.push(executor::spawn(settings, is_pinned, move || {
-                seed.run(make_services)
+            let (make_services, ending) = (make_services.clone(), ending.clone());
+            handles.push(executor::spawn(settings, is_pinned, move || async move {
+                let result = seed.run(make_services).await;
+                let _ = ending.send(result.clone());
+                result
             })?);
         }
         Ok(Self {
             addresses,
             handles,
             ready,
+            ended,
+            log_dirs,
             connection_quotas: places.connection_quotas,
         })
     }
@@ -266,6 +298,12 @@ impl Shards {
 
     /// Blocks until all shards have ended. True if every log was flushed and closed; an error is the first failure.
     pub(crate) fn join_clean(self) -> Result<bool, String> {
+        let ended: Vec<_> = self.ended.iter().collect();
+        // A thread cannot end while the kernel has one of its operations, which a hung disk may never complete.
+        if ended.len() == self.handles.len() && self.log_dirs.has_had_failures() {
+            let is_clean = !self.log_dirs.has_failures();
+            return (ended.into_iter()).try_fold(is_clean, |all, one| Ok(one? && all));
+        }
         let mut result = Ok(true);
         for handle in self.handles {
             let ended = handle
@@ -352,6 +390,10 @@ impl ShardSeed {
             compaction_share: Arc::clone(&self.compaction_share),
         };
         let log_dirs = Arc::clone(&self.readers.dirs);
+        let later_setup = StoreSetup {
+            image: Arc::new(MetadataImage::empty("")),
+            ..setup.clone()
+        };
         let (stores, mut found) = self.readers.open_stores(setup).await?;
         let router = Rc::new(Router::new(self.shard, self.addresses));
         let partitions = Partitions::with_stores(
@@ -361,6 +403,7 @@ impl ShardSeed {
             Rc::clone(&router),
             Arc::clone(&self.metrics),
         );
+        partitions.store_setup().get_or_init(|| later_setup);
         if let Some(link) = &self.link {
             partitions.set_incarnation(link.incarnation);
             for logged in found.iter_mut().map(|it| &mut it.logged.partitions) {
@@ -383,6 +426,11 @@ impl ShardSeed {
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
         let service = Rc::clone(&listeners.first().ok_or("a shard has no listener")?.1);
         let answers = executor::spawn_local(take_answers(router, self.inbox.answers));
+        let watched = Rc::clone(&shard);
+        let watching = executor::spawn_local(async move {
+            let unload = || watched.host_coordinators(&watched.image());
+            watched.partitions().watch_disks(unload).await;
+        });
         let _ = self.ready.send_async(()).await;
         drop(self.ready);
         let mut host = Host {
@@ -397,7 +445,8 @@ impl ShardSeed {
             image_turn: Semaphore::new(1),
         };
         let ended = host.take_requests(self.inbox.requests).await;
-        let is_clean = host.stop().await;
+        let is_clean = partitions.failing_stalled_disks(host.stop()).await;
+        watching.cancel().await;
         answers.cancel().await;
         ended.map(|()| is_clean)
     }
@@ -449,8 +498,12 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     let shard = Rc::clone(&self.shard);
                     let turn = self.image_turn.acquire(1);
                     executor::spawn_local(async move {
-                        let _turn = turn.await;
-                        shard.open_partitions(&image).await;
+                        let opening = async {
+                            let turn = turn.await;
+                            shard.open_partitions(&image).await;
+                            turn
+                        };
+                        let _turn = shard.partitions().failing_stalled_disks(opening).await;
                         drop(opened);
                         let _ =
                             executor::timeout(OTHERS_PATIENCE, across_threads(others.recv_async()))
@@ -593,10 +646,12 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.background.push(executor::spawn_local(snapshots));
         let lag = publish_lag(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(lag));
-        for store in partitions.stores().iter().filter(|it| it.is_first()) {
-            let space = partitions.clone().keep_measuring_space(Rc::clone(store));
-            self.background.push(executor::spawn_local(space));
-        }
+        let measured = partitions.clone();
+        self.background.push(executor::spawn_local(async move {
+            measured
+                .keep_each_store(Partitions::keep_measuring_space)
+                .await;
+        }));
         let removal = keep_short(partitions.clone());
         self.background.push(executor::spawn_local(removal));
         if self.config.cleaner_enable {

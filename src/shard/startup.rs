@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::compaction::DiskShare;
-use super::partitions::{Found, Store};
+use super::partitions::{Found, Partitions, Store};
 use crate::base::ShardId;
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::cluster::{MetadataImage, placement};
@@ -12,7 +12,6 @@ use crate::config::BrokerConfig;
 use crate::config::memory::InternalBudgets;
 use crate::config::per_core::CoreConfig;
 use crate::io::executor;
-use crate::io::real_disk::RealDisk;
 use crate::io::ring::across_threads;
 use crate::partition::repair::folders_of;
 use crate::storage::CoreStorage;
@@ -29,6 +28,7 @@ pub(super) struct DirReaders {
 }
 
 /// The budgets are the core's. Its stores get equal parts of them.
+#[derive(Clone)]
 pub(super) struct StoreSetup {
     pub shard: ShardId,
     pub config: Arc<BrokerConfig>,
@@ -92,16 +92,25 @@ impl StoreSetup {
         reader: Arc<StartupReader>,
         store_count: usize,
     ) -> Result<(Rc<Store>, Found), String> {
-        let (config, disk) = (&self.config, RealDisk::probed_elsewhere());
+        let (config, disk) = (&self.config, dirs.disk(dir));
         let replicas = config.cluster().is_clustered().then(|| {
             let (homes, mut replicas) = (dirs.homes(), folders_of(&self.image, config.node_id));
             replicas.retain(|(key, _)| homes.dir_of(*key) == Some(dir));
             replicas
         });
-        let found = across_threads(reader.read(&disk, position, replicas)).await?;
-        let generation = found.generation().checked_add(1).filter(|it| *it < GENERATION_MAX).ok_or_else(|| {
-            "a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()
-        })?;
+        let found = across_threads(reader.read(&disk, position, replicas)).await;
+        let found = found.and_then(|found| match found.generation() < GENERATION_MAX - 1 {
+            true => Ok(found),
+            false => Err("a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()),
+        });
+        let found = match (found, disk.device()) {
+            (Err(reason), Some(device)) => {
+                device.fail(&reason);
+                Found::default()
+            }
+            (found, _) => found?,
+        };
+        let generation = found.generation() + 1;
         let storage = CoreStorage::new(
             disk,
             Rc::new(|task| executor::spawn_local(task).detach()),
@@ -117,5 +126,40 @@ impl StoreSetup {
         let store = Store::new(dirs, dir, position, storage, config, generation);
         store.read_producer_expiry().await;
         Ok((store, found))
+    }
+}
+
+impl Partitions {
+    /// Starts this shard's store, if it has one, in an empty directory that replaces a forgotten one. With nothing to
+    /// recover, it need not wait for the other shards. An error fails the directory.
+    pub(super) async fn add_store(&self, dir: DirIndex, reader: Arc<StartupReader>) {
+        let dirs = self.log_dirs();
+        let Some(setup) = self.store_setup().get() else {
+            return;
+        };
+        let Some(position) = dirs.get(dir).position_of(setup.shard) else {
+            return;
+        };
+        let setup = StoreSetup {
+            core_config: self.core_config(),
+            ..setup.clone()
+        };
+        let count = 1 + self.stores().iter().filter(|it| it.dir != dir).count();
+        let started = async {
+            let (store, found) = setup.open(dirs, dir, position, reader, count).await?;
+            store.logs.finish_recovery(found).await?;
+            let logs = &store.logs;
+            logs.save_first_checkpoint()
+                .await
+                .map_err(|it| it.to_string())?;
+            logs.start_commit_log().await.map_err(|it| it.to_string())?;
+            Ok::<_, String>(store)
+        };
+        match started.await {
+            Ok(store) => self.insert_store(store),
+            Err(reason) => {
+                dirs.get(dir).fail(reason);
+            }
+        }
     }
 }

@@ -49,7 +49,8 @@ pub enum LogError {
     /// Retriable: what is pending is written when there is space again.
     #[error("no space left on the device")]
     StorageFull,
-    /// For good: a write or a flush failed, and what is on the device is unknown until recovery.
+    /// A write or a flush failed, and what is on the device is unknown until recovery. Or one of several disks is
+    /// stalled, which may pass.
     #[error("the log has failed: {reason}")]
     Failed { reason: String },
     #[error("the log is closed")]

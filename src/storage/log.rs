@@ -132,6 +132,7 @@ pub struct CoreStorage<D: Disk> {
     expanded_bytes: Cell<usize>,
     direct_bytes_min: Cell<usize>,
     reserve: Reserve,
+    is_stalled: Cell<bool>,
     data_dir_flushes: DataDirFlushes,
     compaction_pace: RefCell<CompactionPace>,
     /// A promise that is broken on purpose, so that tests show that this is noticed.
@@ -196,6 +197,7 @@ impl<D: Disk> CoreStorage<D> {
             expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),
             reserve: Reserve::default(),
+            is_stalled: Cell::new(false),
             data_dir_flushes: DataDirFlushes::default(),
             compaction_pace: RefCell::new(Rc::new(|_| Box::pin(async { true }))),
             #[cfg(test)]
@@ -219,6 +221,10 @@ impl<D: Disk> CoreStorage<D> {
     /// Small appends go to this commit log from now on.
     pub fn set_commit_log(&self, commit_log: Rc<CommitLog<D>>) {
         *self.commit_log.borrow_mut() = Some(commit_log);
+    }
+
+    pub(crate) fn take_commit_log(&self) -> Option<Rc<CommitLog<D>>> {
+        self.commit_log.take()
     }
 
     /// Breaks the reference cycle through the commit log, which would keep a simulated process in memory.
@@ -317,8 +323,8 @@ impl Default for LogConfig {
 pub struct LogEvents {
     /// The durable offset moved to the given one.
     pub on_durable: Box<dyn Fn(Offset)>,
-    /// A write or a flush failed: nothing is acknowledged any more, and the process must end so
-    /// that recovery decides what is on the device.
+    /// A write or a flush failed: nothing is acknowledged any more, and the disk must not be
+    /// written until the recovery of the next startup has decided what is on it.
     pub on_failed: Box<dyn Fn(&str)>,
 }
 
@@ -751,7 +757,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 if state.durable >= end {
                     return Some(Ok(()));
                 }
-                if let Err(error) = state.check_condition() {
+                if let Err(error) = state
+                    .check_condition()
+                    .and_then(|()| self.inner.core.check_stall())
+                {
                     return Some(Err(error));
                 }
                 // What waits for the commit log may wait for long.

@@ -6,13 +6,14 @@
 
 mod checkpoints;
 pub(crate) mod damaged;
+mod failure;
 mod reading;
 pub(crate) mod salvage;
 mod startup;
 mod unassigned;
 mod write_back;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::io;
@@ -100,6 +101,7 @@ pub(crate) struct LogManager<D: Disk, L> {
     unassigned: RefCell<KeyMap<unassigned::Unassigned>>,
     checkpoints: Checkpoints,
     write_back: write_back::WriteBack,
+    has_failed: Cell<bool>,
 }
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
@@ -113,6 +115,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             unassigned: RefCell::default(),
             checkpoints: Checkpoints::new(),
             write_back: Default::default(),
+            has_failed: Cell::new(false),
         })
     }
 
@@ -200,6 +203,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Starts the flushes that are due, and the write-back, and retries the writes that found no space.
     pub fn tick(self: &Rc<Self>, now: TimestampMs) {
+        if self.has_failed() {
+            return;
+        }
         self.storage.tick(now);
         self.tick_backlog(now);
         if let Some(commit_log) = self.storage.commit_log() {

@@ -8,6 +8,7 @@ use super::query::{
 };
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
+use crate::admin::disk_problems::DiskProblem;
 use crate::admin::{AdminState, Status};
 use crate::base::TimestampMs;
 use crate::base::compact::SortCompact;
@@ -136,6 +137,7 @@ fn symptoms(
             .collect(),
         damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
         is_disk_full: shards.iter().any(|it| it.is_disk_full()),
+        disk_problems: DiskProblem::all(state),
         saturated_cores: cores()
             .filter(|(shard, _)| samples.is_saturated(*shard))
             .map(|(_, it)| it.core)

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::limits::{Limit, Limits};
+use crate::admin::disk_problems::DiskProblem;
 use crate::config::per_core::EffectiveSetting;
 use crate::net::console_link::User;
 
@@ -92,6 +93,7 @@ pub(crate) struct Symptoms {
     pub offline_partitions: Vec<(String, String)>,
     pub damaged_replicas: u64,
     pub is_disk_full: bool,
+    pub disk_problems: Vec<DiskProblem>,
     pub saturated_cores: Vec<usize>,
     /// The cores that stalled in the last two minutes, each with its last stall.
     pub stalled_cores: Vec<(usize, String)>,

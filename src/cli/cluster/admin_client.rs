@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use ureq::RequestBuilder;
+
 use super::cores::AdminStatus;
 use crate::cli::Failure;
 use crate::cli::options::ConnectArgs;
@@ -79,11 +84,44 @@ impl AdminClient {
         })
     }
 
+    /// For a route of the console's API, whose errors say what to do.
+    pub fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<T, String> {
+        let body = serde_json::to_vec(body).map_err(|error| error.to_string())?;
+        let (status, body) = self.call(path, Some(&body), timeout)?;
+        let admin = &self.address;
+        serde_json::from_slice(&body).map_err(|_| {
+            let error: Value = serde_json::from_slice(&body).unwrap_or_default();
+            match error["error"]["message"].as_str().filter(|_| status != 401) {
+                Some(message) => message.to_owned(),
+                None => format!(
+                    "{admin} refuses: {}",
+                    self.explain(&ureq::Error::StatusCode(status))
+                ),
+            }
+        })
+    }
+
     pub fn get(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, String> {
+        Ok(self.call(path, None, timeout)?.1)
+    }
+
+    /// Posts `json`, if there is any; then no status is an error.
+    fn call(
+        &self,
+        path: &str,
+        json: Option<&[u8]>,
+        timeout: Duration,
+    ) -> Result<(u16, Vec<u8>), String> {
         let admin = &self.address;
         let sasl = self.connector.sasl().filter(|_| self.may_send_credentials);
         let mut config = ureq::Agent::config_builder()
             .timeout_global(Some(timeout))
+            .http_status_as_error(json.is_none())
             .max_redirects(0);
         // A proxy would see the credentials.
         if self.tls.is_none() && sasl.is_some() {
@@ -93,25 +131,32 @@ impl AdminClient {
             Some(tls) => tls.clone().agent(config.build()),
             None => config.build().new_agent(),
         };
-        let mut request = agent.get(format!("{}{path}", self.origin));
-        if let Some(sasl) = sasl {
-            let authorization = sasl
-                .http_authorization()
-                .map_err(|error| format!("cannot log in to {admin}: {error}"))?;
-            request = request.header("Authorization", authorization);
-        }
-        let failed = |error| format!("no status from {admin}: {}", self.explain(&error));
-        let mut response = request.call().map_err(failed)?;
+        let authorization = sasl.map(|it| it.http_authorization()).transpose();
+        let authorization =
+            authorization.map_err(|error| format!("cannot log in to {admin}: {error}"))?;
+        let url = format!("{}{path}", self.origin);
+        let response = match json {
+            None => authorized(agent.get(url), authorization).call(),
+            Some(json) => {
+                let request = agent.post(url).content_type("application/json");
+                authorized(request, authorization).send(json)
+            }
+        };
+        let what = json.map_or("status", |_| "response");
+        let failed = |error| format!("no {what} from {admin}: {}", self.explain(&error));
+        let mut response = response.map_err(failed)?;
         if response.status().is_redirection() {
             return Err(format!(
                 "{admin} redirects elsewhere, which is not followed; give the broker's --admin address"
             ));
         }
+        let status = response.status().as_u16();
         response
             .body_mut()
             .with_config()
             .limit(BODY_BYTES_MAX)
             .read_to_vec()
+            .map(|body| (status, body))
             .map_err(failed)
     }
 
@@ -136,5 +181,12 @@ impl AdminClient {
             }
         };
         format!("{error}; {advice}")
+    }
+}
+
+fn authorized<B>(request: RequestBuilder<B>, authorization: Option<String>) -> RequestBuilder<B> {
+    match authorization {
+        Some(authorization) => request.header("Authorization", authorization),
+        None => request,
     }
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::can_stop::StopCheck;
 use crate::admin::cluster::ClusterStatus;
+use crate::admin::disk_problems::DiskProblem;
 use crate::base::TimestampMs;
 use crate::cli::output::{Column, Listing, grouped, printable};
 use crate::cli::units::show_bytes;
@@ -83,6 +84,8 @@ pub struct AdminStatus {
     pub cluster: Option<ClusterStatus>,
     #[serde(default)]
     pub stop_checks: Vec<StopCheck>,
+    #[serde(default)]
+    pub disk_problems: Vec<DiskProblem>,
     moves: Vec<Moved>,
 }
 

@@ -4,16 +4,19 @@
 //! nothing of them.
 //!
 //! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
-//! disk), [`survey`] (the configured directories against the known ones). All but [`LogDirs::update`] is pure.
+//! disk), [`survey`] (the configured directories against the known ones), [`failure`]. All but [`LogDirs::update`] is pure.
 
 pub(crate) mod binding;
+pub(crate) mod failure;
 pub(crate) mod file;
 pub(crate) mod replicas;
 pub(crate) mod survey;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +27,8 @@ use super::{MetadataImage, TopicImage};
 use crate::base::sync::lock;
 use crate::base::{ShardId, TopicId};
 use crate::config::BrokerConfig;
+use crate::io::device::Device;
+use crate::io::real_disk::RealDisk;
 use crate::storage::log_manager::PartitionKey;
 use file::KnownDir;
 use replicas::Candidate;
@@ -51,7 +56,11 @@ pub(crate) struct LogDir {
     pub has_metadata: bool,
     /// Ascending. Empty if it had failed before startup.
     pub shards: Vec<ShardId>,
-    failure: OnceLock<String>,
+    pub device: Arc<Device>,
+    is_lost: AtomicBool,
+    is_forgotten: AtomicBool,
+    /// What has replaced it, once it is forgotten.
+    successor: OnceLock<Box<LogDir>>,
     space: Mutex<Option<DirSpace>>,
 }
 
@@ -62,9 +71,22 @@ impl LogDir {
             path,
             has_metadata,
             shards,
-            failure: OnceLock::new(),
+            device: Device::new(Duration::MAX),
+            is_lost: AtomicBool::new(false),
+            is_forgotten: AtomicBool::new(false),
+            successor: OnceLock::new(),
             space: Mutex::default(),
         }
+    }
+
+    /// It fails when an operation takes longer.
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        let device = Device::new(timeout);
+        Self { device, ..self }
+    }
+
+    fn latest(&self) -> &Self {
+        self.successor.get().map_or(self, |it| it.latest())
     }
 
     /// As clients see it.
@@ -74,11 +96,11 @@ impl LogDir {
 
     /// Takes the directory out of service for the rest of this run. True for the first caller.
     pub fn fail(&self, reason: String) -> bool {
-        self.failure.set(reason).is_ok()
+        self.device.fail(&reason)
     }
 
     pub fn failure(&self) -> Option<&str> {
-        self.failure.get().map(String::as_str)
+        self.device.failure()
     }
 
     pub fn space(&self) -> Option<DirSpace> {
@@ -115,6 +137,7 @@ pub(crate) struct LogDirs {
     metadata_dir: Option<PathBuf>,
     replicas: Mutex<Arc<ReplicaDirs>>,
     updating: Mutex<()>,
+    rebuild_count: AtomicU64,
 }
 
 impl LogDirs {
@@ -126,6 +149,7 @@ impl LogDirs {
             metadata_dir: None,
             replicas: Mutex::default(),
             updating: Mutex::default(),
+            rebuild_count: AtomicU64::new(0),
         }
     }
 
@@ -141,6 +165,7 @@ impl LogDirs {
             metadata_dir: Some(metadata_dir),
             replicas: Mutex::new(Arc::new(replicas)),
             updating: Mutex::default(),
+            rebuild_count: AtomicU64::new(0),
         }
     }
 
@@ -149,11 +174,24 @@ impl LogDirs {
     }
 
     pub fn get(&self, dir: DirIndex) -> &LogDir {
-        &self.dirs[usize::from(dir.0)]
+        self.dirs[usize::from(dir.0)].latest()
     }
 
+    /// For all I/O of a shard in a directory. With one directory, a failure ends the process instead.
+    pub fn disk(&self, dir: DirIndex) -> RealDisk {
+        RealDisk::on(self.has_map().then(|| Arc::clone(&self.get(dir).device)))
+    }
+
+    pub fn shard_count(&self) -> u16 {
+        self.shard_count
+    }
+
+    /// Without those that were forgotten, so the indexes may have gaps.
     pub fn iter(&self) -> impl Iterator<Item = (DirIndex, &LogDir)> {
-        (0..).map(DirIndex).zip(&self.dirs)
+        let all = (0..)
+            .map(DirIndex)
+            .zip(self.dirs.iter().map(LogDir::latest));
+        all.filter(|(_, dir)| !dir.is_forgotten())
     }
 
     /// Those that have not failed.
@@ -178,12 +216,17 @@ impl LogDirs {
         let mut replicas = ReplicaDirs::clone(&lock(&self.replicas));
         let result = change(&mut replicas);
         if let Some(metadata_dir) = &self.metadata_dir {
-            let known = self.dirs.iter().map(|dir| KnownDir {
+            let (indexes, dirs): (Vec<_>, Vec<_>) = self.iter().unzip();
+            let mut stored = replicas.clone();
+            if indexes.len() < self.dirs.len() {
+                stored.remap(|_, dir| Some(DirIndex(indexes.binary_search(&dir).ok()? as u16)));
+            }
+            let known = dirs.into_iter().map(|dir| KnownDir {
                 id: dir.id.clone(),
                 path: dir.absolute_path().to_string_lossy().into_owned(),
                 has_metadata: dir.has_metadata,
             });
-            file::write(&RealFiles, metadata_dir, known.collect(), &replicas)?;
+            file::write(&RealFiles, metadata_dir, known.collect(), &stored)?;
         }
         *lock(&self.replicas) = Arc::new(replicas);
         Ok(result)
@@ -232,7 +275,7 @@ impl LogDirs {
             Candidate {
                 dir: index,
                 shard_count: dir.shard_count(),
-                is_full: space.is_full,
+                is_full: space.is_full || dir.is_stalled(),
                 free_bytes: space.free_bytes,
             }
         });

@@ -64,8 +64,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Default of the topic setting `cleanup.policy`."],
     ["log.dir", String, "./ringmain-data", Any, High, ReadOnly, Effective,
       "The data directory, if `log.dirs` is not set."],
-    ["log.dir.failure.timeout.ms", Long, "30000", AtLeast(1), Low, ReadOnly, Inert(ONE_DIRECTORY),
-      "How long a broker with a failed data directory waits for the controller to hear of it, \
+    ["log.dir.failure.timeout.ms", Long, "30000", AtLeast(1), Low, ReadOnly, Effective,
+      "How long a broker with a failed data directory waits for the controller to hear of it before it exits, \
        in milliseconds."],
     ["log.dirs", String, null, Any, High, ReadOnly, Effective,
       "The data directories, one for each disk, separated by commas. `--data-dir` overrides it."],

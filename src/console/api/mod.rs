@@ -3,6 +3,7 @@
 //! Reading routes use a [`crate::client::survey::Survey`], so they respond with what is known while a node is down.
 
 mod cursor;
+mod disks;
 mod groups;
 mod internal_topics;
 mod offset_reset;
@@ -42,6 +43,7 @@ pub(super) fn routes() -> Router<Console> {
         .route("/v1/group/reset", post(offset_reset::reset))
         .route("/v1/transactions/hanging", get(transactions::list_hanging))
         .route("/v1/transactions/abort", post(transactions::abort))
+        .route("/v1/disks/forget", post(disks::forget))
         .route("/v1/reassignments", get(reassignments::list))
 }
 

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::overview::Reports;
 use crate::admin::cluster::{BrokerState, BrokerStatus, ClusterStatus, why_leaderless};
+use crate::admin::disk_problems::{DiskProblem, DiskState};
 use crate::admin::stats::query::{GrowingLag, NodeOverview};
 use crate::admin::stats::shell_word;
 use crate::base::compact::SortCompact;
@@ -69,6 +70,10 @@ pub(super) fn find(
         } else if let Some(Err(error)) = report(broker) {
             finder.add_unreachable(broker, error);
         }
+    }
+    for (id, report) in reports {
+        finder.node_id = Some(*id);
+        report.iter().for_each(|it| finder.check_disks(it));
     }
     finder.node_id = None;
     finder.check_partitions(image, cluster);
@@ -225,9 +230,29 @@ impl Finder<'_> {
         self.add(Warning, "node_down", summary, action);
     }
 
+    fn check_disks(&mut self, report: &NodeOverview) {
+        for disk in &report.symptoms.disk_problems {
+            let kind = match disk.state {
+                DiskState::Failed => "disk_failed",
+                DiskState::Stalled => "disk_stalled",
+                DiskState::Full => "disk_full",
+            };
+            // The reason may name a partition's file.
+            let reason = disk.reason.as_deref().map(without_path);
+            let summary = DiskProblem {
+                reason,
+                ..disk.clone()
+            }
+            .summary();
+            self.add(Critical, kind, short(&summary), disk.action().to_owned());
+        }
+    }
+
     fn check_storage(&mut self, id: i32, report: &NodeOverview) {
         let (stats, symptoms) = (&report.summary, &report.symptoms);
-        if symptoms.offline_partition_count > 0 {
+        let has = |state| symptoms.disk_problems.iter().any(|it| it.state == state);
+        // A failed disk says why, and what to do.
+        if symptoms.offline_partition_count > 0 && !has(DiskState::Failed) {
             let count = counted(symptoms.offline_partition_count as u64, "partition");
             let mut offline = symptoms.offline_partitions.iter();
             let example = offline.find_map(|it| Some((self.visible_topic(&it.0)?, it)));
@@ -257,6 +282,9 @@ impl Finder<'_> {
             "Enlarge the disk, delete a topic, or keep less with {}.",
             self.command("topic alter TOPIC --config retention.ms=86400000")
         );
+        if has(DiskState::Full) {
+            return;
+        }
         if symptoms.is_disk_full {
             let summary = format!("The disk of node {id} is full, so it takes no records");
             self.add(Critical, "disk_full", summary, action);
@@ -349,6 +377,13 @@ fn leaderless_reason(image: &MetadataImage, cluster: &ClusterStatus, name: &str)
     let fenced = cluster.brokers_in(BrokerState::Fenced).map(|it| it.id);
     let down: Vec<i32> = fenced.filter(|id| replicas.contains(id)).collect();
     Some(why_leaderless(&replicas, &in_sync, &down))
+}
+
+/// The last part of `PATH: ERROR`.
+fn without_path(reason: &str) -> String {
+    let has_path = reason.contains('/');
+    let error = reason.rsplit_once(": ").filter(|_| has_path);
+    error.map_or(reason, |(_, error)| error).to_owned()
 }
 
 fn counted(count: u64, what: &str) -> String {

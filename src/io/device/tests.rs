@@ -89,10 +89,17 @@ fn only_a_change_that_the_device_refuses_fails_it() {
 }
 
 #[test]
-fn blocking_work_beyond_the_timeout_fails_the_device() {
-    assert_eq!(Device::new(PATIENCE).run(|| 7).unwrap(), 7);
+fn long_work_fails_the_device_only_if_a_probe_hangs_too() {
+    let dir = crate::io::test_dir();
+    let (file, fifo) = (dir.path().join("file"), dir.path().join("fifo"));
+    std::fs::write(&file, "").unwrap();
+    let slow = || thread::sleep(PATIENCE / 80);
+    Device::new(PATIENCE).run(&file, slow).unwrap();
+
+    // Opening it waits for a reader.
+    rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU).unwrap();
     let device = Device::new(Duration::from_millis(10));
     let (_release, held) = mpsc::channel::<()>();
-    assert!(device.run(move || held.recv()).is_err());
+    assert!(device.run(&fifo, move || held.recv()).is_err());
     assert_eq!(device.failure(), Some("it has not responded for 0.01 s"));
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
-use super::{HeldDirs, Listed};
+use super::{HeldDirs, Listed, Locks};
 use crate::cluster::directory_check::{check_further_directory, resolve};
 use crate::cluster::identity::{
     DataDirectoryError, Identity, SEVERAL_DIRS_FORMAT_VERSION, is_one_of_several,
@@ -18,6 +18,7 @@ use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
 use crate::cluster::log_dirs::survey::{Content, Role, survey};
 use crate::cluster::store::{RealFiles, has_records, read_image};
 use crate::config::BrokerConfig;
+use crate::io::device::within;
 use crate::storage::names::parse_partition_folder;
 
 /// What is at a path.
@@ -47,7 +48,8 @@ pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
                 role: Role::New,
             }],
             stored: None,
-            _locks: Vec::new(),
+            locks: Locks::default(),
+            io_timeout: config.log_dir_io_timeout(),
         });
     }
     inspect_several(config, paths).map_err(|problem| format!("{problem}. Nothing was changed"))
@@ -55,25 +57,43 @@ pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
 
 fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<HeldDirs, String> {
     let count = paths.len();
+    let look_at = |path: &PathBuf| {
+        let (path, config) = (path.clone(), config.clone());
+        within(config.log_dir_io_timeout(), move || look(&path, &config))
+    };
+    // First, so that nothing else touches a disk that hangs.
+    let looks: Vec<_> = paths.iter().map(look_at).collect();
+    let responsive = |paths: &[PathBuf]| -> Vec<PathBuf> {
+        let all = paths.iter().enumerate();
+        let responds = |at: usize| looks.get(at).is_none_or(Result::is_ok);
+        all.filter(|(at, _)| responds(*at))
+            .map(|(_, it)| it.clone())
+            .collect()
+    };
     let wanted = config.metadata_log_dir().map(|wanted| {
-        let listed = paths.iter().position(|it| is_same(it, &wanted));
+        let mut listed = paths.iter().zip(&looks);
+        let listed =
+            listed.position(|(it, look)| *it == wanted || (look.is_ok() && is_same(it, &wanted)));
         listed.unwrap_or_else(|| {
             paths.push(wanted);
             count
         })
     });
-    check_apart(&paths[..count])?;
+    check_apart(&responsive(&paths[..count]))?;
+    let all_responsive = responsive(&paths);
+    let mut looks = looks.into_iter();
     let mut seen = Vec::new();
     for (index, path) in paths.iter().enumerate() {
         // Unless it is needed, `metadata.log.dir` may be anything, such as Kafka's.
         if index == count && seen.iter().any(Seen::has_metadata) {
             break;
         }
-        seen.push(look(path, config)?);
+        let look = looks.next().unwrap_or_else(|| look_at(path));
+        seen.push(look.unwrap_or_else(|error| Ok(Seen::Unreadable(error.to_string())))?);
     }
     let at = find_metadata(&paths, &seen, wanted)?;
     if at == count {
-        check_apart(&paths)?;
+        check_apart(&all_responsive)?;
     }
     let metadata_dir = paths[at].clone();
     if wanted.is_some_and(|wanted| wanted != at) {
@@ -135,7 +155,8 @@ fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<Hel
         metadata_dir,
         listed: listed.collect(),
         stored,
-        _locks: Vec::new(),
+        locks: Locks::default(),
+        io_timeout: config.log_dir_io_timeout(),
     })
 }
 
@@ -239,7 +260,9 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
             });
             return Err(format!(
                 "{} is one of several directories of this node, and none that is configured has the metadata{}; mount \
-                 that disk, and list it in `log.dirs` or as `metadata.log.dir`",
+                 that disk, and list it in `log.dirs` or as `metadata.log.dir`. If it is lost for good, move the \
+                 contents of the other directories aside: a node of a cluster then copies its replicas from the \
+                 other nodes",
                 paths[at].display(),
                 unreadable.unwrap_or_default()
             ));

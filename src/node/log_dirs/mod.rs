@@ -3,22 +3,36 @@
 //! 1. [`HeldDirs::open`] checks all of them, and only then creates and locks any. The quorum is opened afterwards.
 //! 2. [`HeldDirs::prepare`] needs the cluster's id and metadata. It brings identities, the map of replicas and the
 //!    folders up to date, before the shards start.
+//!
+//! While the node runs, [`watching`] follows their failures, and [`forgetting`] gives one up.
 
 mod checks;
+mod forgetting;
 mod preparing;
+mod watching;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use super::NodeError;
+use crate::base::sync::lock;
 use crate::cluster::identity::{DataDirectoryError, lock_checked, lock_for_node};
 use crate::cluster::log_dirs::file::StoredDirs;
 use crate::cluster::log_dirs::survey::{Content, Role};
 use crate::config::BrokerConfig;
+use crate::io::device::within;
 use crate::io::real_disk::check_direct_io;
 
 pub(crate) use checks::check_apart;
+pub(super) use forgetting::Forgetter;
 pub(super) use preparing::Joined;
+pub(super) use watching::{exit_if_fatal, watch};
+
+/// The lock files, by their directories.
+pub(super) type Locks = Arc<Mutex<BTreeMap<PathBuf, File>>>;
 
 /// An entry of `log.dirs`.
 struct Listed {
@@ -33,19 +47,28 @@ pub(super) struct HeldDirs {
     listed: Vec<Listed>,
     /// `None` unless the node's last run had a map of replicas.
     stored: Option<StoredDirs>,
-    _locks: Vec<File>,
+    pub locks: Locks,
+    io_timeout: Duration,
+}
+
+impl Drop for HeldDirs {
+    /// A hung disk may keep the process from ending, and its files from being closed.
+    fn drop(&mut self) {
+        lock(&self.locks).clear();
+    }
 }
 
 impl HeldDirs {
     pub fn open(config: &BrokerConfig) -> Result<Self, NodeError> {
         let mut held = checks::inspect(config).map_err(NodeError::Run)?;
-        let lock = lock_for_node(&held.metadata_dir, config.node_id);
-        held._locks.push(lock.map_err(NodeError::run)?);
+        let file = lock_for_node(&held.metadata_dir, config.node_id).map_err(NodeError::run)?;
+        lock(&held.locks).insert(held.metadata_dir.clone(), file);
         // New ones last, so that a refused start has created as little as possible.
         for is_new in [false, true] {
             for listed in &mut held.listed {
                 if listed.content != Content::Metadata && (listed.role == Role::New) == is_new {
-                    held._locks.extend(listed.lock()?);
+                    let file = listed.lock(held.io_timeout)?;
+                    lock(&held.locks).extend(file.map(|it| (listed.path.clone(), it)));
                 }
             }
         }
@@ -60,11 +83,16 @@ impl HeldDirs {
 
 impl Listed {
     /// A known directory that cannot be written has failed.
-    fn lock(&mut self) -> Result<Option<File>, NodeError> {
+    fn lock(&mut self, timeout: Duration) -> Result<Option<File>, NodeError> {
         if self.has_failed() {
             return Ok(None);
         }
-        match (lock_direct(&self.path), &self.role) {
+        let path = self.path.clone();
+        let locked = within(timeout, move || lock_direct(&path)).unwrap_or_else(|error| {
+            let path = self.path.clone();
+            Err(DataDirectoryError::NotWritable { path, error })
+        });
+        match (locked, &self.role) {
             (Ok(lock), _) => Ok(Some(lock)),
             (
                 Err(

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::{HeldDirs, Listed};
 use crate::base::{NodeId, ShardId, TopicId};
@@ -46,10 +46,17 @@ impl HeldDirs {
             [only] if only.content == Content::Metadata => self.prepare_single(joined)?,
             _ => self.prepare_several(joined)?,
         };
-        for (_, LogDir { path, .. }) in dirs.online() {
-            mark_dropped(path, joined.image, joined.deleted_topics, node)
-                .and_then(|()| sweep_data_dir(path, joined.image))
-                .map_err(|error| cannot("read the data directory", path, error))?;
+        for (_, dir) in dirs.online() {
+            let (image, deleted) = (joined.image.clone(), joined.deleted_topics.clone());
+            let sweep = move |path: &Path| {
+                mark_dropped(path, &image, &deleted, node)
+                    .and_then(|()| sweep_data_dir(path, &image))
+            };
+            match dirs.has_map() {
+                true => attempt(dir, sweep).unwrap_or(()),
+                false => sweep(&dir.path)
+                    .map_err(|error| cannot("read the data directory", &dir.path, error))?,
+            }
         }
         Ok(dirs)
     }
@@ -96,12 +103,12 @@ impl HeldDirs {
         if self.stored.is_none() {
             raise(&self.metadata_dir, &identity.directory_id)?;
         }
-        for folder in strays {
+        for (index, folder) in strays {
             let name = folder.file_name().unwrap_or_default().to_string_lossy();
             let aside = folder.with_file_name(stray_name(&name));
             warn!(dir = %folder.display(), aside = %aside.display(),
                 "this replica lies in another data directory; its old copy is put aside, remove it when it is not needed");
-            fs::rename(&folder, aside).map_err(|error| cannot("rename", &folder, error))?;
+            attempt(dirs.get(index), move |_| fs::rename(folder, aside));
         }
         announce(&dirs, joined.cores);
         let in_force = broker_config(image, joined.config);
@@ -144,11 +151,16 @@ impl HeldDirs {
                 return dir;
             }
             let dir = LogDir::new(id, path, has_metadata, bound.next().unwrap_or_default());
-            dir.set_space(rustix::fs::statvfs(&dir.path).ok().map(|it| DirSpace {
-                total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
-                free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
-                is_full: false,
-            }));
+            let dir = dir.with_timeout(self.io_timeout);
+            dir.set_space(
+                attempt(&dir, |path| Ok(rustix::fs::statvfs(path).ok()))
+                    .flatten()
+                    .map(|it| DirSpace {
+                        total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
+                        free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
+                        is_full: false,
+                    }),
+            );
             dir
         };
         self.listed.iter().map(dir_of).collect()
@@ -194,15 +206,13 @@ fn reconcile(
     replicas: &mut ReplicaDirs,
     image: &MetadataImage,
     node: NodeId,
-) -> Result<Vec<PathBuf>, String> {
+) -> Result<Vec<(DirIndex, PathBuf)>, String> {
     let mut found: BTreeMap<PartitionKey, Vec<(DirIndex, PathBuf)>> = BTreeMap::new();
     for (index, dir) in (0..).map(DirIndex).zip(dirs) {
-        if dir.failure().is_none() {
-            let folders = replica_folders(&dir.path, image, node)
-                .map_err(|error| cannot("read the data directory", &dir.path, error))?;
-            for (key, folder) in folders {
-                found.entry(key).or_default().push((index, folder));
-            }
+        let image = image.clone();
+        let folders = attempt(dir, move |path| replica_folders(path, &image, node));
+        for (key, folder) in folders.into_iter().flatten() {
+            found.entry(key).or_default().push((index, folder));
         }
     }
     let mut strays = Vec::new();
@@ -219,9 +229,22 @@ fn reconcile(
             ));
         }
         copies.retain(|(at, _)| *at != home);
-        strays.extend(copies.into_iter().map(|(_, folder)| folder));
+        strays.extend(copies);
     }
     Ok(strays)
+}
+
+/// Runs blocking work in one of several directories. `None` if that has failed, before or by this.
+fn attempt<T: Send + 'static>(
+    dir: &LogDir,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Option<T> {
+    let path = dir.path.clone();
+    let output = dir.device.run(&dir.path.join(".lock"), move || work(&path));
+    let failed = |error: &io::Error| {
+        dir.fail(error.to_string());
+    };
+    output.and_then(|it| it).inspect_err(failed).ok()
 }
 
 fn device_of(path: &Path) -> Option<rustix::fs::Dev> {
@@ -249,18 +272,12 @@ fn warn_of_shared_disks(topology: Topology, devices: &[(&PathBuf, Option<rustix:
 
 fn announce(dirs: &Arc<LogDirs>, cores: &[usize]) {
     let homes = dirs.homes();
-    for (index, dir) in dirs.iter() {
+    for (index, dir) in dirs.online() {
         let replicas = homes.replicas.iter().filter(|it| it.1 == index).count();
         let (path, id) = (dir.path.display(), &dir.id);
-        if let Some(reason) = dir.failure() {
-            error!(dir = %path, id, replicas, reason,
-                "a data directory has failed, and its replicas are offline; mount or repair its disk and restart, or \
-                 give it up with `ringmain disk forget`");
-        } else {
-            let own = dir.shards.iter().map(|it| cores[usize::from(it.0)]);
-            let cores = format_cores(&own.collect::<Vec<_>>());
-            info!(dir = %path, id, replicas, cores, "using a data directory");
-        }
+        let own = dir.shards.iter().map(|it| cores[usize::from(it.0)]);
+        let cores = format_cores(&own.collect::<Vec<_>>());
+        info!(dir = %path, id, replicas, cores, "using a data directory");
     }
 }
 

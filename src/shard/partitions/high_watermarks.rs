@@ -26,7 +26,7 @@ impl Partitions {
             for store in self
                 .stores()
                 .iter()
-                .filter(|it| !it.high_watermarks.is_busy())
+                .filter(|it| !it.high_watermarks.is_busy() && !it.has_failed())
             {
                 // Detached, so that a write in progress ends before the one at shutdown begins.
                 let (this, store) = (self.clone(), Rc::clone(store));

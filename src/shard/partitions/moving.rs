@@ -17,7 +17,7 @@ impl Partitions {
     /// # Errors
     /// The checkpoint could not be written.
     pub async fn expect_guests(&self, from: ShardId) -> std::io::Result<()> {
-        for store in self.stores() {
+        for store in self.stores().iter().filter(|it| !it.has_failed()) {
             if let Some(position) = self.0.dirs.get(store.dir).position_of(from) {
                 store.logs.expect_guests(position).await?;
             }

@@ -9,6 +9,7 @@ use futures_lite::future::zip;
 use super::{Partitions, Store};
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::base::time::monotonic_now;
+use crate::cluster::log_dirs::LogDir;
 use crate::cluster::reports::ReplicaReport;
 use crate::config::TopicConfig;
 use crate::io::executor;
@@ -22,43 +23,38 @@ const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
 impl Partitions {
     /// Without the log ends. Updates the metrics of repairs.
     pub(crate) fn report(&self) -> ReplicaReport {
+        let (dirs, failed) = (&self.0.dirs, self.0.failed.borrow());
         let mut report = ReplicaReport {
             lost: self.lost(),
-            offline: self.replicas_without_store(),
+            offline: failed.keys().copied().collect(),
             ..ReplicaReport::default()
         };
-        let mut unrepaired = report.offline.len();
-        for store in self.stores() {
+        let lost = failed
+            .iter()
+            .filter(|(_, (dir, _))| dirs.get(*dir).is_lost());
+        report.lost.extend(lost.map(|(key, _)| *key));
+        let mut unrepaired = 0;
+        for store in self.stores().iter().filter(|it| !it.logs.has_failed()) {
             let mut own = ReplicaReport::default();
             store.repairs.report(&mut own, monotonic_now());
             unrepaired += store.repairs.unrepaired_count(&own);
             report.offline.extend(own.offline);
             report.damaged.extend(own.damaged);
             report.is_disk_full |= own.is_disk_full;
+            if dirs.has_map() {
+                report.unwritable.extend(store.repairs.unwritable());
+            }
         }
         (self.0.metrics).set_repair_state(unrepaired as u64, report.is_disk_full);
+        // To the controller it means that the node has no room for any replica.
+        let is_full = |dir: &LogDir| dir.space().is_some_and(|it| it.is_full);
+        report.is_disk_full &= !dirs.has_map() || dirs.online().all(|(_, dir)| is_full(dir));
         report
-    }
-
-    /// Those that this shard answers for in directories that had failed at startup.
-    fn replicas_without_store(&self) -> Vec<PartitionKey> {
-        if self.0.dirs.iter().all(|(_, dir)| !dir.shards.is_empty()) {
-            return Vec::new();
-        }
-        let homes = self.0.dirs.homes();
-        let keys = homes.replicas.iter().map(|(key, _)| key);
-        keys.filter(|key| {
-            homes.shards_of(*key).is_empty()
-                && homes.home_of(*key) == self.0.router.shard()
-                && self.exists(*key)
-                && !self.is_assigned_elsewhere(*key)
-        })
-        .collect()
     }
 
     /// For a registered node of a cluster. Runs until it is dropped. `image_lock` keeps images, moves and the shutdown out.
     pub(crate) async fn keep_repairing(&self, image_lock: Semaphore) {
-        self.for_each_store(|this, store, _| this.keep_store_repaired(store, image_lock.clone()))
+        self.keep_each_store(|this, store| this.keep_store_repaired(store, image_lock.clone()))
             .await;
     }
 

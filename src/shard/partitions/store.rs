@@ -1,7 +1,8 @@
 //! A store is one core's storage in one data directory: a commit log, a checkpoint, and the logs of its partitions. A
 //! shard has one store, or one for each of its disks if there are more disks than cores.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,13 +16,16 @@ use crate::cluster::identity::raise_format_for_backlog;
 use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDirs};
 use crate::cluster::placement;
 use crate::config::BrokerConfig;
+use crate::io::device::is_device_error;
 use crate::io::disk::Disk;
 use crate::io::executor;
+use crate::io::local::Gate;
 use crate::observability::snapshot::DiskSpace;
 use crate::partition::Partition;
 use crate::partition::repair::Repairs;
 use crate::shard::messages::{PartitionKey, ShardDisk};
 use crate::shard::removal::Doomed;
+use crate::shard::startup::StoreSetup;
 use crate::storage::CoreStorage;
 use crate::storage::backlog::BacklogSetup;
 use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
@@ -39,10 +43,31 @@ pub(in crate::shard) struct Store {
     pub repairs: Repairs<ShardDisk>,
     /// Files that are to be removed.
     pub doomed: Doomed,
+    /// Open while the disk does not respond.
+    pub(super) stalled: Gate,
+    /// Opens when the shard has given up the store's partitions.
+    pub(super) failed: Gate,
     pub(super) high_watermarks: OffsetsFile,
     pub(super) expired_producers: OffsetsFile,
     /// What that file had, until startup has opened the partitions.
     pub(super) saved_expiry: RefCell<SavedOffsets>,
+}
+
+/// A shard's stores. A list is never changed but followed by the next one, so that it can be borrowed across a wait.
+pub(super) struct StoreList {
+    stores: Vec<Rc<Store>>,
+    next: OnceCell<Box<StoreList>>,
+}
+
+impl StoreList {
+    pub fn new(stores: Vec<Rc<Store>>) -> Self {
+        let next = OnceCell::new();
+        Self { stores, next }
+    }
+
+    fn latest(&self) -> &Self {
+        self.next.get().map_or(self, |it| it.latest())
+    }
 }
 
 impl Store {
@@ -82,6 +107,8 @@ impl Store {
             repairs: Repairs::new(config.node_id, Rc::clone(&logs)),
             logs,
             doomed: Doomed::default(),
+            stalled: Gate::closed(),
+            failed: Gate::closed(),
             high_watermarks: OffsetsFile::new(HIGH_WATERMARKS),
             expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS),
             saved_expiry: RefCell::default(),
@@ -114,15 +141,48 @@ impl Store {
         Some(DirSpace {
             total_bytes: space.total_bytes,
             free_bytes: space.free_bytes,
-            is_full: self.storage.refuses_appends(),
+            is_full: self.storage.is_full(),
         })
+    }
+
+    /// Open files can still be written when their directory is gone, or another file system is mounted over it.
+    async fn check_presence(&self) {
+        let Some(device) = self.disk().device() else {
+            return;
+        };
+        if let Err(error) = self.disk().modified(&self.path.join("ringmain.json")).await
+            && (is_device_error(&error)
+                || matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied
+                ))
+        {
+            device.fail(&format!("its ringmain.json is out of reach: {error}"));
+        }
     }
 }
 
 impl Partitions {
     /// Never empty.
     pub(in crate::shard) fn stores(&self) -> &[Rc<Store>] {
-        &self.0.stores
+        &self.0.stores.latest().stores
+    }
+
+    pub(in crate::shard) fn store_setup(&self) -> &OnceCell<StoreSetup> {
+        &self.0.store_setup
+    }
+
+    /// Takes a started store into use, in the place of a failed one of the same directory.
+    pub(in crate::shard) fn insert_store(&self, store: Rc<Store>) {
+        self.give_up_failed_stores();
+        let list = self.0.stores.latest();
+        let others = list.stores.iter().filter(|it| it.dir != store.dir);
+        let mut stores: Vec<_> = others.cloned().collect();
+        stores.push(store);
+        let share_bytes = self.core_config().tail_cache_bytes / stores.len();
+        (stores.iter()).for_each(|it| it.storage.tail.resize(share_bytes));
+        list.next.get_or_init(|| Box::new(StoreList::new(stores)));
+        self.0.store_added.notify_all();
     }
 
     /// The store that has the partition, open or offline.
@@ -179,7 +239,8 @@ impl Partitions {
     /// Publishes the free space of a store's directory until the task is dropped.
     pub(in crate::shard) async fn keep_measuring_space(self, store: Rc<Store>) {
         let dirs = self.log_dirs();
-        loop {
+        while store.is_first() {
+            store.check_presence().await;
             dirs.get(store.dir).set_space(store.space().await);
             let spaces = dirs.online().filter_map(|(_, dir)| dir.space());
             let spaces = spaces.map(|it| DiskSpace {

@@ -262,6 +262,15 @@ impl Fetcher {
                         drop(permit);
                     })
                     .detach();
+                } else if self.shard.partitions().log_dirs().has_map() {
+                    // It must not be cancelled, and the other disks must not wait for a stalled one.
+                    let (this, key) = (Rc::clone(self), fetched.key);
+                    let mut applying =
+                        executor::spawn_local(async move { this.apply(fetched, batches).await });
+                    let partitions = self.shard.partitions();
+                    if partitions.unless_stalled(key, &mut applying).await.is_err() {
+                        applying.detach();
+                    }
                 } else {
                     self.apply(fetched, batches).await;
                 }

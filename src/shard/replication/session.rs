@@ -272,9 +272,12 @@ impl PartitionCall for Serve {
                             image: &shard.image(),
                             now: monotonic_now(),
                         };
-                        partition
-                            .serve_fetch(message, self.partition_bytes_max, waker)
-                            .await
+                        let served =
+                            partition.serve_fetch(message, self.partition_bytes_max, waker);
+                        let served = shard.partitions().unless_stalled(*key, served).await;
+                        served.unwrap_or_else(|_| {
+                            Some((position.respond(FetchOutcome::Stale), Vec::new()))
+                        })
                     }
                     Err(_) => Some((position.respond(FetchOutcome::Stale), Vec::new())),
                 };

@@ -7,7 +7,8 @@ use crate::cluster::reports::ReplicaReport;
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 
-/// A replicated partition whose flush takes longer stops its node's heartbeats, so that others take over.
+/// A replicated partition whose flush takes longer stops its node's heartbeats, so that others take over. One of several
+/// disks fails by its own timeout instead.
 const FLUSH_DELAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
@@ -30,6 +31,7 @@ impl ReplicaStatus {
     pub(in crate::shard) fn of(shard: &Shard) -> Self {
         let partitions = shard.partitions();
         let report = partitions.report();
+        let has_one_disk = !partitions.log_dirs().has_map();
         let mut status = Self {
             report,
             ..Self::default()
@@ -41,7 +43,7 @@ impl ReplicaStatus {
                     .log_ends
                     .push((key, partition.leader_epoch(), partition.end()));
             }
-            status.has_stuck_flush |= partition.flush_delay() > FLUSH_DELAY_MAX;
+            status.has_stuck_flush |= has_one_disk && partition.flush_delay() > FLUSH_DELAY_MAX;
             status.lag.extend(
                 partition
                     .follower_lags()
@@ -60,6 +62,7 @@ impl ReplicaStatus {
         self.report.offline.extend(other.report.offline);
         self.report.damaged.extend(other.report.damaged);
         self.report.is_disk_full |= other.report.is_disk_full;
+        self.report.unwritable.extend(other.report.unwritable);
         self.report.lost.extend(other.report.lost);
         self.report.log_ends.extend(other.report.log_ends);
         self.has_stuck_flush |= other.has_stuck_flush;

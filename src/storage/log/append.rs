@@ -68,6 +68,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         state.check_condition()?;
         if inner.core.refuses_appends() {
+            inner.core.check_stall()?;
             return Err(LogError::StorageFull.into());
         }
         let offsets = batch.base_offset..Offset(i64::MAX);

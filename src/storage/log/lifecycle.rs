@@ -429,6 +429,25 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
+    /// For a failure that the owner knows of.
+    pub(crate) fn fail_with_disk(&self, reason: &str) {
+        self.inner.state.borrow_mut().condition = Condition::Failed(reason.to_owned());
+        self.wake_waiters();
+    }
+
+    pub(crate) fn wake_waiters(&self) {
+        self.inner.durable_waiters.wake_all();
+        self.inner.progress_waiters.wake_all();
+    }
+
+    /// Frees the memory and closes the files of a failed log, once its tasks have ended. Writes nothing.
+    pub(crate) async fn release(&self) {
+        self.inner.stop().await;
+        for segment in self.inner.release_memory() {
+            segment.doom().await;
+        }
+    }
+
     /// Stops the log, has the commit log forget it, and renames its folder to `….<uuid>-delete`, as
     /// Kafka does. When it resolves, that is durable and the folder's name is free for another topic; the returned folder is to
     /// be removed. The next startup removes what a crash leaves behind.

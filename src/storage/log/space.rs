@@ -13,6 +13,7 @@ use std::path::Path;
 
 use super::CoreStorage;
 use crate::io::disk::Disk;
+use crate::storage::error::LogError;
 
 /// Of a file system, a reserve takes at most one part in so many.
 pub const RESERVE_PART: u64 = 8;
@@ -98,8 +99,30 @@ impl<D: Disk> CoreStorage<D> {
         Some((space.free_bytes, reserve_bytes))
     }
 
-    /// Whether appends are refused at present, because the device or the commit log is full.
+    /// True if that is news.
+    pub(crate) fn set_stalled(&self, is_stalled: bool) -> bool {
+        self.is_stalled.replace(is_stalled) != is_stalled
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.get()
+    }
+
+    pub(super) fn check_stall(&self) -> Result<(), LogError> {
+        match self.is_stalled() {
+            false => Ok(()),
+            true => Err(LogError::Failed {
+                reason: "its disk does not respond at present".to_owned(),
+            }),
+        }
+    }
+
+    /// Whether appends are refused at present, because the device is stalled or full, or the commit log is full.
     pub fn refuses_appends(&self) -> bool {
+        self.is_stalled() || self.is_full()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
         self.reserve.is_used.get()
             || self
                 .commit_log()

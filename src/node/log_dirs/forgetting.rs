@@ -1,0 +1,256 @@
+//! Gives up a failed directory while the node runs, and has its replicas rebuilt: on an empty disk at its path, or else
+//! on the other disks. A crash at any step leaves it failed or forgotten.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use super::{Locks, lock_direct};
+use crate::admin::AdminState;
+use crate::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
+use crate::base::sync::lock;
+use crate::base::{ShardId, TopicId};
+use crate::cluster::MetadataImage;
+use crate::cluster::directory_check::check_further_directory;
+use crate::cluster::identity::{Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity};
+use crate::cluster::log_dirs::failure::{is_last_copy, is_released, name_of};
+use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
+use crate::cluster::store::RealFiles;
+use crate::config::BrokerConfig;
+use crate::io::device::within;
+use crate::observability::logging;
+use crate::shard::{ShardsHandle, broker_config};
+use crate::storage::log_manager::PartitionKey;
+
+/// For the controller to take the replicas out of ISR and ELR.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// For each look at the path, where the failed disk may still hang.
+const PATH_WAIT_MAX: Duration = Duration::from_secs(3);
+
+pub(in crate::node) struct Forgetter {
+    pub dirs: Arc<LogDirs>,
+    pub state: AdminState,
+    pub shards: ShardsHandle,
+    pub locks: Locks,
+    /// Held by whoever gives the shards an image.
+    pub publishing: Arc<Mutex<()>>,
+    /// Of the directory with the metadata.
+    pub identity: Identity,
+    pub config: Arc<BrokerConfig>,
+}
+
+impl Forgetter {
+    /// One call at a time. Each is completed, even if its caller has gone.
+    pub async fn serve(self, calls: flume::Receiver<ForgetCall>) {
+        while let Ok((request, reply)) = calls.recv_async().await {
+            let _ = reply.send(self.forget(&request).await);
+        }
+    }
+
+    async fn forget(&self, request: &ForgetRequest) -> Result<ForgetPlan, ForgetError> {
+        let (index, dir) = self.find(&request.disk)?;
+        let path = dir.path.clone();
+        let free_bytes = run(PATH_WAIT_MAX, move || free_bytes_if_empty(&path))
+            .await
+            .ok();
+        let plan = self.plan(index, free_bytes);
+        if request.dry_run {
+            return Ok(plan);
+        }
+        plan.check(request.force)?;
+        dir.set_lost(request.force);
+        let released = timeout(RELEASE_WAIT_MAX, self.wait_for_release(index)).await;
+        dir.set_lost(false);
+        let (_publishing, replicas) = released.map_err(|_| {
+            ForgetError::Unavailable(
+                "the controller has not taken the disk's replicas out of service, so the disk is not forgotten; see \
+                 `ringmain cluster status`, and try again"
+                    .to_owned(),
+            )
+        })?;
+        // The other copies may have gone meanwhile.
+        let mut plan = self.plan(index, free_bytes);
+        plan.check(request.force)?;
+        let replacement = match plan.is_replaced {
+            true => Some(self.lock_replacement(dir).await?),
+            false => None,
+        };
+        self.change_map(move |dirs| dirs.forget_dir(index))
+            .await
+            .map_err(|error| {
+                ForgetError::Unavailable(format!(
+                    "cannot write metadata/replica-dirs: {error}; check that disk, and try again"
+                ))
+            })?;
+        warn!(dir = %dir.path.display(), id = dir.id, rebuilt = plan.rebuilt.len(), lost = plan.last_copies.len(),
+            "a failed data directory is forgotten; its replicas begin anew");
+        if let Some(replacement) = replacement {
+            plan.is_replaced = self.start_replacement(index, replacement).await;
+        }
+        self.reopen(replicas, plan.is_replaced.then_some(index))
+            .await;
+        Ok(plan)
+    }
+
+    /// By id or by path.
+    fn find(&self, name: &str) -> Result<(DirIndex, &LogDir), ForgetError> {
+        let node = self.identity.node_id;
+        let is_named =
+            |dir: &LogDir| dir.id == name || dir.absolute_path() == absolute(Path::new(name));
+        let Some((index, dir)) = self.dirs.iter().find(|(_, dir)| is_named(dir)) else {
+            let all = self
+                .dirs
+                .iter()
+                .map(|(_, it)| format!("{} ({})", it.absolute_path().display(), it.id));
+            return Err(ForgetError::Unknown(format!(
+                "node {node} has no such disk, only {}; for another node, give its admin address",
+                all.collect::<Vec<_>>().join(", ")
+            )));
+        };
+        match dir.failure() {
+            Some(_) => Ok((index, dir)),
+            None => Err(ForgetError::Refused(format!(
+                "the disk {} of node {node} has not failed; move its replicas with `ringmain disk drain` instead",
+                dir.path.display()
+            ))),
+        }
+    }
+
+    /// `free_bytes` is of the replacement, if there is one.
+    fn plan(&self, index: DirIndex, free_bytes: Option<u64>) -> ForgetPlan {
+        let (image, node, dir) = (
+            self.state.image(),
+            self.identity.node_id,
+            self.dirs.get(index),
+        );
+        let replicas = self.dirs.homes().replicas_in(index, &image, node);
+        let names = |is_last| {
+            let keys = replicas
+                .iter()
+                .filter(|key| is_last_copy(&image, **key, node) == is_last);
+            let mut names: Vec<_> = keys.map(|key| name_of(&image, *key)).collect();
+            names.sort();
+            names
+        };
+        let elsewhere = self.dirs.online().filter_map(|(_, it)| it.space());
+        ForgetPlan {
+            node_id: node.0,
+            id: dir.id.clone(),
+            path: dir.absolute_path().to_string_lossy().into_owned(),
+            rebuilt: names(false),
+            last_copies: names(true),
+            is_replaced: free_bytes.is_some(),
+            free_bytes: free_bytes.unwrap_or_else(|| elsewhere.map(|it| it.free_bytes).sum()),
+        }
+    }
+
+    /// Returns the replicas. No other image is published while the guard lives.
+    async fn wait_for_release(&self, index: DirIndex) -> (MutexGuard<'_, ()>, Vec<PartitionKey>) {
+        loop {
+            let publishing = self.publishing.lock().await;
+            let (image, node) = (self.state.image(), self.identity.node_id);
+            let replicas = self.dirs.homes().replicas_in(index, &image, node);
+            if replicas.iter().all(|key| is_released(&image, *key, node)) {
+                return (publishing, replicas);
+            }
+            drop(publishing);
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn lock_replacement(&self, former: &LogDir) -> Result<LogDir, ForgetError> {
+        let path = former.path.clone();
+        let locking = move || lock_direct(&path).map_err(io::Error::other);
+        let held = run(PATH_WAIT_MAX, locking).await.map_err(|error| {
+            ForgetError::Refused(format!(
+                "the empty directory at the disk's path cannot be used ({error}); correct that, or remove the directory \
+                 to have the replicas rebuilt on the other disks"
+            ))
+        })?;
+        lock(&self.locks).insert(former.path.clone(), held);
+        // One that had failed at startup has no cores. It shares its part of them until the next one.
+        let (count, all) = (self.dirs.iter().count(), (0..self.dirs.shard_count()).rev());
+        let mut shards = former.shards.clone();
+        if shards.is_empty() {
+            shards.extend(all.step_by(count).map(ShardId));
+            shards.reverse();
+        }
+        let id = TopicId::random().to_string();
+        Ok(LogDir::new(id, former.path.clone(), false, shards)
+            .with_timeout(self.config.log_dir_io_timeout()))
+    }
+
+    /// False if it has failed too.
+    async fn start_replacement(&self, index: DirIndex, dir: LogDir) -> bool {
+        let identity = Identity {
+            directory_id: dir.id.clone(),
+            ..self.identity.clone()
+        };
+        let path = dir.path.clone();
+        let write = move || {
+            let written = write_identity(&RealFiles, &path, &identity, SEVERAL_DIRS_FORMAT_VERSION);
+            written.map_err(io::Error::other)
+        };
+        if let Err(error) = run(self.config.log_dir_io_timeout(), write).await {
+            dir.fail(error.to_string());
+        }
+        self.dirs.replace(index, dir);
+        self.shards.add_stores(Arc::clone(&self.dirs), index).await;
+        self.dirs.get(index).failure().is_none()
+    }
+
+    /// Without a directory, they are placed as new replicas are.
+    async fn reopen(&self, replicas: Vec<PartitionKey>, dir: Option<DirIndex>) {
+        let image = self.state.image();
+        let config = broker_config(&image, &self.config).map_or(Arc::clone(&self.config), Arc::new);
+        self.state.forget_moves(&replicas);
+        let current = Arc::clone(&image);
+        let placed = self.change_map(move |dirs| match dir {
+            Some(dir) => dirs.update(|map| replicas.iter().for_each(|key| map.set(*key, dir))),
+            None => dirs.place_new(&MetadataImage::empty(""), &current, &config),
+        });
+        if let Err(error) = placed.await {
+            let message = format!(
+                "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
+            );
+            logging::exit(1, &message);
+        }
+        self.dirs.count_rebuild();
+        self.shards.publish(image).await;
+    }
+
+    async fn change_map(
+        &self,
+        change: impl FnOnce(&Arc<LogDirs>) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let dirs = Arc::clone(&self.dirs);
+        spawn_blocking(move || change(&dirs)).await?
+    }
+}
+
+async fn run<T: Send + 'static>(
+    timeout: Duration,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    spawn_blocking(move || within(timeout, work)?).await?
+}
+
+/// Fails unless the directory exists and has no broker's files.
+fn free_bytes_if_empty(path: &Path) -> io::Result<u64> {
+    for entry in fs::read_dir(path)? {
+        if entry?.file_name() == "ringmain.json" {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+    }
+    check_further_directory(path).map_err(io::Error::other)?;
+    let space = rustix::fs::statvfs(path)?;
+    Ok(space.f_bavail.saturating_mul(space.f_frsize))
+}

@@ -1,0 +1,78 @@
+//! Tells the log of directories that stall or fail, and ends a node that cannot go on without one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use super::Locks;
+use crate::admin::AdminState;
+use crate::admin::disk_problems::FAILED_ACTION;
+use crate::base::sync::lock;
+use crate::cluster::log_dirs::LogDirs;
+use crate::cluster::log_dirs::failure::is_unconfirmed;
+use crate::observability::logging;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+
+pub(in crate::node) fn exit_if_fatal(dirs: &LogDirs) {
+    if let Some(message) = dirs.fatal_failure() {
+        logging::exit(1, &message);
+    }
+}
+
+/// `confirmation_timeout` is `log.dir.failure.timeout.ms`.
+pub(in crate::node) async fn watch(
+    dirs: Arc<LogDirs>,
+    state: AdminState,
+    locks: Locks,
+    confirmation_timeout: Duration,
+) {
+    let node = state.node_id();
+    // By directory id. A failed one has the time for which the controller has not confirmed it, until it does.
+    let mut failed = BTreeMap::<String, Option<Duration>>::new();
+    let mut stalled = BTreeSet::new();
+    loop {
+        exit_if_fatal(&dirs);
+        for (index, dir) in dirs.iter() {
+            let (path, id) = (dir.path.display(), &dir.id);
+            let Some(reason) = dir.failure() else {
+                if dir.is_stalled() && stalled.insert(id.clone()) {
+                    warn!(dir = %path, id, "a data directory does not respond, so its replicas refuse requests and hand over; check the disk");
+                } else if !dir.is_stalled() && stalled.remove(id) {
+                    info!(dir = %path, id, "a data directory responds again");
+                }
+                continue;
+            };
+            let image = state.image();
+            let replicas = || dirs.homes().replicas_in(index, &image, node);
+            let waited = failed.entry(id.clone()).or_insert_with(|| {
+                error!(dir = %path, id, replicas = replicas().len(), reason,
+                    "a data directory has failed, and its replicas are offline. {FAILED_ACTION}");
+                // An open file would keep the disk from being unmounted.
+                let held = lock(&locks).remove(&dir.path);
+                spawn_blocking(move || drop(held));
+                Some(Duration::ZERO)
+            });
+            // Until the node serves, it leads nothing, and its registration will tell the controller.
+            if let Some(time) = waited.filter(|_| state.is_serving()) {
+                let is_waiting = replicas()
+                    .iter()
+                    .any(|key| is_unconfirmed(&image, *key, node));
+                *waited = is_waiting.then_some(time + INTERVAL);
+                if is_waiting && time >= confirmation_timeout {
+                    let message = format!(
+                        "the data directory {path} has failed ({reason}), and no controller has confirmed that within \
+                         `log.dir.failure.timeout.ms`; the broker ends so that others take over. Check the disk and \
+                         the quorum, then start it again"
+                    );
+                    logging::exit(1, &message);
+                }
+            }
+        }
+        sleep(INTERVAL).await;
+    }
+}
