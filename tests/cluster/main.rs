@@ -21,6 +21,7 @@ mod commands;
 mod controller;
 mod coordinators;
 mod cut_off;
+mod disk_failures;
 mod divergence;
 mod elections;
 mod faults;

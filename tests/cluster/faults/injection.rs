@@ -31,6 +31,15 @@ pub enum Fault {
     DamageMetadata,
     /// Of the one node that has a file system of its own.
     FullDisk,
+    /// The second disk of the node that has two gives errors. The node is restarted once the disk works again.
+    DiskErrors,
+    /// That disk gives errors, and is replaced while its node runs.
+    DiskReplaced,
+    /// That disk hangs, and responds again before it counts as failed.
+    DiskHangs,
+    DiskFills,
+    /// The node is killed, and starts without that disk.
+    DiskUnmounted,
     /// Every partition moves twice, and a node is killed during the second move.
     Reassign,
     /// Each node is stopped and started in turn, as soon as `cluster status` allows it.
@@ -59,6 +68,13 @@ pub const PROCESS_FAULTS: [Fault; 13] = [
     Fault::DamageMetadata,
     Fault::Reassign,
     Fault::RollingRestart,
+];
+pub const SECOND_DISK_FAULTS: [Fault; 5] = [
+    Fault::DiskErrors,
+    Fault::DiskReplaced,
+    Fault::DiskHangs,
+    Fault::DiskFills,
+    Fault::DiskUnmounted,
 ];
 pub const NETWORK_FAULTS: [Fault; 4] = [
     Fault::Split,
@@ -104,6 +120,9 @@ impl Fault {
             Self::Wipe => {
                 cluster[nodes[0]].kill();
                 cluster[nodes[0]].wipe();
+                if let Some(disk) = &mut cluster[nodes[0]].second_disk {
+                    disk.replace();
+                }
             }
             Self::Reassign => {
                 reassign_all(cluster, nodes, 2, random);
@@ -132,6 +151,24 @@ impl Fault {
                 node.fill_disk();
                 wait_until("a full disk", || node.metric("disk_full") > 0.0);
             }
+            Self::DiskErrors | Self::DiskReplaced => {
+                cluster[nodes[0]].second_disk().fail();
+                cluster[nodes[0]].wait_for_disk("failed", true);
+            }
+            Self::DiskHangs => {
+                cluster[nodes[0]].second_disk().hang();
+                cluster[nodes[0]].wait_for_disk("stalled", true);
+            }
+            Self::DiskFills => {
+                cluster[nodes[0]].second_disk().fill();
+                cluster[nodes[0]].wait_for_disk("full", true);
+            }
+            Self::DiskUnmounted => {
+                let node = &mut cluster[nodes[0]];
+                node.kill();
+                node.second_disk_mut().unmount();
+                node.start();
+            }
             Self::Split => {
                 let (minority, majority) = nodes.split_at(nodes.len() / 2);
                 filter(minority, majority, "drop");
@@ -148,6 +185,26 @@ impl Fault {
                 victim,
                 &format!("tcp dport {CONTROLLER_PORT} reject with tcp reset"),
             ),
+        }
+    }
+
+    /// Ends one of the [`SECOND_DISK_FAULTS`], and leaves the node to be revived.
+    pub fn repair_disk(self, cluster: &mut Cluster, id: i32) {
+        let node = &mut cluster[id];
+        match self {
+            Self::DiskFills => node.second_disk().free(),
+            Self::DiskReplaced => {
+                node.second_disk_mut().replace();
+                wait_for("the disk to be forgotten", || cluster.forget_disk(id, ""));
+            }
+            _ => {
+                node.second_disk().heal();
+                // A hang ends in a failure if a change of the metadata has waited for it.
+                if !node.wait_for_working_disk() {
+                    node.stop();
+                    node.second_disk_mut().remount();
+                }
+            }
         }
     }
 
@@ -168,7 +225,7 @@ impl Fault {
                 | Self::DamageCommitLog
                 | Self::DamageMetadata
                 | Self::FullDisk
-        )
+        ) || SECOND_DISK_FAULTS.contains(&self)
     }
 
     /// Silent faults mostly outlast the session timeout.

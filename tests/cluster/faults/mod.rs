@@ -31,7 +31,7 @@ use crate::harness::{Cluster, wait_equal, wait_for};
 use crate::power::filesystem::is_unavailable;
 use crate::support::skip;
 use history::Outcome;
-use injection::{Fault, NETWORK_FAULTS, PROCESS_FAULTS};
+use injection::{Fault, NETWORK_FAULTS, PROCESS_FAULTS, SECOND_DISK_FAULTS};
 use workload::{COMPACTED, EVENTS, PARTITIONS, Worker, Workers};
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -39,6 +39,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "1500"),
     ("leader.imbalance.check.interval.seconds", "5"),
     ("replica.lag.time.max.ms", "2000"),
+    ("ringmain.console.allow.remote", "true"),
     ("ringmain.scrub.bytes.per.second", "134217728"),
     ("group.consumer.heartbeat.interval.ms", "500"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
@@ -67,6 +68,9 @@ fn clients_lose_nothing_while_nodes_fail() {
     }
     if !is_unavailable("the fault run's full disk", false) {
         cluster[nodes].mount_disk(4 << 30);
+    }
+    if !is_unavailable("the fault run's second disk", true) {
+        cluster[2].add_second_disk(2 << 30);
     }
     cluster.revive();
     cluster.wait_healthy();
@@ -146,6 +150,10 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
             .any(Node::has_own_disk)
             .then_some(Fault::FullDisk),
     );
+    let with_two_disks = cluster.up().filter(|it| it.second_disk.is_some());
+    kinds.extend(with_two_disks.flat_map(|_| SECOND_DISK_FAULTS));
+    // Secured nodes take no password for `disk forget` over plain HTTP from another host.
+    kinds.retain(|it| *it != Fault::DiskReplaced || cluster.security.is_none());
     kinds.extend(network.iter().flat_map(|_| NETWORK_FAULTS));
     wait_for_progress(cluster, clients);
     for number in 0..variable("RINGMAIN_FAULTS", kinds.len() as u64) as usize {
@@ -167,6 +175,8 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
             nodes.sort_by_key(|id| *id != controller);
         } else if fault == Fault::FullDisk {
             nodes.sort_by_key(|id| !cluster[*id].has_own_disk());
+        } else if SECOND_DISK_FAULTS.contains(&fault) {
+            nodes.sort_by_key(|id| cluster[*id].second_disk.is_none());
         }
         eprintln!(
             "{} fault {}: {fault:?} {nodes:?}",
@@ -177,6 +187,9 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
         if fault == Fault::FullDisk {
             wait_for_progress(cluster, clients);
             cluster[nodes[0]].free_disk();
+        } else if SECOND_DISK_FAULTS.contains(&fault) {
+            wait_for_progress(cluster, clients);
+            fault.repair_disk(cluster, nodes[0]);
         } else if starts_healthy && fault.ends_one_process() {
             wait_for_progress(cluster, clients);
         } else {

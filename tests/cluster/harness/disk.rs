@@ -31,6 +31,13 @@ pub fn copy_over(from: &Path, to: &Path) {
     assert!(status.unwrap().success());
 }
 
+/// Leaves less than the broker's reserve.
+pub(super) fn fill(disk: &Mounted) {
+    let ballast = File::create(disk.path().join("ballast")).unwrap();
+    let bytes = disk.free_bytes() - (16 << 20);
+    fallocate(ballast, FallocateFlags::empty(), 0, bytes).unwrap();
+}
+
 impl Node {
     /// Puts back the partitions and commit logs of a copy of the data directory, and keeps the metadata.
     pub fn restore_logs(&self, copy: &Path) {
@@ -51,17 +58,8 @@ impl Node {
         self.disk.is_some()
     }
 
-    /// Leaves less than the broker's reserve.
     pub fn fill_disk(&self) {
-        let disk = self.disk.as_ref().expect("a disk of its own");
-        let ballast = File::create(disk.path().join("ballast")).unwrap();
-        fallocate(
-            ballast,
-            FallocateFlags::empty(),
-            0,
-            disk.free_bytes() - (16 << 20),
-        )
-        .unwrap();
+        fill(self.disk.as_ref().expect("a disk of its own"));
     }
 
     pub fn free_disk(&self) {

@@ -8,6 +8,7 @@ pub mod node;
 pub mod reassigning;
 pub mod replicas;
 pub mod requests;
+pub mod second_disk;
 pub mod security;
 
 use std::net::TcpListener;

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
+use super::second_disk::SecondDisk;
 use super::security::ADMIN;
 use super::{PATIENCE, wait_until};
 use crate::power::filesystem::Mounted;
@@ -32,6 +33,7 @@ pub struct Node {
     /// The path of its configuration and log, without an extension.
     stem: PathBuf,
     pub(super) disk: Option<Mounted>,
+    pub second_disk: Option<SecondDisk>,
     pub(super) namespace: Option<String>,
     pub(super) is_secured: bool,
     /// Takes effect at the next start.
@@ -51,6 +53,7 @@ impl Node {
             stem: home.join(format!("node-{id}")),
             log_filter: None,
             disk: None,
+            second_disk: None,
             namespace: None,
             is_secured: false,
             environment: Vec::new(),
@@ -198,6 +201,19 @@ impl Node {
         fs::remove_dir_all(&self.data_dir).unwrap();
     }
 
+    pub fn data_dirs(&self) -> impl Iterator<Item = &Path> {
+        let second = self.second_disk.iter().map(SecondDisk::path);
+        std::iter::once(self.data_dir.as_path()).chain(second)
+    }
+
+    /// The paths of the files that the process has open.
+    pub fn open_files(&self) -> Vec<PathBuf> {
+        let id = self.process.as_ref().expect("the node runs").id();
+        let descriptors = fs::read_dir(format!("/proc/{id}/fd")).unwrap();
+        let paths = descriptors.filter_map(|it| fs::read_link(it.ok()?.path()).ok());
+        paths.collect()
+    }
+
     /// The log of all runs so far.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.file("log")).unwrap_or_default()).into_owned()
@@ -237,7 +253,12 @@ impl Node {
     }
 
     fn files(&self, partition: &str, extension: &str) -> Vec<PathBuf> {
-        files(&self.data_dir.join(partition), extension)
+        let mut folders = self.data_dirs().map(|dir| dir.join(partition));
+        let folder = folders.find(|it| it.exists());
+        files(
+            &folder.unwrap_or_else(|| self.data_dir.join(partition)),
+            extension,
+        )
     }
 
     /// A partition's batches on the disk, after a clean stop, without those in the backlog.
@@ -263,6 +284,8 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        // A process cannot end before its writes do.
+        self.second_disk.iter().for_each(SecondDisk::heal);
         if let Some(process) = &mut self.process {
             if let Ok(Some(status)) = process.try_wait() {
                 eprintln!("node {} had ended: {status}", self.id);

@@ -14,13 +14,15 @@ impl Cluster {
         self.wait_healthy();
         let topics = self[1].metadata().topics;
         assert_eq!(self.end_all(libc::SIGTERM), vec![Some(0); self.nodes.len()]);
-        for node in &self.nodes {
+        for (node, dir) in
+            (self.nodes.iter()).flat_map(|it| it.data_dirs().map(move |dir| (it, dir)))
+        {
             let run = |line| {
-                let output = self.command(line).arg(&node.data_dir).output().unwrap();
+                let output = self.command(line).arg(dir).output().unwrap();
                 assert!(output.status.success(), "node {}: {output:?}", node.id);
             };
             run("log verify");
-            if node.data_dir.join("backlog").exists() {
+            if dir.join("backlog").exists() {
                 run("log write-back");
             }
         }

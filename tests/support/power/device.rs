@@ -5,6 +5,8 @@
 //! writes durable that were *answered* before it arrived; a write that was still in flight then is
 //! not covered, as no real device promises it. At a power cut the durable writes are there, and of
 //! all others any subset, down to single sectors.
+//!
+//! It can also be given a [`Fault`].
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -48,6 +50,14 @@ pub enum Event {
     Flushed { arrival: usize },
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// Every read, write and flush gets EIO.
+    Errors,
+    /// None is answered until the fault ends or changes.
+    Hang,
+}
+
 /// Attached while it lives.
 pub struct Device {
     state: Arc<Mutex<State>>,
@@ -58,18 +68,41 @@ pub struct Device {
 struct State {
     base: Arc<Vec<u8>>,
     image: Vec<u8>,
-    events: Vec<Event>,
+    /// `None` if nothing is recorded.
+    events: Option<Vec<Event>>,
+    fault: Option<Fault>,
+    /// What arrived during a hang.
+    held: Vec<Operation>,
 }
+
+/// Is told whether it fails.
+type Operation = Box<dyn FnOnce(&mut State, bool) + Send>;
 
 impl Device {
     /// # Errors
     /// No FUSE on this machine, or not for this user.
     pub fn attach(image: Vec<u8>, random: Random) -> io::Result<Self> {
+        Self::attach_with(Arc::new(image.clone()), image, Some(Vec::new()), random)
+    }
+
+    /// An empty device that records nothing. It takes memory only where it is written.
+    pub fn unrecorded(size_bytes: usize) -> io::Result<Self> {
+        Self::attach_with(Arc::default(), vec![0; size_bytes], None, Random::new(1))
+    }
+
+    fn attach_with(
+        base: Arc<Vec<u8>>,
+        image: Vec<u8>,
+        events: Option<Vec<Event>>,
+        random: Random,
+    ) -> io::Result<Self> {
         let mountpoint = temp_dir();
         let state = Arc::new(Mutex::new(State {
-            base: Arc::new(image.clone()),
+            base,
             image,
-            events: Vec::new(),
+            events,
+            fault: None,
+            held: Vec::new(),
         }));
         let (jobs, waiting) = mpsc::channel();
         let files = Files {
@@ -92,6 +125,14 @@ impl Device {
         self.mountpoint.path().join(FILE_NAME)
     }
 
+    pub fn set_fault(&self, fault: Option<Fault>) {
+        let mut state = self.state.lock().unwrap();
+        state.fault = fault;
+        for operation in std::mem::take(&mut state.held) {
+            state.run(operation);
+        }
+    }
+
     pub fn clock(&self) -> Clock {
         Clock(Arc::clone(&self.state))
     }
@@ -102,7 +143,7 @@ impl Device {
         let mut state = self.state.lock().unwrap();
         Recording {
             base: Arc::clone(&state.base),
-            events: std::mem::take(&mut state.events),
+            events: state.events.take().expect("a recording device"),
         }
     }
 
@@ -128,7 +169,7 @@ pub struct Clock(Arc<Mutex<State>>);
 impl Clock {
     /// All events below it have happened.
     pub fn now(&self) -> usize {
-        self.0.lock().unwrap().events.len()
+        self.0.lock().unwrap().events.as_ref().map_or(0, Vec::len)
     }
 }
 
@@ -147,8 +188,23 @@ enum Job {
 
 impl State {
     fn record(&mut self, event: Event) -> usize {
-        self.events.push(event);
-        self.events.len() - 1
+        self.events.as_mut().map_or(0, |events| {
+            events.push(event);
+            events.len() - 1
+        })
+    }
+
+    fn run(&mut self, operation: Operation) {
+        match self.fault {
+            Some(Fault::Hang) => self.held.push(operation),
+            fault => operation(self, fault.is_some()),
+        }
+    }
+}
+
+impl Files {
+    fn run(&self, operation: impl FnOnce(&mut State, bool) + Send + 'static) {
+        self.state.lock().unwrap().run(Box::new(operation));
     }
 }
 
@@ -221,10 +277,14 @@ impl Filesystem for Files {
         _owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let state = self.state.lock().unwrap();
-        let from = (offset as usize).min(state.image.len());
-        let to = (from + size as usize).min(state.image.len());
-        reply.data(&state.image[from..to]);
+        self.run(move |state, fails| {
+            let from = (offset as usize).min(state.image.len());
+            let to = (from + size as usize).min(state.image.len());
+            match fails {
+                true => reply.error(Errno::EIO),
+                false => reply.data(&state.image[from..to]),
+            }
+        });
     }
 
     fn write(
@@ -239,19 +299,19 @@ impl Filesystem for Files {
         _owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let at = offset as usize;
-        let arrival = {
-            let mut state = self.state.lock().unwrap();
-            if at + data.len() > state.image.len() {
+        let (at, bytes, jobs) = (offset as usize, data.to_vec(), self.jobs.clone());
+        self.run(move |state, fails| {
+            let len = bytes.len();
+            if fails {
+                return reply.error(Errno::EIO);
+            }
+            if at + len > state.image.len() {
                 return reply.error(Errno::ENOSPC);
             }
-            state.image[at..at + data.len()].copy_from_slice(data);
-            let bytes = data.to_vec();
-            state.record(Event::Write { at, bytes })
-        };
-        let _ = self
-            .jobs
-            .send(Job::Write(arrival, data.len() as u32, reply));
+            state.image[at..at + len].copy_from_slice(&bytes);
+            let arrival = state.record(Event::Write { at, bytes });
+            let _ = jobs.send(Job::Write(arrival, len as u32, reply));
+        });
     }
 
     /// A close, which is no flush of a device.
@@ -274,8 +334,11 @@ impl Filesystem for Files {
         _only_data: bool,
         reply: ReplyEmpty,
     ) {
-        let arrival = self.state.lock().unwrap().record(Event::Flush);
-        let _ = self.jobs.send(Job::Flush(arrival, reply));
+        let jobs = self.jobs.clone();
+        self.run(move |state, fails| match fails {
+            true => reply.error(Errno::EIO),
+            false => drop(jobs.send(Job::Flush(state.record(Event::Flush), reply))),
+        });
     }
 }
 
