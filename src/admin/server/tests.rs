@@ -126,6 +126,7 @@ async fn the_status_counts_topics_and_names_offline_partitions_that_exist() {
             {"partition": "orders-eu-2", "shard": 1, "reason": "its log is damaged"},
         ],
         "moves": [],
+        "disk_problems": [],
     });
     assert_eq!(status, expected);
 }
