@@ -252,6 +252,12 @@ fn a_list_that_could_lose_data_is_refused_and_changes_nothing() {
         assert!(ended.stderr.contains(expected), "{disks:?}: {ended:?}");
         assert_eq!(listing(&home), before, "{disks:?}");
     }
+    let recovered = Command::new(RINGMAIN)
+        .args(["cluster", "recover", "--dry-run", "--data-dir"])
+        .arg(home.join("b"))
+        .output();
+    let said = String::from_utf8(recovered.unwrap().stderr).unwrap();
+    assert!(said.contains("the one with metadata/quorum.log"), "{said}");
 
     let name = (0..PARTITIONS).map(|it| format!("orders-{it}"));
     let name = name

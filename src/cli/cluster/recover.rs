@@ -13,9 +13,9 @@ use crate::base::compact::CollectCompact;
 use crate::cli::Failure;
 use crate::cli::output::{Column, Listing, confirm, counted, print_json, print_lines, tell};
 use crate::cluster::controller::recovery::{self, RecoveryPlan, Risk};
-use crate::cluster::identity::{Identity, lock_for_node, read_identity};
+use crate::cluster::identity::{Identity, is_one_of_several, lock_for_node, read_identity};
 use crate::cluster::quorum::{Survivor, is_single_node};
-use crate::cluster::store::RealFiles;
+use crate::cluster::store::{RealFiles, has_records};
 
 /// The text names so many partitions of each kind. The JSON has all.
 const ROWS_MAX: usize = 20;
@@ -35,7 +35,7 @@ Run it on one node only. If several have survived, compare their dry runs and ta
 the highest term, then the highest index. Nodes of the former quorum that have later metadata
 exit when they reach the recovered node.")]
 pub(super) struct RecoverArgs {
-    /// Data directory of the stopped node
+    /// Data directory of the stopped node; of several, the one with the metadata
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Ids of the nodes whose data is gone [default: all other voters]
@@ -118,10 +118,18 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
 fn identity_in(dir: &Path) -> Result<Identity, Failure> {
     let identity = read_identity(dir).map_err(Failure::run)?.ok_or_else(|| {
         Failure::usage(format!(
-            "{} has no ringmain.json; give --data-dir the `log.dirs` of a node that still has its data",
+            "{} has no ringmain.json; give --data-dir the `log.dirs` of a node that still has its data \
+             (of several directories, the one with the metadata)",
             dir.display()
         ))
     })?;
+    if is_one_of_several(dir) && !has_records(dir).unwrap_or(true) {
+        return Err(Failure::usage(format!(
+            "{} is one of several directories of node {}; give --data-dir the one with metadata/quorum.log",
+            dir.display(),
+            identity.node_id
+        )));
+    }
     // The new file is private to its owner.
     let owner = dir.join("ringmain.json").metadata().map_err(Failure::run)?;
     if owner.uid() != rustix::process::geteuid().as_raw() {
