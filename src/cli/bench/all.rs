@@ -172,6 +172,10 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
     };
     let single_runs = measure(args, &mut bench, &mut progress)?;
     let results = bench.results;
+    if topic.is_kept {
+        let warning = "This user may not create or may not delete topics, so the steps were kept short, and their records remain.";
+        survey.warnings.push(warning.to_owned());
+    }
     drop(topic);
 
     let mut run = describe(&survey, &info, results);
@@ -217,6 +221,7 @@ fn create_topic(
         partitions,
         args.replication_factor.unwrap_or(factor),
         setup,
+        existing.map(|it| it.name.as_str()),
     )
 }
 

@@ -67,7 +67,8 @@ impl Bench<'_> {
         let outstanding =
             |it: &Offered| u64::from(it.connections) * u64::from(it.in_flight) * kind.batch_bytes();
         let mut ramp = search::producer_ramp(setup.broker_cores(), kind.batch_bytes());
-        ramp.retain(|it| outstanding(it) <= topic.capacity(setup) / 8);
+        let step_bytes_max = topic.step_bytes_max(setup);
+        ramp.retain(|it| outstanding(it) <= step_bytes_max / 8);
         let mut last_bytes = 0;
         let found = find(&ramp, bar, |offered| {
             let outstanding_bytes = outstanding(&offered);
@@ -85,12 +86,15 @@ impl Bench<'_> {
                 connections: offered.connections,
                 ..topic.args.clone()
             };
-            let senders = produce::prepare(&args)?.senders.into_iter();
+            let senders = topic
+                .while_it_exists(|| produce::prepare(&args))?
+                .senders
+                .into_iter();
             let plan = Plan {
                 offered,
                 time,
                 outstanding_bytes,
-                bytes_max: room - outstanding_bytes,
+                bytes_max: room.min(step_bytes_max) - outstanding_bytes,
             };
             let measured = step::run(senders.map(Worker::Producer).collect(), plan, setup, probes)?;
             last_bytes = measured.bytes;

@@ -28,6 +28,10 @@ const SPACE_PER_BYTE: f64 = 1.5;
 
 /// Apache Kafka frees a deleted topic's space after a minute.
 const FREEING_TIME_MAX: Duration = Duration::from_secs(90);
+/// A topic that cannot be emptied has to last for so many steps, of at most so many bytes.
+const KEPT_STEPS: u64 = 40;
+const KEPT_STEP_BYTES_MAX: u64 = 512 << 20;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct ScratchTopic {
@@ -42,22 +46,27 @@ pub(super) struct ScratchTopic {
     free_bytes: Vec<Option<u64>>,
     /// Since it was created.
     written_bytes: u64,
+    /// We may not create or may not delete topics, so this one has to take all loads.
+    pub is_kept: bool,
 }
 
 impl ScratchTopic {
+    /// `fallback` is an existing topic, which is used if we may not create one.
     pub fn create(
         args: TargetArgs,
         partitions: i32,
         replication_factor: i16,
         setup: &Setup,
+        fallback: Option<&str>,
     ) -> Result<Self, Failure> {
-        let topic = Self {
+        let mut topic = Self {
             free_bytes: free_bytes(&args, setup)?,
             args,
             partitions,
             replication_factor,
             exists: Arc::default(),
             written_bytes: 0,
+            is_kept: false,
         };
         let (args, exists) = (topic.args.clone(), Arc::clone(&topic.exists));
         // On a thread of its own, so that a second signal can end a deletion that hangs.
@@ -71,12 +80,17 @@ impl ScratchTopic {
                 die_of(signal)
             });
         })?;
-        topic.create_on_cluster()?;
+        match (topic.create_on_cluster(), fallback) {
+            (Err(error), Some(name)) if is_forbidden(&error) => {
+                (topic.args.topic, topic.is_kept) = (name.to_owned(), true);
+            }
+            (created, _) => created?,
+        }
+        topic.await_logs()?;
         Ok(topic)
     }
 
-    fn create_on_cluster(&self) -> Result<(), Failure> {
-        let (target, _) = Target::connect(&self.args)?;
+    fn create_on_cluster(&self) -> Result<(), ClientError> {
         let configs = [
             ("cleanup.policy", "delete"),
             ("file.delete.delay.ms", "0"),
@@ -113,15 +127,31 @@ impl ScratchTopic {
         });
         // A request whose response was lost may have succeeded.
         *exists = !matches!(created, Err(ClientError::Refused { code, .. }) if code != ResponseError::RequestTimedOut.code());
-        drop(exists);
-        created?;
-        // Kafka names a leader before that has its log.
+        created
+    }
+
+    /// Kafka names a leader before that has its log.
+    fn await_logs(&self) -> Result<(), Failure> {
+        let (target, _) = Target::connect(&self.args)?;
         target.offsets(LATEST).map(drop).map_err(Failure::run)
     }
 
     pub fn info(&self) -> Result<TopicInfo, Failure> {
         let (target, _) = Target::connect(&self.args)?;
         target.await_leaders().map_err(Failure::run)
+    }
+
+    /// Keeps a signal from deleting the topic during `act`, which would create it again.
+    pub fn while_it_exists<T>(&self, act: impl FnOnce() -> T) -> T {
+        let _exists = lock(&self.exists);
+        act()
+    }
+
+    pub fn step_bytes_max(&self, setup: &Setup) -> u64 {
+        match self.is_kept {
+            true => KEPT_STEP_BYTES_MAX.min(self.capacity(setup) / KEPT_STEPS),
+            false => self.capacity(setup),
+        }
     }
 
     pub fn is_space_known(&self) -> bool {
@@ -145,10 +175,15 @@ impl ScratchTopic {
 
     /// Replaces the topic by an empty one, so that the work left by one load does not slow the next.
     pub fn empty(&mut self) -> Result<(), Failure> {
-        if self.written_bytes == 0 {
+        if self.written_bytes == 0 || self.is_kept {
             return Ok(());
         }
-        delete(&self.args, &mut lock(&self.exists))?;
+        let deleted = delete(&self.args, &mut lock(&self.exists));
+        self.is_kept = deleted.as_ref().is_err_and(is_forbidden);
+        if self.is_kept {
+            return Ok(());
+        }
+        deleted?;
         self.written_bytes = 0;
         let (began, name) = (Instant::now(), self.args.topic.as_str());
         let mut cluster = self.args.connect()?;
@@ -164,7 +199,8 @@ impl ScratchTopic {
                 thread::sleep(POLL_INTERVAL);
             }
         }
-        self.create_on_cluster()
+        self.create_on_cluster()?;
+        self.await_logs()
     }
 
     /// Empties the topic if fewer than `wanted_bytes` fit, and returns how many do.
@@ -178,7 +214,7 @@ impl ScratchTopic {
         let began = Instant::now();
         loop {
             let room = self.room(setup)?;
-            if room >= wanted_bytes || began.elapsed() > FREEING_TIME_MAX {
+            if room >= wanted_bytes || self.is_kept || began.elapsed() > FREEING_TIME_MAX {
                 return Ok(room);
             }
             bar.set_message("waiting for the broker to free disk space");
@@ -192,6 +228,16 @@ impl Drop for ScratchTopic {
     fn drop(&mut self) {
         delete_or_tell(&self.args, &mut lock(&self.exists));
     }
+}
+
+fn is_forbidden(error: &ClientError) -> bool {
+    let refusals = [
+        ResponseError::TopicAuthorizationFailed,
+        ResponseError::ClusterAuthorizationFailed,
+        ResponseError::TopicDeletionDisabled,
+        ResponseError::PolicyViolation,
+    ];
+    matches!(error, ClientError::Refused { code, .. } if refusals.iter().any(|it| it.code() == *code))
 }
 
 fn lock(exists: &Mutex<bool>) -> MutexGuard<'_, bool> {

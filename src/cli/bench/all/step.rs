@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
 
 use super::evidence::{NodeSetup, NodeUse, Setup, Usage};
-use super::probes::Probes;
+use super::probes::{Local, Probes, Scrapes};
 use crate::cli::Failure;
 use crate::cli::bench::consume::read_until_over;
 use crate::cli::bench::load::{Goal, Load, drive_with};
@@ -57,6 +57,7 @@ pub(super) fn run(
     setup: &Setup,
     probes: &Probes,
 ) -> Result<Measured, Failure> {
+    let start = (probes.scrape(), probes.read(setup));
     // The one without a worker watches the others, and ends the run.
     let workers = workers.into_iter().map(Some).chain([None]).collect();
     let work = |worker, load: &Load| match worker {
@@ -64,7 +65,9 @@ pub(super) fn run(
             Ok(Output::Latencies(sender.send_until_over(load)?.latency))
         }
         Some(Worker::Consumer(receiver)) => read_until_over(receiver, load).map(Output::Latencies),
-        None => Ok(Output::Window(Box::new(watch(load, plan, setup, probes)))),
+        None => Ok(Output::Window(Box::new(watch(
+            load, plan, setup, probes, &start,
+        )))),
     };
     let goal = Goal {
         bytes: Some(plan.bytes_max),
@@ -98,7 +101,14 @@ pub(super) fn run(
     })
 }
 
-fn watch(load: &Load, plan: Plan, setup: &Setup, probes: &Probes) -> (Step, Usage) {
+/// `start` has the counters from before the first request.
+fn watch(
+    load: &Load,
+    plan: Plan,
+    setup: &Setup,
+    probes: &Probes,
+    start: &(Scrapes, Local),
+) -> (Step, Usage) {
     let wait = |time: Duration, is_enough: &dyn Fn() -> bool| {
         let began = Instant::now();
         while began.elapsed() < time && !is_enough() && !load.is_over() {
@@ -109,24 +119,26 @@ fn watch(load: &Load, plan: Plan, setup: &Setup, probes: &Probes) -> (Step, Usag
     wait(plan.time.mul_f64(0.3), &|| {
         load.bytes() >= plan.bytes_max / 10
     });
-    let first_scrapes = probes.scrape();
-    let (mut bytes, mut records) = (load.bytes(), load.records());
-    let before = probes.read(setup);
-    let began = before.at;
+    let warm = (probes.scrape(), probes.read(setup));
+    let (bytes, records) = (load.bytes(), load.records());
     wait(plan.time, &|| false);
     let has_lumps = || load.bytes() - bytes >= LUMPS_MIN * plan.outstanding_bytes;
     wait(plan.time * (STRETCH_MAX - 1), &has_lumps);
-    (bytes, records) = (load.bytes() - bytes, load.records() - records);
+    // A step that has used up its bytes early is measured whole.
+    let ((first_scrapes, before), bytes, records) = match bytes > plan.bytes_max / 2 {
+        true => (start, load.bytes(), load.records()),
+        false => (&warm, load.bytes() - bytes, load.records() - records),
+    };
     let after = probes.read(setup);
     let last_scrapes = probes.scrape();
     load.stop();
 
-    let seconds = (after.at - began).as_secs_f64();
+    let seconds = (after.at - before.at).as_secs_f64();
     let megabytes = bytes as f64 / 1e6 / seconds;
     let mut usage = probes.usage(
         setup,
-        [&before, &after],
-        [&first_scrapes, &last_scrapes],
+        [before, &after],
+        [first_scrapes, &last_scrapes],
         megabytes,
     );
     usage.is_throttled = load.was_throttled();
