@@ -196,6 +196,24 @@ impl CoreLayout {
         self.pools.iter().position(has_it)
     }
 
+    /// The shard that serves a connection from another node's shard `theirs`, which is in the pool `their_pool` there:
+    /// one of the listener's pool, or else of the pool of that name. If the nodes are alike, it is the partitions' owner.
+    pub fn shard_for_peer(
+        &self,
+        listener: &str,
+        theirs: u16,
+        their_pool: &[u8],
+    ) -> Option<ShardId> {
+        let named = || {
+            self.pools
+                .iter()
+                .position(|it| it.name.as_bytes() == their_pool)
+        };
+        let shards = self.shards_of(self.pool_of_listener(listener).or_else(named));
+        let same = Some(ShardId(theirs)).filter(|it| shards.contains(it));
+        same.or_else(|| Some(shards[usize::from(theirs).checked_rem(shards.len())?]))
+    }
+
     pub fn pool_of_shard(&self, shard: ShardId) -> PoolIndex {
         *self.pool_by_shard.get(usize::from(shard.0))?
     }

@@ -51,6 +51,30 @@ fn a_partition_runs_in_its_pool_and_a_pin_counts_only_there() {
 }
 
 #[test]
+fn replication_runs_on_a_pools_cores_only_for_that_pool_or_its_listener() {
+    let pooled = layout(&[("pool.fast.cores", "6-7"), ("pool.fast.listeners", "OWN")]);
+    for (listener, theirs, their_pool, expected) in [
+        ("SHARED", 1, "", 1),
+        ("SHARED", 3, "fast", 3),
+        ("SHARED", 0, "fast", 2),
+        ("SHARED", 3, "", 1),
+        ("SHARED", 2, "other", 0),
+        ("OWN", 1, "", 3),
+    ] {
+        let found = pooled.shard_for_peer(listener, theirs, their_pool.as_bytes());
+        assert_eq!(
+            found,
+            Some(ShardId(expected)),
+            "{listener} {theirs} {their_pool}"
+        );
+    }
+    assert_eq!(
+        layout(&[]).shard_for_peer("A", 7, b"fast"),
+        Some(ShardId(3))
+    );
+}
+
+#[test]
 fn a_pool_or_pin_that_does_not_fit_the_node_has_no_effect_and_says_why() {
     for (settings, error) in [
         (

@@ -22,6 +22,8 @@ use crate::shard::core::Shard;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const HELLO_BYTES_MAX: usize = 4096;
+/// From this peer protocol version, the name of the sending core's pool follows a hello in its frame.
+const POOL_VERSION: u16 = 3;
 
 /// Returns the connection and its protocol version.
 pub(super) async fn connect(
@@ -45,7 +47,13 @@ pub(super) async fn connect(
     let (endpoint, hello) = (&registration.inter_broker, &hello);
     let attempt = |address| async move {
         let (transport, version) = peer::connect(endpoint, address, shard.security()).await?;
-        peer::send(&transport, hello).await?;
+        let pool = own_pool(shard)
+            .filter(|_| version >= POOL_VERSION)
+            .unwrap_or_default();
+        let head = peer::encode(hello, pool.len() as u64)?;
+        transport
+            .write_all_gathered(&[&head[..], pool.as_bytes()])
+            .await?;
         // A PLAINTEXT listener sends its verdict on the log-in only if it refuses.
         if transport.peek().await? == Some(peer_login::REFUSED) {
             return Err(PeerError::Refused(peer_login::PLAINTEXT_REFUSAL.to_owned()));
@@ -71,16 +79,25 @@ pub(super) async fn connect(
     .await
 }
 
+fn own_pool(shard: &Shard) -> Option<String> {
+    let layout = shard.layout();
+    layout
+        .pool_name(layout.pool_of_shard(shard.id()))
+        .map(str::to_owned)
+}
+
 /// Resolves when `node` has registered again since this call. A connection from before leads to its former process, which
-/// may hang at the former address with its sockets open.
+/// may hang at the former address with its sockets open. It also resolves when this core's pool has changed, by which
+/// `node` chooses the core that serves it.
 pub(super) fn restarted(
     shard: &Rc<Shard>,
     node: NodeId,
 ) -> impl Future<Output = Result<Infallible, PeerError>> + use<> {
     let epoch_on = move |shard: &Shard| shard.image().registration(node).map(|it| it.epoch);
     let (shard, first) = (Rc::clone(shard), epoch_on(shard));
+    let pool = own_pool(&shard);
     async move {
-        while epoch_on(&shard) == first {
+        while epoch_on(&shard) == first && own_pool(&shard) == pool {
             shard.peers().image_changed.notified().await;
         }
         Err(PeerError::Closed)
@@ -112,20 +129,14 @@ pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
         };
         peer_login::admit(&mut transport, security, security.inter_broker(), caller).await?;
         debug!(version, "accepted a broker's connection");
-        let (hello, _) = PeerReader::new(&transport, HELLO_BYTES_MAX)
+        let (hello, pool) = PeerReader::new(&transport, HELLO_BYTES_MAX)
             .next::<Hello>()
             .await?;
         let detached = transport.detach()?;
-        let layout = shard.layout();
-        let owner = match layout.pool_of_listener(security.inter_broker().name()) {
-            None => ShardId(hello.shard % shard.shard_count()),
-            pool => {
-                let shards = layout.shards_of(pool);
-                shards[usize::from(hello.shard) % shards.len()]
-            }
-        };
+        let owner = serving_shard(shard, &hello, &pool);
+        let pool = pool.to_vec();
         let job = move |shard: &Rc<Shard>| {
-            executor::spawn_local(serve(Rc::clone(shard), detached, hello)).detach()
+            executor::spawn_local(serve(Rc::clone(shard), detached, hello, pool)).detach()
         };
         shard.run_on(owner, job).map_err(|_| PeerError::Closed)
     });
@@ -137,7 +148,13 @@ pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
     }
 }
 
-async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello) {
+fn serving_shard(shard: &Shard, hello: &Hello, pool: &[u8]) -> ShardId {
+    let listener = shard.security().inter_broker().name();
+    let chosen = shard.layout().shard_for_peer(listener, hello.shard, pool);
+    chosen.unwrap_or(ShardId(hello.shard % shard.shard_count()))
+}
+
+async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>) {
     let Ok(transport) = detached.attach() else {
         return;
     };
@@ -167,7 +184,16 @@ async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello) {
         shard.peers().stopping.pass().await;
         Err(PeerError::Closed)
     };
-    let Err(error) = or(serving, stopping).await;
+    // The peer connects again. While a change is being published, the accepting core's choice stands.
+    let misplaced = async {
+        loop {
+            shard.layout_state().changed.notified().await;
+            if serving_shard(&shard, &hello, &pool) != shard.id() {
+                return Err(PeerError::Closed);
+            }
+        }
+    };
+    let Err(error) = or(serving, or(stopping, misplaced)).await;
     close(&shard, socket, &error);
 }
 

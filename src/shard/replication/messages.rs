@@ -22,6 +22,7 @@ pub(crate) struct Hello {
     pub from: ReplicaId,
     pub to: NodeId,
     /// The connection is served by this shard, modulo the node's count: with equal counts, by the partitions' owner.
+    /// Core pools change that: see `CoreLayout::shard_for_peer`.
     pub shard: u16,
     pub purpose: Purpose,
 }
