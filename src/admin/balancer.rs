@@ -12,10 +12,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
+use super::placement;
 use super::state::{AdminState, MovedPartition};
 use crate::base::ShardId;
 use crate::cluster::balance::{CoreLoad, Displaced, Placed, even_out, place};
-use crate::cluster::pools::warnings::{self, Warning};
+use crate::cluster::pools::warnings::Warning;
 use crate::cluster::pools::{CoreLayout, ShardSet};
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::{BrokerConfig, format_cores};
@@ -143,15 +144,7 @@ impl Balancer {
                 info!(pool = pool.name, "a core pool was removed");
             }
         }
-        let mut warnings = warnings::of_node(&layout, config, image);
-        if let Some(dirs) = self.state.log_dirs() {
-            warnings.extend(warnings::of_disks(
-                &layout,
-                config.node_id,
-                image,
-                &dirs.homes(),
-            ));
-        }
+        let warnings = placement::warnings(&self.state, &layout, config, image, None);
         for warning in warnings.iter().filter(|it| !memory.warnings.contains(it)) {
             warn!("{}", warning.text);
         }

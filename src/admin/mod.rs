@@ -19,6 +19,7 @@ pub(crate) mod forget;
 mod guard;
 mod listener;
 pub(crate) mod login;
+pub(crate) mod placement;
 mod server;
 mod state;
 pub(crate) mod stats;

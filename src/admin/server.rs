@@ -18,6 +18,7 @@ use super::cluster::ClusterStatus;
 use super::disk_problems::{self, DiskProblem};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
+use super::placement::{self, PoolStatus};
 use super::state::AdminState;
 use super::status::Status;
 use crate::observability::registry;
@@ -151,6 +152,10 @@ struct StatusBody {
     cluster: Option<ClusterStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stop_checks: Option<Vec<StopCheck>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pools: Vec<PoolStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    placement_warnings: Vec<String>,
 }
 
 async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> Json<StatusBody> {
@@ -159,7 +164,10 @@ async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> J
         Some("stop_checks" | "stop_checks=true") => Some(can_stop::check(&state).await),
         _ => None,
     };
+    let (pools, warnings) = placement::pools(&state, None);
     Json(StatusBody {
+        pools,
+        placement_warnings: warnings.into_iter().map(|it| it.text).collect(),
         node: Status::of(&state),
         disk_problems: DiskProblem::all(&state),
         cluster: state.cluster(),

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::Failure;
 use super::options::ConnectArgs;
-use super::output::{Column, Listing, counted, print_json, print_lines, printable};
+use super::output::{Column, Listing, counted, print_json, print_lines, printable, tell};
 use super::reassign::report::running_text;
 use crate::admin::cluster::why_leaderless;
 use crate::admin::disk_problems::DiskProblem;
@@ -16,8 +16,9 @@ use crate::base::compact::CollectCompact;
 use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
 use crate::client::{ClusterInfo, TopicInfo};
-use admin_client::AdminClient;
-use cores::{AdminOffline, AdminStatus, Node};
+use admin_client::{AdminClient, locate};
+use cores::{AdminOffline, Node};
+pub(super) use placement::TopicCores;
 use replication::Replication;
 
 pub(super) mod admin_client;
@@ -25,18 +26,13 @@ mod can_stop;
 mod cores;
 mod dev;
 mod disks;
+mod placement;
 mod reassignments;
 mod recover;
 mod replication;
 mod scaling;
 mod voters;
 
-/// Where a broker of ours has its admin HTTP unless told otherwise.
-const ADMIN_PORT: u16 = 9644;
-/// How long a guessed admin address may take to answer.
-const GUESS_PATIENCE: Duration = Duration::from_millis(500);
-/// The same with a TLS handshake and a log-in.
-const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
 /// How long the cores are watched to tell what they do in a second.
 const WATCHED: Duration = Duration::from_secs(1);
 
@@ -76,19 +72,19 @@ Examples:
   ringmain cluster status
   ringmain cluster status --bootstrap 10.0.0.5:9092 --admin 10.0.0.5:9644
   ringmain cluster status --admin https://node1:9644 --command-config admin.properties
-  ringmain cluster status --cores                         # add a CPU time breakdown per core
+  ringmain cluster status --cores                         # all nodes: pools, settings and CPU time
   ringmain cluster status --json | jq -e .is_healthy      # exit code 0 if healthy
   ringmain cluster status --admin 10.0.0.5:9644 --can-stop 2 && ssh node2 reboot
 
-Core statistics and damaged partitions come from Ringmain's admin HTTP server, by default on port
-9644 of the broker's host. If it is unreachable, is_healthy is null, or false if the cluster
-metadata shows a problem.")]
+Core statistics and damaged partitions come from Ringmain's admin HTTP server, which is looked for
+on the broker's host, at its configured port and at 9644. If it is unreachable, is_healthy is null,
+or false if the cluster metadata shows a problem.")]
 struct StatusArgs {
     /// Address of a broker's admin HTTP server, for the quorum, replica lag and core statistics.
     /// It may begin with http:// or https://; the default is https if --command-config has TLS
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// Show each core's CPU time, queues, batching, fetch sources and partition moves
+    /// Show every node's cores: pool, partitions, settings, CPU time, queues, batching and moves
     #[arg(long)]
     cores: bool,
     /// Only check whether this node can be stopped safely now; the exit code is 0 if it can
@@ -133,6 +129,9 @@ struct Report {
     reassignments: Option<Vec<Move>>,
     /// None where no admin HTTP was found.
     node: Option<Node>,
+    /// With `--cores`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes: Option<Vec<Node>>,
     #[serde(flatten)]
     replication: Option<Replication>,
 }
@@ -164,12 +163,27 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let running = cluster.home().reassignments().ok();
     let home = cluster.home().address().to_owned();
     let mut disk_problems = Vec::new();
-    let (node, offline, replication) = match find_node(args, &info, &home)? {
-        Some((admin, first)) => {
+    let found = locate(args.admin.as_deref(), &args.connect, &mut cluster)?;
+    let mut nodes = None;
+    let (node, offline, replication) = match found {
+        Some((admin, mut first)) => {
+            let before = args.cores.then(|| admin.cores(None, args.connect.timeout));
+            if before.is_some() {
+                first = admin.status(args.connect.timeout)?;
+            }
             std::thread::sleep(WATCHED);
             let second = admin.status(args.connect.timeout)?;
             let offline = second.offline_partitions.clone();
             disk_problems.clone_from(&second.disk_problems);
+            let node = Node::new(admin.address.clone(), &first, second);
+            match before.map(|it| Ok::<_, String>((it?, admin.cores(None, args.connect.timeout)?)))
+            {
+                Some(Ok((before, now))) => nodes = Some(node.with_others(&before, now)),
+                Some(Err(reason)) => tell(&format!(
+                    "other nodes, and each core's partitions and settings, are not shown: {reason}"
+                )),
+                None => {}
+            }
             // Apart from the two samples, because the checks can take seconds.
             let checked = admin
                 .status_with_stop_checks(args.connect.timeout)
@@ -177,16 +191,13 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             let replication = checked
                 .cluster
                 .map(|it| Replication::new(it, checked.stop_checks));
-            (
-                Some(Node::new(admin.address, &first, second)),
-                offline,
-                replication,
-            )
+            (Some(node), offline, replication)
         }
         None if args.cores => return Err(no_admin(&home)),
         None => (None, Vec::new(), None),
     };
     let mut report = report(&info, node, offline, running.as_ref());
+    report.nodes = nodes;
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
@@ -201,51 +212,17 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     }
 }
 
-/// The admin address that was given, or one that answers for this very cluster.
-fn find_node(
-    args: &StatusArgs,
-    info: &ClusterInfo,
-    home: &str,
-) -> Result<Option<(AdminClient, AdminStatus)>, Failure> {
-    if let Some(admin) = &args.admin {
-        let admin = AdminClient::new(admin, &args.connect)?;
-        let status = admin.status(args.connect.timeout)?;
-        return Ok(Some((admin, status)));
-    }
-    guess_node(&args.connect, info, home)
-}
-
-/// The admin HTTP server at the usual port of the bootstrap broker's host.
+/// The admin HTTP server on the bootstrap broker's host.
 pub(super) fn find_admin(connect: &ConnectArgs) -> Result<AdminClient, Failure> {
     let mut cluster = connect.connect()?;
-    let (info, home) = (cluster.info()?, cluster.home().address().to_owned());
-    let found = guess_node(connect, &info, &home)?.map(|(admin, _)| admin);
-    found.ok_or_else(|| no_admin(&home))
+    let found = locate(None, connect, &mut cluster)?.map(|(admin, _)| admin);
+    found.ok_or_else(|| no_admin(cluster.home().address()))
 }
 
 fn no_admin(home: &str) -> Failure {
     Failure::run(format!(
-        "no admin HTTP of a Ringmain broker at port {ADMIN_PORT} of {home}'s host; give --admin HOST:PORT"
+        "no admin HTTP server of a Ringmain broker was found on {home}'s host; give --admin HOST:PORT"
     ))
-}
-
-fn guess_node(
-    connect: &ConnectArgs,
-    info: &ClusterInfo,
-    home: &str,
-) -> Result<Option<(AdminClient, AdminStatus)>, Failure> {
-    let Some((host, _)) = home.rsplit_once(':') else {
-        return Ok(None);
-    };
-    let guess = AdminClient::guessed(&format!("{host}:{ADMIN_PORT}"), connect)?;
-    let patience = match guess.has_tls() {
-        true => SECURED_GUESS_PATIENCE,
-        false => GUESS_PATIENCE,
-    };
-    let found = guess.status(patience).ok();
-    Ok(found
-        .filter(|status| Some(&status.cluster_id) == info.cluster_id.as_ref())
-        .map(|status| (guess, status)))
 }
 
 fn report(
@@ -315,6 +292,7 @@ fn report(
         under_replicated_partitions: under_replicated,
         reassignments: None,
         node,
+        nodes: None,
         replication: None,
     }
 }
@@ -358,7 +336,7 @@ impl Report {
             ]);
         }
         text.push_str(&brokers.text());
-        if let Some(node) = &self.node {
+        for node in self.nodes.as_deref().unwrap_or(self.node.as_slice()) {
             text.push_str(&node.text(with_core_times));
         }
         if let Some(replication) = &self.replication {

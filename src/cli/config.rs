@@ -2,6 +2,7 @@
 
 mod get;
 mod log_level;
+pub(super) mod placement;
 
 use std::collections::BTreeMap;
 
@@ -52,6 +53,7 @@ Examples:
   ringmain config set log.retention.ms=1d message.max.bytes=4MiB
   ringmain config set max.connections=5000 --broker 2
   ringmain config set ringmain.core.0-3.poll.us=50 --broker 2
+  ringmain config set ringmain.pool.fast.cores=2-3 ringmain.pool.fast.listeners=FAST
 
 The changes apply together, without a restart, and are stored in the cluster's metadata. Sizes and
 times take units. `ringmain.core.LIST.` can precede poll.us, tail.cache.bytes, direct.bytes,
@@ -153,6 +155,7 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
     let names: Vec<&str> = set.iter().map(|(name, _)| name.as_str()).collect();
     if !names.is_empty() {
         warn_of_overrides(&mut cluster, &brokers, &names, scope);
+        placement::warn_of_brokers(&mut cluster, &brokers, &names);
     }
     if args.json {
         let set: BTreeMap<_, _> = set.iter().cloned().collect_compact();

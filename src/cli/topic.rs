@@ -7,6 +7,8 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::Failure;
+use super::cluster::TopicCores;
+use super::config::placement::warn_of_topic;
 use super::options::{ConnectArgs, distinct, parse_topic_setting};
 use super::output::{
     Column, Listing, confirm, counted, print_json, print_line, print_lines, printable,
@@ -20,6 +22,7 @@ use crate::client::configs::{ConfigChange, ConfigEntry};
 use crate::client::topic_description::{self, DescribedPartition, describe_partitions};
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
+use crate::config::pools::TOPIC_POOL;
 
 mod delete_records;
 mod replication_factor;
@@ -105,7 +108,7 @@ struct ListArgs {
     connect: ConnectArgs,
 }
 
-/// Show a topic's partitions and the settings that differ from the defaults.
+/// Show a topic's partitions, their cores, and the settings that differ from the defaults.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -118,6 +121,10 @@ struct DescribeArgs {
     /// Show all settings, including defaults
     #[arg(long)]
     all: bool,
+    /// Address of a broker's admin HTTP server, which tells the partitions' cores [default: the
+    /// broker's host, at its configured port]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -131,6 +138,7 @@ struct DescribeArgs {
 Examples:
   ringmain topic alter orders --config retention.ms=86400000
   ringmain topic alter orders --unset retention.ms      # back to the default
+  ringmain topic alter orders --config ringmain.pool=fast    # run it on that pool's cores
   ringmain topic alter orders --partitions 24
   ringmain topic alter orders --replication-factor 3 --throttle 50MB
 
@@ -239,6 +247,9 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     }
     // Whoever goes on to produce shall find leaders.
     let topic = cluster.new_topic(name)?;
+    if !exists {
+        warn_of_topic(&mut cluster, &topic, &args.config);
+    }
     if args.json {
         return print_json(&Summary::new(&topic));
     }
@@ -297,14 +308,32 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let topic = cluster.topic(&args.topic)?;
     let partitions = describe_partitions(&mut cluster, &topic)?;
     let mut configs = cluster.home().topic_configs(&topic.name, None)?;
+    // Other brokers, and earlier releases, do not tell their cores.
+    let cores = match args.admin.is_some() || configs.iter().any(|it| it.name == TOPIC_POOL) {
+        true => TopicCores::ask(
+            &mut cluster,
+            args.admin.as_deref(),
+            &args.connect,
+            &topic.name,
+        )?,
+        false => TopicCores::default(),
+    };
     configs.retain(|config| args.all || config.is_own);
     if args.json {
         let mut object = json!(Summary::new(&topic));
         object["partitions"] = json!(partitions);
         object["configs"] = configs_json(&configs);
+        object["cores"] = json!(cores.cores);
+        object["core_warnings"] = json!(cores.warnings);
         return print_json(&object);
     }
-    print_lines(&describe_text(&topic, &partitions, &configs, args.all))
+    print_lines(&describe_text(
+        &topic,
+        &partitions,
+        &cores,
+        &configs,
+        args.all,
+    ))
 }
 
 fn configs_json(configs: &[ConfigEntry]) -> Value {
@@ -317,6 +346,7 @@ fn configs_json(configs: &[ConfigEntry]) -> Value {
 fn describe_text(
     topic: &TopicInfo,
     partitions: &[DescribedPartition],
+    cores: &TopicCores,
     configs: &[ConfigEntry],
     all: bool,
 ) -> String {
@@ -355,9 +385,10 @@ fn describe_text(
         id => format!(" (id {id})"),
     };
     let mut text = format!(
-        "topic `{}`{id}\n\n{}\n\n",
+        "topic `{}`{id}\n\n{}\n\n{}",
         printable(&topic.name),
-        listing.text()
+        listing.text(),
+        cores.text(all)
     );
     if configs.is_empty() {
         text.push_str("all settings have their defaults");
@@ -417,6 +448,7 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
     if !changes.is_empty() {
         let controller = cluster.controller()?;
         controller.alter_topic_configs(name, &changes)?;
+        warn_of_topic(&mut cluster, &topic, &args.config);
         done.push(format!(
             "changed {}",
             counted(changes.len() as u64, "setting")

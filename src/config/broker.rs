@@ -16,6 +16,8 @@ use super::pinned::PinnedPartition;
 use super::topic::{TopicConfig, TopicDefaults};
 use super::transactions::TransactionsConfig;
 
+pub(crate) const ADMIN_LISTENER: &str = "ringmain.admin.listener";
+
 /// What the broker runs with. Every field is derived from the layers in `settings`; the
 /// documentation of each is its row in the table. `None` in a limit is "no limit".
 #[derive(Debug, Clone, PartialEq)]
@@ -174,6 +176,16 @@ impl BrokerConfig {
         settings.static_entries.extend(derived.clone());
         self.with_settings(settings)
             .expect("derived sizes fit each other")
+    }
+
+    /// The same broker with the port that its admin server has bound, by which commands find that.
+    pub(crate) fn with_admin_port(self, port: u16) -> Self {
+        if self.admin.port == port {
+            return self;
+        }
+        let host = self.admin.host.clone();
+        let bound = Endpoint { host, port }.to_string();
+        self.with_static(&Entries::from([(ADMIN_LISTENER.to_owned(), bound)]))
     }
 
     fn with_settings(&self, mut settings: BrokerSettings) -> Result<Self, Vec<Problem>> {
@@ -340,7 +352,7 @@ pub(super) fn log_dirs(settings: &BrokerSettings) -> Result<Vec<PathBuf>, Proble
 }
 
 fn admin_endpoint(settings: &BrokerSettings) -> Result<Endpoint, Problem> {
-    let key = "ringmain.admin.listener";
+    let key = ADMIN_LISTENER;
     let text = Reader(|name: &str| settings.value(name))
         .text(key)
         .unwrap_or_default();

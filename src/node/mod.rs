@@ -113,6 +113,7 @@ impl Node {
         };
         let listeners = Listeners::bind(&config, clients, cores.len())?;
         let admin = admin_socket.map_or_else(|| bind(admin, "--admin"), Ok)?;
+        let config = config.with_admin_port(admin.local_addr().map_err(NodeError::run)?.port());
         let controller = controller
             .map(|address| bind(address, "`listeners`"))
             .transpose()?;

@@ -29,6 +29,7 @@ mod harness;
 mod lockouts;
 mod log_secrets;
 mod outages;
+mod pools;
 mod producers;
 mod racks;
 mod reassignments;

@@ -9,7 +9,7 @@ use super::query::{
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
 use crate::admin::disk_problems::DiskProblem;
-use crate::admin::{AdminState, Status};
+use crate::admin::{AdminState, Status, placement};
 use crate::base::TimestampMs;
 use crate::base::compact::SortCompact;
 use crate::net::console_link::User;
@@ -35,7 +35,7 @@ pub(crate) fn answer(state: &AdminState, query: &Query) -> Answer {
             let filter = filter.as_ref().map(|it| it as TopicFilter<'_>);
             Answer::Overview(Box::new(overview(state, *from_ms, *step_ms, filter)))
         }
-        Query::Cores => Answer::Cores(cores(state)),
+        Query::Cores { topic } => Answer::Cores(cores(state, topic.as_deref())),
         Query::GroupLag { group } => group_lag(state, group, None),
         Query::VisibleGroupLag { group, viewer } => {
             group_lag(state, group, Some(&topic_filter(state, viewer)))
@@ -153,10 +153,12 @@ fn symptoms(
     }
 }
 
-fn cores(state: &AdminState) -> NodeCores {
+fn cores(state: &AdminState, topic: Option<&str>) -> NodeCores {
     state.history().limits_wanted.notify_one();
     let status = Status::of(state);
     let config = state.config();
+    let (pools, warnings) = placement::pools(state, topic);
+    let mut topics = placement::topics_by_shard(state, topic).into_iter();
     let samples = state.history().samples();
     let cores = status.shards.iter().enumerate().map(|(shard, status)| {
         let all = || samples.of_core(shard);
@@ -172,6 +174,9 @@ fn cores(state: &AdminState) -> NodeCores {
             hottest: (samples.hot.partitions.get(shard).cloned()).unwrap_or_default(),
             settings: (config.as_ref())
                 .map_or_else(Vec::new, |it| it.effective_settings(status.core)),
+            pool: placement::pool_of(&pools, status.core),
+            topics: topics.next().unwrap_or_default(),
+            counters: serde_json::to_value(status).unwrap_or_default(),
         }
     });
     let received = samples.node_rate(|it| it.in_bytes + it.replication_in_bytes);
@@ -201,6 +206,11 @@ fn cores(state: &AdminState) -> NodeCores {
         limits: samples.hardware.limits(&online),
         disks: disks.collect(),
         data_dir: samples.data_dir.clone(),
+        version: Some(status.version.to_owned()),
+        uptime_s: status.uptime_s,
+        pools,
+        warnings,
+        moves: status.moves,
     }
 }
 

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::limits::{Limit, Limits};
+use crate::admin::MovedPartition;
 use crate::admin::disk_problems::DiskProblem;
+use crate::admin::placement::{PoolStatus, TopicOnCore};
+use crate::cluster::pools::warnings::Warning;
 use crate::config::per_core::EffectiveSetting;
 use crate::net::console_link::User;
 
@@ -18,7 +21,11 @@ pub(crate) enum Query {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         viewer: Option<User>,
     },
-    Cores,
+    Cores {
+        /// Partitions and warnings are listed only for this topic. Earlier releases ignore it, and list none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        topic: Option<String>,
+    },
     GroupLag {
         group: String,
     },
@@ -122,6 +129,12 @@ pub(crate) struct NodeCores {
     pub network_bytes_per_second: f64,
     pub limits: Limits,
     pub data_dir: String,
+    /// `None` from an older node, which reports none of the following either.
+    pub version: Option<String>,
+    pub uptime_s: u64,
+    pub pools: Vec<PoolStatus>,
+    pub warnings: Vec<Warning>,
+    pub moves: Vec<MovedPartition>,
     /// In the order of `log.dirs`. Empty from an earlier release, and until the node has joined.
     pub disks: Vec<DiskStats>,
 }
@@ -149,6 +162,10 @@ pub(crate) struct CoreStats {
     pub hottest: Vec<HotPartition>,
     /// Those that can differ between cores. Empty from an older node.
     pub settings: Vec<EffectiveSetting>,
+    pub pool: Option<String>,
+    pub topics: Vec<TopicOnCore>,
+    /// The core's entry in `/v1/status`; null from an older node.
+    pub counters: serde_json::Value,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

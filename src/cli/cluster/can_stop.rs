@@ -1,7 +1,7 @@
 //! The part of `ringmain cluster status` that says which nodes can be stopped safely.
 
-use super::admin_client::AdminClient;
-use super::{StatusArgs, find_node};
+use super::StatusArgs;
+use super::admin_client::{AdminClient, locate};
 use crate::admin::can_stop::StopCheck;
 use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, printable};
@@ -12,8 +12,7 @@ pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
         Some(admin) => AdminClient::new(admin, &args.connect)?,
         None => {
             let mut cluster = args.connect.connect()?;
-            let found = find_node(args, &cluster.info()?, cluster.home().address())?;
-            found
+            locate(None, &args.connect, &mut cluster)?
                 .ok_or_else(|| {
                     Failure::usage(
                         "--can-stop needs a node's admin HTTP server; give --admin HOST:PORT",

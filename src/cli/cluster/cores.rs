@@ -1,33 +1,53 @@
-//! What the cores of a broker do within a second, from its admin HTTP.
+//! What the cores of the brokers have, and what they do within a second, from an admin HTTP server.
 
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
+use super::placement::{CoresPage, PageNode, settings_text, topics_text};
+use crate::admin::MovedPartition;
 use crate::admin::can_stop::StopCheck;
 use crate::admin::cluster::ClusterStatus;
 use crate::admin::disk_problems::DiskProblem;
+use crate::admin::placement::{PoolStatus, TopicOnCore, pool_of};
+use crate::admin::stats::query::CoreStats;
 use crate::base::TimestampMs;
 use crate::cli::output::{Column, Listing, grouped, printable};
 use crate::cli::units::show_bytes;
 use crate::cli::when::show_time;
+use crate::config::format_cores;
+use crate::config::per_core::EffectiveSetting;
 
 /// What a broker says of itself over HTTP.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Node {
-    admin: String,
+    /// Of the node that was asked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    admin: Option<String>,
     node_id: i32,
+    /// Why the rest is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
     version: String,
     uptime_s: u64,
     cores: Vec<CoreRow>,
     /// The last partitions that changed their core, newest first.
-    moves: Vec<Moved>,
+    moves: Vec<MovedPartition>,
+    pools: Vec<PoolStatus>,
+    /// Of pools and pins.
+    warnings: Vec<String>,
 }
 
 /// One core, as it is now or as it did within a second.
-#[derive(Debug, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 struct CoreRow {
     core: usize,
+    pool: Option<String>,
     partitions: usize,
+    /// These two are known only with `--cores`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topics: Option<Vec<TopicOnCore>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settings: Option<Vec<EffectiveSetting>>,
     connections: u64,
     requests_per_s: u64,
     appended_records_per_s: u64,
@@ -59,18 +79,6 @@ struct CoreRow {
     direct_bytes_per_s: u64,
 }
 
-/// A partition that changed its core.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct Moved {
-    partition: String,
-    from_core: usize,
-    to_core: usize,
-    reason: String,
-    /// For how long its clients waited at most.
-    pause_us: u64,
-    at_ms: i64,
-}
-
 /// The part of `/v1/status` that is shown.
 #[derive(Debug, Deserialize)]
 pub struct AdminStatus {
@@ -86,7 +94,11 @@ pub struct AdminStatus {
     pub stop_checks: Vec<StopCheck>,
     #[serde(default)]
     pub disk_problems: Vec<DiskProblem>,
-    moves: Vec<Moved>,
+    moves: Vec<MovedPartition>,
+    #[serde(default)]
+    pools: Vec<PoolStatus>,
+    #[serde(default)]
+    placement_warnings: Vec<String>,
 }
 
 /// Counts are since the start.
@@ -129,26 +141,113 @@ impl Node {
     /// From two answers of the broker, a second apart.
     pub fn new(admin: String, before: &AdminStatus, now: AdminStatus) -> Self {
         let cores = before.shards.iter().zip(&now.shards);
+        let row = |(before, shard): (_, &AdminShard)| CoreRow {
+            pool: pool_of(&now.pools, shard.core),
+            ..core_row(before, shard)
+        };
         Self {
-            admin,
+            admin: Some(admin),
             node_id: now.node_id,
-            cores: cores.map(|(before, now)| core_row(before, now)).collect(),
+            error: None,
+            cores: cores.map(row).collect(),
             version: now.version,
             uptime_s: now.uptime_s,
             moves: now.moves,
+            pools: now.pools,
+            warnings: now.placement_warnings,
         }
     }
 
-    /// `with_times` adds where the cores' time goes, their queues, and where records came from.
+    /// All nodes, from two pages that this one has collected.
+    pub(super) fn with_others(&self, before: &CoresPage, now: CoresPage) -> Vec<Self> {
+        let of_page = |now: PageNode| {
+            let is_this = now.id == self.node_id;
+            let node = Self::of_page(before.nodes.iter().find(|it| it.id == now.id), now);
+            match node.error {
+                Some(_) if is_this => self.clone(),
+                _ => Self {
+                    admin: self.admin.clone().filter(|_| is_this),
+                    ..node
+                },
+            }
+        };
+        now.nodes.into_iter().map(of_page).collect()
+    }
+
+    fn of_page(before: Option<&PageNode>, now: PageNode) -> Self {
+        if let Some(error) = now.problem() {
+            return Self {
+                node_id: now.id,
+                error: Some(error),
+                ..Self::default()
+            };
+        }
+        let counters = |core: &CoreStats| AdminShard::deserialize(&core.counters).ok();
+        let mut before = before.into_iter().flat_map(|it| &it.cores);
+        let row = |core: CoreStats| {
+            let now = counters(&core).unwrap_or_default();
+            let before = before.next().and_then(counters);
+            CoreRow {
+                pool: core.pool,
+                topics: Some(core.topics),
+                settings: Some(core.settings),
+                ..per_second(before.as_ref().unwrap_or(&now), &now)
+            }
+        };
+        Self {
+            admin: None,
+            node_id: now.id,
+            error: None,
+            cores: now.cores.into_iter().map(row).collect(),
+            version: now.version.unwrap_or_default(),
+            uptime_s: now.uptime_s,
+            moves: now.moves,
+            pools: now.pools,
+            warnings: now.warnings,
+        }
+    }
+
+    /// `with_times` adds what each core has, where its time goes, its queues, and where records came from.
     pub fn text(&self, with_times: bool) -> String {
+        if let Some(error) = &self.error {
+            return format!(
+                "\n\ncores of broker {} are not shown: {}",
+                self.node_id,
+                printable(error)
+            );
+        }
+        let admin = self.admin.as_deref().map(printable);
         let mut text = format!(
-            "\n\ncores of broker {} (ringmain {}, up {}, admin {}):\n{}",
+            "\n\ncores of broker {} (ringmain {}, up {}{}):\n{}",
             self.node_id,
             printable(&self.version),
             show_duration(self.uptime_s),
-            printable(&self.admin),
+            admin.map_or_else(String::new, |it| format!(", admin {it}")),
             self.work()
         );
+        let pools = self.pools.iter().map(|pool| {
+            let listeners = match pool.listeners.is_empty() {
+                true => String::new(),
+                false => format!("; listeners {}", pool.listeners.join(", ")),
+            };
+            format!(
+                "pool `{}`: cores {}{listeners}",
+                pool.name,
+                format_cores(&pool.cores)
+            )
+        });
+        let warnings = self.warnings.iter().map(|it| format!("warning: {it}"));
+        let lines: Vec<String> = pools.chain(warnings).map(|it| printable(&it)).collect();
+        let details = with_times.then(|| [self.contents(), self.settings()]);
+        let paragraphs = [Some(lines.join("\n")).filter(|it| !it.is_empty())];
+        for paragraph in paragraphs
+            .into_iter()
+            .chain(details.into_iter().flatten())
+            .flatten()
+        {
+            text.push_str("\n\n");
+            text.push_str(&paragraph);
+        }
         if with_times {
             text.push_str("\n\n");
             text.push_str(&self.times());
@@ -168,11 +267,34 @@ impl Node {
         text
     }
 
+    fn contents(&self) -> Option<String> {
+        let mut cores = Listing::new(&[
+            Column::Number("CORE"),
+            Column::Text("POOL"),
+            Column::Text("TOPICS AND PARTITIONS"),
+        ]);
+        for core in &self.cores {
+            cores.row([
+                core.core.to_string(),
+                core.pool.clone().unwrap_or_else(|| "-".to_owned()),
+                topics_text(core.topics.as_ref()?, core.partitions),
+            ]);
+        }
+        Some(cores.text())
+    }
+
+    fn settings(&self) -> Option<String> {
+        settings_text(self.cores.iter().flat_map(|core| {
+            let settings = core.settings.iter().flatten();
+            settings.map(move |it| (self.node_id, core.core, it))
+        }))
+    }
+
     fn moved(&self) -> String {
         let zone = TimeZone::system();
-        let line = |moved: &Moved| {
+        let line = |moved: &MovedPartition| {
             let at = show_time(TimestampMs(moved.at_ms), &zone);
-            let Moved {
+            let MovedPartition {
                 from_core, to_core, ..
             } = moved;
             let pause_ms = moved.pause_us as f64 / 1000.0;
@@ -303,7 +425,32 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
         memory_bytes_per_s: grown(|it| it.fetched_memory_bytes),
         spliced_bytes_per_s: grown(|it| it.fetched_spliced_bytes),
         direct_bytes_per_s: grown(|it| it.fetched_direct_bytes),
+        ..CoreRow::default()
     }
+}
+
+/// [`core_row`] of answers that may be more than a second apart, because they waited for a node that hangs.
+fn per_second(before: &AdminShard, now: &AdminShard) -> CoreRow {
+    let time_ns = |it: &AdminShard| {
+        [it.busy_ns, it.polling_ns, it.delayed_ns, it.parked_ns]
+            .into_iter()
+            .fold(0, u64::saturating_add)
+    };
+    let seconds = (time_ns(now).saturating_sub(time_ns(before)) as f64 / 1e9).max(1.0);
+    let mut row = core_row(before, now);
+    for rate in [
+        &mut row.requests_per_s,
+        &mut row.appended_records_per_s,
+        &mut row.received_bytes_per_s,
+        &mut row.sent_bytes_per_s,
+        &mut row.flushes_per_s,
+        &mut row.memory_bytes_per_s,
+        &mut row.spliced_bytes_per_s,
+        &mut row.direct_bytes_per_s,
+    ] {
+        *rate = (*rate as f64 / seconds).round() as u64;
+    }
+    row
 }
 
 /// `3 d 4 h`, `5 min 6 s`: the two greatest units.

@@ -134,7 +134,8 @@ fn unknown_names_and_contradictions_get_a_warning() {
             "orders-0:4,orders-1:7,orders-2:4,ordrs-0:4,ticks-0:7,ticks-1:4,zebra-0:4",
         ),
     ]);
-    let found = warnings::of_node(&CoreLayout::new(&config, &CORES), &config, &image);
+    let about = |only| warnings::of_node(&CoreLayout::new(&config, &CORES), &config, &image, only);
+    let found = about(None);
     let expected = [
         "no client listener `PLAINTXT`; did you mean `PLAINTEXT`?",
         "`ringmain.pool.idle.listeners`: the pool has no cores",
@@ -150,4 +151,6 @@ fn unknown_names_and_contradictions_get_a_warning() {
         assert!(warning.text.contains(text), "{warning:?} lacks {text}");
     }
     assert_eq!(found[5].topics, ["orders"]);
+    assert_eq!(about(Some("logs")), found[2..3]);
+    assert_eq!(about(Some("orders")), found[3..5]);
 }

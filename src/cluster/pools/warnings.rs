@@ -31,11 +31,12 @@ impl Warning {
     }
 }
 
-/// All that an operator should know about a node's pools and pins.
+/// All that an operator should know about a node's pools and pins, or `only` what concerns one topic.
 pub(crate) fn of_node(
     layout: &CoreLayout,
     config: &BrokerConfig,
     image: &MetadataImage,
+    only: Option<&str>,
 ) -> Vec<Warning> {
     let errors = layout.errors.iter();
     let errors = errors.map(|error| format!("{error} (the setting has no effect on this broker)"));
@@ -45,7 +46,11 @@ pub(crate) fn of_node(
     let of_pools = pools.iter();
     let of_pools = of_pools.flat_map(|(name, pool)| of_pool(name, pool, &listeners));
     let of_settings = errors.chain(of_pools).map(|text| Warning::new(text, &[]));
-    let pins = layout.pins.iter();
+    let of_settings = of_settings.take_while(|_| only.is_none());
+    let pins = layout
+        .pins
+        .iter()
+        .filter(|it| only.is_none_or(|name| name == it.0));
     let pins = pins.flat_map(|(topic, pins)| pins.iter().map(move |pin| (topic, pin)));
     let of_pins = pins.filter_map(|(name, (partition, shard))| {
         let Some(topic) = image.topic(name) else {
@@ -57,7 +62,7 @@ pub(crate) fn of_node(
         let pools = (layout.pool_name(wanted), layout.pool_name(pinned));
         of_pin(name, *partition, topic.partitions.len(), core, pools)
     });
-    let all = of_settings.chain(missing_pools(layout, config.node_id, image));
+    let all = of_settings.chain(missing_pools(layout, config.node_id, image, only));
     all.chain(of_pins).take(WARNINGS_MAX).collect()
 }
 
@@ -101,10 +106,12 @@ fn missing_pools<'a>(
     layout: &'a CoreLayout,
     node: NodeId,
     image: &'a MetadataImage,
-) -> impl Iterator<Item = Warning> + 'a {
+    only: Option<&str>,
+) -> impl Iterator<Item = Warning> + use<'a> {
     let mut topics_by_pool = BTreeMap::<&str, Vec<&str>>::new();
     for topic in image.topics() {
         if let Some(pool) = pool_of_topic(&topic.overrides)
+            && only.is_none_or(|name| name == &*topic.name)
             && layout.pool_of_topic(topic).is_none()
             && (topic.partitions.iter()).any(|it| it.replicas.contains(&node))
         {

@@ -1,8 +1,10 @@
 //! `GET /v1/cores`.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{CLUSTER, require_cluster, wrong_answer};
+use crate::admin::MovedPartition;
+use crate::admin::placement::PoolStatus;
 use crate::admin::stats::limits::{self, Resource, Source};
 use crate::admin::stats::query::{CoreStats, NodeCores};
 use crate::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
@@ -28,6 +30,11 @@ struct Node {
     disk: Option<Limit>,
     disks: Vec<Disk>,
     network: Option<Limit>,
+    version: Option<String>,
+    uptime_s: u64,
+    pools: Vec<PoolStatus>,
+    warnings: Vec<String>,
+    moves: Vec<MovedPartition>,
     /// Whether its clients' traffic is loopback.
     is_loopback: bool,
 }
@@ -49,9 +56,17 @@ struct Limit {
     command: String,
 }
 
-pub(super) async fn get(session: Session) -> Result<Json<Cores>, ApiError> {
+#[derive(Deserialize)]
+pub(super) struct Parameters {
+    topic: Option<String>,
+}
+
+pub(super) async fn get(
+    session: Session,
+    super::Query(Parameters { topic }): super::Query<Parameters>,
+) -> Result<Json<Cores>, ApiError> {
     require_cluster(&session)?;
-    let answers = session.ask_nodes(Query::Cores).await;
+    let answers = session.ask_nodes(Query::Cores { topic }).await;
     let may_see = |topic: &str| session.may(Operation::Describe, ResourceType::Topic, topic);
     let may_see_settings = session.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
     let nodes = answers.into_iter().map(|(id, answer)| match answer {
@@ -80,7 +95,15 @@ impl Node {
             core.flush_seconds.resize(node.time_ms.len(), None);
             core.hottest.truncate(HOTTEST_PER_CORE);
             core.hottest.retain(|it| may_see(&it.topic));
+            core.topics.retain(|it| may_see(&it.topic));
         }
+        node.warnings
+            .retain(|it| it.topics.iter().all(|topic| may_see(topic)));
+        node.moves.retain(|it| {
+            it.partition
+                .rsplit_once('-')
+                .is_some_and(|it| may_see(it.0))
+        });
         let limit = |resource: Resource, used, measured: Option<limits::Limit>| Limit {
             used_bytes_per_second: used,
             limit_bytes_per_second: measured.map(|it| it.bytes_per_second),
@@ -120,6 +143,11 @@ impl Node {
             disks,
             network: Some(network),
             is_loopback: node.limits.is_loopback,
+            version: node.version,
+            uptime_s: node.uptime_s,
+            pools: node.pools,
+            warnings: node.warnings.into_iter().map(|it| it.text).collect(),
+            moves: node.moves,
         }
     }
 }
@@ -133,9 +161,17 @@ mod tests {
     #[test]
     fn series_fit_the_times_and_hidden_topics_are_dropped() {
         let hottest = json!([{"topic": "secret"}, {"topic": "open"}]);
-        let core = json!({"load": [0.5], "flush_seconds": [1, 2, 3], "hottest": hottest});
-        let answer = serde_json::from_value(json!({"time_ms": [1, 2], "cores": [core]})).unwrap();
-        let core = &Node::new(1, answer, |topic| topic == "open").cores[0];
+        let core = json!({"load": [0.5], "flush_seconds": [1, 2, 3], "hottest": hottest, "topics": hottest});
+        let warnings =
+            json!([{"text": "a", "topics": ["secret"]}, {"text": "b", "topics": ["open"]}]);
+        let answer = serde_json::from_value(
+            json!({"time_ms": [1, 2], "cores": [core], "warnings": warnings}),
+        )
+        .unwrap();
+        let node = Node::new(1, answer, |topic| topic == "open");
+        let core = &node.cores[0];
+        assert_eq!(node.warnings, ["b"]);
+        assert!(core.topics.iter().map(|it| &it.topic).eq(["open"]));
         assert_eq!(core.load, [Some(0.5), None]);
         assert_eq!(core.flush_seconds, [Some(1.0), Some(2.0)]);
         assert_eq!(core.hottest.len(), 1);
