@@ -82,6 +82,38 @@ export const monitoring: Steps = {
     await tab.page.unroute("**/v1/cores");
   },
 
+  async "cores show their pool, partitions and settings, also for one topic"(tab, cluster) {
+    const { nodes } = await tab.api<Cores>("/v1/cores");
+    const core = nodes[0]?.cores[1]?.core;
+    assert.ok(core !== undefined, "a pool needs a second core");
+    const settings = [`ringmain.pool.fast.cores=${core}`, `ringmain.core.${core}.direct.bytes=256KiB`];
+    await cluster.ringmain("config", "set", "--broker", "1", ...settings);
+    await cluster.ringmain("topic", "alter", "orders", "--config", "ringmain.pool=fast");
+    const node = (id: number) => tab.page.getByRole("region", { name: `Node ${id}` });
+    const pooled = node(1).locator('table[aria-label="Pools and partitions"] tr', { hasText: /fast\s*orders 0–5$/ });
+    const missing = "so topic orders runs on the ordinary cores";
+
+    await tab.go("/cores");
+    await pooled.waitFor();
+    await tab.see(missing, node(2));
+    await tab.screenshot("cores-pools");
+    await node(1)
+      .getByRole("button", { name: new RegExp(`^Core ${core},`) })
+      .click();
+    const setting = node(1).getByRole("row", { name: /direct\.bytes \d+ 256 KiB Broker ringmain\.core\./ });
+    await setting.waitFor();
+
+    await pooled.getByRole("link", { name: "orders" }).click();
+    await tab.page.getByRole("heading", { name: "orders" }).waitFor();
+    await Promise.all([pooled.waitFor(), setting.waitFor(), tab.see(missing, node(3))]);
+    await tab.screenshot("topic-cores");
+    await tab.page.setViewportSize({ width: 400, height: 800 });
+    await tab.screenshot("topic-cores-narrow");
+    assert.equal(await tab.page.evaluate(() => document.documentElement.scrollWidth), 400);
+    await tab.page.setViewportSize({ width: 1360, height: 900 });
+    await cluster.ringmain("topic", "alter", "orders", "--unset", "ringmain.pool");
+  },
+
   async "a group's lag is charted"(tab) {
     await tab.go("/groups/detail?id=shipping");
     await tab.page.getByRole("region", { name: "Lag over time" }).locator("canvas").waitFor();

@@ -88,6 +88,19 @@ export interface Core {
   flush_seconds: (number | null)[];
   /** At most five. */
   hottest: { topic: string; partition: number; in_bytes_per_second: number; out_bytes_per_second: number }[];
+  pool: string | null;
+  /** At most 100 topics, or the one that was asked for. */
+  topics: { topic: string; partitions: number[] }[];
+  /** Empty without DescribeConfigs on the cluster. */
+  settings: CoreSetting[];
+}
+
+export interface CoreSetting {
+  name: string;
+  value: number;
+  source: "broker" | "cluster-default" | "static" | "fitted" | "default";
+  /** `name`, or the key that lists the core. */
+  key: string;
 }
 
 /** What the node uses now, and what `ringmain bench` measured, if it has. */
@@ -113,6 +126,10 @@ export interface Cores {
     network: Limit | null;
     /** Whether only clients on the node's own host can reach it. */
     is_loopback: boolean;
+    /** Null with an error, and for a release without pools. */
+    version: string | null;
+    pools: { name: string; cores: number[]; listeners: string[] }[];
+    warnings: string[];
   }[];
 }
 

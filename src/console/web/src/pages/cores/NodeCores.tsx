@@ -8,6 +8,7 @@ import { Prose } from "../../ui/Prose";
 import { Gauge } from "./Gauge";
 import { HeatMap } from "./HeatMap";
 import { Hottest } from "./Hottest";
+import { Placement } from "./Placement";
 import type { Metric } from "./scale";
 
 /** As many as fit beside the heat map. */
@@ -75,6 +76,7 @@ export function NodeCores({
         />
         <Hottest cores={shown} shown={hottestRows(node.cores.length)} />
       </div>
+      <Placement node={node} cores={shown} />
       <div class="gauges">
         {node.disks.length > 1
           ? node.disks.map((disk) => (

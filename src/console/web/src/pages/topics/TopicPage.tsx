@@ -15,8 +15,9 @@ import { AddPartitions } from "./AddPartitions";
 import { Configs } from "./Configs";
 import { DeleteTopic } from "./DeleteTopic";
 import { Partitions } from "./Partitions";
+import { TopicCores } from "./TopicCores";
 
-const TABS = { partitions: "Partitions", records: "Records", configs: "Configs" };
+const TABS = { partitions: "Partitions", records: "Records", configs: "Configs", cores: "Cores" };
 
 function describe({ id, partitions: { total, items } }: Topic): string {
   const sizes = items.map((partition) => partition.size_bytes);
@@ -47,7 +48,7 @@ function Actions({ topic, onChange }: { topic: Topic; onChange(): void }) {
 }
 
 export function TopicPage({ name }: { name: string }) {
-  const tab = choiceParam(useRoute().params, "tab", ["partitions", "records", "configs"]);
+  const tab = choiceParam(useRoute().params, "tab", ["partitions", "records", "configs", "cores"]);
   const resource = usePoll<Topic>(url(topicApi(name), usePage()), 3000);
   const { data, reload } = resource;
   return (
@@ -65,6 +66,7 @@ export function TopicPage({ name }: { name: string }) {
             {tab === "partitions" && <Partitions topic={topic} />}
             {tab === "records" && <RecordBrowser topic={topic} />}
             {tab === "configs" && <Configs topic={topic} onChange={reload} />}
+            {tab === "cores" && <TopicCores name={topic.name} />}
           </>
         )}
       </Loaded>
