@@ -26,8 +26,10 @@ use crate::shard::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::shard::messages::{Cost, PartitionKey, ShardCosts};
 use crate::shard::{ShardsHandle, broker_config};
 
-/// A partition that could not move to a core that it may run on is tried again after as long.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A partition that could not move to a core that it may run on is tried again after the first of these. The pause doubles,
+/// since each attempt holds the partition's requests and reloads its coordinator.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(16);
 
 /// A series of such moves goes on for so long at most after the metadata has changed.
 const STALE_PLAN_MAX: Duration = Duration::from_millis(200);
@@ -75,6 +77,7 @@ impl Balancer {
         let mut config = Arc::clone(&self.config);
         let mut memory = Memory::default();
         let mut looked_at = Instant::now();
+        let mut retry_pause = RETRY_PAUSE_MIN;
         loop {
             let changed = self.state.changed();
             let image = self.state.image();
@@ -99,16 +102,16 @@ impl Balancer {
                     None => std::future::pending().await,
                 }
             };
-            let retry = async {
+            let retry = async move {
                 match are_all_there {
                     true => std::future::pending().await,
-                    false => sleep(RETRY_PAUSE).await,
+                    false => sleep(retry_pause).await,
                 }
             };
             tokio::select! {
-                () = changed => {}
+                () = changed => retry_pause = RETRY_PAUSE_MIN,
                 () = look => {}
-                () = retry => {}
+                () = retry => retry_pause = RETRY_PAUSE_MAX.min(2 * retry_pause),
             }
         }
     }
