@@ -374,6 +374,7 @@ fn fio(file: &Path, direction: &str, options: &str) -> f64 {
         ("1m", 16, 1),
         ("4m", 8, 1),
         ("1m", 8, 4),
+        ("4m", 4, 4),
     ];
     let rates = shapes.map(|(size, depth, jobs)| {
         let options = options.replace("DEPTH", &depth.to_string());

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::input::kind;
 use crate::cli::bench::page::{doubts, number, percentage, time};
-use crate::cli::bench::results::{Host, LoadResult, RUN_KEY, Run};
+use crate::cli::bench::results::{Host, LoadResult, Offered, RUN_KEY, Run};
 use crate::cli::bench::scale::results::Scaling;
 use crate::cli::output::counted;
 use crate::cli::units::show_bytes;
@@ -343,6 +343,20 @@ impl Side {
             show_bytes(result.batch_bytes)
         );
         self.add_fact(Class::Parameter, &result.name, "records", sizes);
+        // Latency rises with the requests in flight, and each run finds its own best number.
+        if let Some(Offered {
+            connections,
+            in_flight,
+        }) = result.best.as_ref().map(|it| &it.offered)
+        {
+            let offered = format!("{connections} × {in_flight}");
+            self.add_fact(
+                Class::Parameter,
+                &result.name,
+                "requests in flight",
+                offered,
+            );
+        }
 
         for warning in &result.warnings {
             self.warn(format!("{}: {warning}", result.title));

@@ -255,7 +255,11 @@ fn cores(best: &Step) -> Html {
         .iter()
         .filter(|node| !node.cores.is_empty())
         .map(|node| {
-            let cores: Vec<_> = node.cores.iter().map(|it| (it.core, it.busy)).collect();
+            let cores: Vec<_> = node
+                .cores
+                .iter()
+                .map(|it| (it.core, it.busy + it.delayed))
+                .collect();
             let title =
                 (best.nodes.len() > 1).then(|| html!("<h4>Node {}</h4>", node.id.to_string()));
             html!("{}{}", title, load_by_core(&cores))
