@@ -210,8 +210,10 @@ fn create_topic(
     let partitions = PARTITIONS_MIN.max(2 * setup.broker_cores());
     let mut partitions = partitions.next_multiple_of(setup.nodes.len().max(1)) as i32;
     let mut factor = -1;
-    if let Some(first) = existing.and_then(|it| it.partitions.first()) {
+    if existing.is_some() {
         target.topic = format!("{}-search-{}", target.topic, std::process::id());
+    }
+    if let Some(first) = existing.and_then(|it| it.partitions.first()) {
         partitions = existing.map_or(partitions, |it| it.partitions.len() as i32);
         factor = first.replicas.len() as i16;
     }

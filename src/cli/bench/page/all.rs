@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::chart::{self, Bar, Series};
-use super::html::{Html, html};
+use super::html::{Html, html, prose};
 use super::single::{latencies, load_by_core};
 use super::{
     Page, bound_tone, card, facts, host_facts, number, panels, percentage, stat, stats, table,
@@ -210,12 +210,16 @@ fn load_card(load: &LoadResult) -> Html {
         ),
         ("Load by core", cores(best)),
     ]);
-    let next_step = (!load.verdict.next_step.is_empty())
-        .then(|| html!("<p><b>Next step:</b> {}</p>", load.verdict.next_step));
+    let next_step = (!load.verdict.next_step.is_empty()).then(|| {
+        html!(
+            "<p><b>Next step:</b> {}</p>",
+            prose(&load.verdict.next_step)
+        )
+    });
     let body = html!(
         "<div class='text'><p class='muted'>{}</p><p>{}</p>{}</div>{}{}<details><summary>All steps</summary>{}</details>",
         summary(load, best),
-        load.verdict.text,
+        prose(&load.verdict.text),
         next_step,
         warnings(&load.warnings),
         charts,

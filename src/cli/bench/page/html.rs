@@ -29,6 +29,16 @@ macro_rules! html {
 }
 pub(in crate::cli::bench) use html;
 
+/// Sentences in which pairs of backticks mark code, as in the terminal.
+pub fn prose(text: &str) -> Html {
+    let parts: Vec<&str> = text.split('`').collect();
+    let marked = parts.chunks(2).enumerate().map(|(at, pair)| match pair {
+        [plain, code] if 2 * at + 2 < parts.len() => html!("{}<code>{}</code>", plain, code),
+        _ => Html(pair.join("`").markup()),
+    });
+    marked.collect()
+}
+
 /// What [`html!`] can insert.
 pub trait Part {
     fn markup(&self) -> String;
@@ -101,5 +111,15 @@ mod tests {
             html!("<p>{}</p>", inner).to_string(),
             r"<p><b title='&#39;&quot; x='>&lt;i&gt;&amp;amp;\u{1b}\u{202e}</b></p>"
         );
+    }
+
+    #[test]
+    fn only_pairs_of_backticks_become_code() {
+        for (text, expected) in [
+            ("Run `a <b>`.", "Run <code>a &lt;b&gt;</code>."),
+            ("`a` and `<", "<code>a</code> and `&lt;"),
+        ] {
+            assert_eq!(super::prose(text).to_string(), expected);
+        }
     }
 }

@@ -23,7 +23,7 @@ use crate::cli::Failure;
 use crate::cli::output::{grouped, is_watched, tell};
 use crate::cli::units::show_bytes;
 pub use all::{capitalized, core_list};
-use html::{Html, html};
+use html::{Html, html, prose};
 pub use single::{doubts, load_by_core};
 
 #[derive(Debug, Clone, Default, Args)]
@@ -159,7 +159,10 @@ pub fn badge(tone: &str, text: &str) -> Html {
 }
 
 pub fn warnings(warnings: &[String]) -> Html {
-    let items: Html = warnings.iter().map(|it| html!("<li>{}</li>", it)).collect();
+    let items: Html = warnings
+        .iter()
+        .map(|it| html!("<li>{}</li>", prose(it)))
+        .collect();
     match items.is_empty() {
         true => items,
         false => html!(

@@ -2,7 +2,7 @@
 
 use super::results::{Sample, Scaling, Step};
 use crate::cli::bench::page::chart::{self, Column as ChartColumn};
-use crate::cli::bench::page::html::{Html, html};
+use crate::cli::bench::page::html::{Html, html, prose};
 use crate::cli::bench::page::{
     Page, capitalized, card, core_list, facts, host_facts, load_by_core, number, panels,
     percentage, stat, stats, table, time, verdict_badge, warnings,
@@ -248,8 +248,12 @@ fn step_card(step: &Step) -> Html {
         .iter()
         .copied()
         .zip(step.median.broker_core_busy_shares.iter().copied());
-    let next_step = (!step.verdict.next_step.is_empty())
-        .then(|| html!("<p><b>Next step:</b> {}</p>", step.verdict.next_step));
+    let next_step = (!step.verdict.next_step.is_empty()).then(|| {
+        html!(
+            "<p><b>Next step:</b> {}</p>",
+            prose(&step.verdict.next_step)
+        )
+    });
     let text = html!(
         "<p>{}</p>{}<p class='muted'>Broker on {}, generator on {}; {} and {}.</p>",
         step.verdict.text,
