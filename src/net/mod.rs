@@ -35,3 +35,6 @@ pub use connection::{ConnectionContext, Outcome, Service, Started};
 pub use frame_reader::{Frame, FrameError, RequestBudget};
 pub use reply::{Reply, SentBytes};
 pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
+
+/// The interface behind a listener's address.
+pub(crate) use crate::io::link::Link;

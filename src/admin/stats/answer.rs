@@ -35,7 +35,7 @@ pub(crate) fn answer(state: &AdminState, query: &Query) -> Answer {
             let filter = filter.as_ref().map(|it| it as TopicFilter<'_>);
             Answer::Overview(Box::new(overview(state, *from_ms, *step_ms, filter)))
         }
-        Query::Cores { topic } => Answer::Cores(cores(state, topic.as_deref())),
+        Query::Cores { topic } => Answer::Cores(Box::new(cores(state, topic.as_deref()))),
         Query::GroupLag { group } => group_lag(state, group, None),
         Query::VisibleGroupLag { group, viewer } => {
             group_lag(state, group, Some(&topic_filter(state, viewer)))

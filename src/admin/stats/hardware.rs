@@ -16,7 +16,7 @@ use crate::admin::AdminState;
 use crate::cluster::log_dirs::absolute;
 use crate::config::BrokerConfig;
 use crate::config::listeners::ClientListener;
-use crate::io::link::Link;
+use crate::net::Link;
 
 const PAUSE: Duration = Duration::from_secs(1);
 

@@ -41,7 +41,7 @@ pub(crate) enum Query {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Answer {
     Overview(Box<NodeOverview>),
-    Cores(NodeCores),
+    Cores(Box<NodeCores>),
     GroupLag(Vec<LagPoint>),
 }
 

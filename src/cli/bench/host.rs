@@ -11,7 +11,8 @@ pub(super) fn this_host() -> Host {
     let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let values = |key: &'static str| {
         let pairs = cpus.lines().filter_map(|line| line.split_once(':'));
-        pairs.filter_map(move |(name, value)| (name.trim() == key).then(|| value.trim()))
+        let named = pairs.filter(move |(name, _)| name.trim() == key);
+        named.map(|(_, value)| value.trim())
     };
     let system = rustix::system::uname();
     // An Arm CPU has no model name there.

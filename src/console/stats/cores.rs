@@ -74,7 +74,7 @@ pub(super) async fn get(
             for core in node.cores.iter_mut().filter(|_| !may_see_settings) {
                 core.settings.clear();
             }
-            Node::new(id.0, node, may_see)
+            Node::new(id.0, *node, may_see)
         }
         other => Node {
             id: id.0,
