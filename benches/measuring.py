@@ -1,4 +1,4 @@
-"""The machine, the broker and other programs, as `report.py` and `peers/run` measure them."""
+"""The machine, the broker and other programs, as `pools.py` and `peers/run` measure them."""
 
 import dataclasses
 import json
