@@ -113,7 +113,9 @@ pub(super) fn measure(
     let mut hardware = Hardware::default();
     // First, so that a wrong --net fails at once.
     progress.begin("measuring the network");
-    let network = measure_link(args, time / 3, survey, &mut hardware)?;
+    // TCP needs a while to fill a real link.
+    let link_time = if args.net.is_some() { time } else { time / 3 };
+    let network = measure_link(args, link_time, survey, &mut hardware)?;
     for volume in volumes {
         let dir = &volume.dirs[0];
         let bar = progress.begin(&format!("measuring the disk of {}", dir.display()));

@@ -366,7 +366,9 @@ impl Step<'_> {
             .iter()
             .map(|it| (it, load(it.busy, it.delayed, it.core)));
         let mean = loads.clone().map(|it| it.1).sum::<f64>() / used.shards.len().max(1) as f64;
-        let (label, load, delayed, is_uneven) = match loads.max_by(|a, b| a.1.total_cmp(&b.1)) {
+        // The first of equals.
+        let busiest = loads.min_by(|a, b| b.1.total_cmp(&a.1));
+        let (label, load, delayed, is_uneven) = match busiest {
             Some((shard, load)) => {
                 let label = format!("core {} of {name}", shard.core);
                 (label, load, shard.delayed, mean < 0.7 * load)
