@@ -80,6 +80,8 @@ fn partitions_are_spread_evenly_and_survive_kills_with_any_number_of_cores() {
     assert_eq!(counts(&broker, &disks, "single"), [2, 2, 2]);
     assert_eq!(counts(&broker, &disks, "core-"), [1, 1, 1]);
     assert!(broker.stderr().contains("are on the same device"));
+    // The consumer would create the 50 partitions of the offsets topic, sooner or later.
+    crate::support::groups::find_coordinator(&mut broker.wire(), "any");
     write(&broker, "orders", 0);
 
     let home = broker.data_dir().to_owned();
@@ -99,7 +101,7 @@ fn partitions_are_spread_evenly_and_survive_kills_with_any_number_of_cores() {
     assert_eq!(found["is_sound"], true, "{found}");
     assert_eq!(
         (&found["partitions"], &found["records"]),
-        (&18.into(), &24.into())
+        (&68.into(), &24.into())
     );
     assert_eq!(found["notes"], serde_json::json!([]));
 
