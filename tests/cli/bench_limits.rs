@@ -373,7 +373,7 @@ fn fio(file: &Path, direction: &str, options: &str) -> f64 {
         ("1m", 4, 1),
         ("1m", 16, 1),
         ("4m", 8, 1),
-        ("1m", 8, 4),
+        ("1m", 16, 4),
         ("4m", 4, 4),
     ];
     let rates = shapes.map(|(size, depth, jobs)| {
