@@ -1,6 +1,7 @@
 """Draws the steady-state results as SVG: `charts.py RAW_FILE DIRECTORY`, in the venv that `run` installs.
 
-Systems that fsync and systems that do not get separate panels with a common scale.
+Systems that fsync and systems that do not get separate panels with a common scale, if both
+brokers ran both ways.
 """
 
 import importlib
@@ -20,6 +21,8 @@ PANELS = {
     "with fsync": ("ringmain", "kafka-flush", "floor-direct"),
     "without fsync": ("ringmain-relaxed", "kafka", "floor"),
 }
+# For a run without the systems that make durability equal.
+DEFAULTS = {"default durability": ("ringmain", "kafka", "floor-direct")}
 # On a transparent background, these have enough contrast against both white and near-black.
 INK = "#777f89"
 COLORS = ("#2b87d1", "#d9730d", INK)
@@ -42,6 +45,11 @@ STYLE = {
 )
 
 
+def panels_of(results: Results) -> dict[str, tuple[str, str, str]]:
+    has_equal_durability = any(results.figure(cell, "kafka-flush", RATE) for cell in results.cells)
+    return PANELS if has_equal_durability else DEFAULTS
+
+
 def throughput(results: Results) -> Any:
     loads = workloads.BY_BATCH_SIZE
     counts = sorted({cell.cores for cell in results.cells if cell.name in [it.name for it in loads]})
@@ -50,13 +58,14 @@ def throughput(results: Results) -> Any:
     ]
     if not counts:
         return None
+    panels = panels_of(results)
     size = (9, 0.6 + 2.6 * len(counts))
     figure, grid = pyplot.subplots(
-        len(counts), 2, figsize=size, sharey=True, squeeze=False, layout="constrained"
+        len(counts), len(panels), figsize=size, sharey=True, squeeze=False, layout="constrained"
     )
     is_marked = False
     for cores, row in zip(counts, grid, strict=True):
-        for axes, (durability, systems) in zip(row, PANELS.items(), strict=True):
+        for axes, (durability, systems) in zip(row, panels.items(), strict=True):
             for index, system in enumerate(systems[:2]):
                 figures = (results.figure(Cell("produce", it.name, cores), system, RATE) for it in loads)
                 found = {at + 0.42 * index - 0.21: it for at, it in enumerate(figures) if it}
@@ -83,9 +92,13 @@ def latency(results: Results) -> Any:
         return None
     cores = min(cell.cores for cell in paced)
     cells = sorted((cell for cell in paced if cell.cores == cores), key=results.rate)
-    figure, grid = pyplot.subplots(2, 3, figsize=(9, 5.8), sharey=True, layout="constrained")
+    panels = panels_of(results)
+    size = (9, 0.6 + 2.6 * len(panels))
+    figure, grid = pyplot.subplots(
+        len(panels), 3, figsize=size, sharey=True, squeeze=False, layout="constrained"
+    )
     is_marked = False
-    for row, (durability, systems) in zip(grid, PANELS.items(), strict=True):
+    for row, (durability, systems) in zip(grid, panels.items(), strict=True):
         for axes, point in zip(row, ("p50", "p99", "p99.9"), strict=True):
             key = f"latency_ms.{point.replace('.', '_')}"
             for system, color, marker in zip(systems, COLORS, MARKERS, strict=True):

@@ -4,7 +4,13 @@
     benches/peers/run cluster --systems ringmain --only single,kill-1000
     benches/peers/run cluster --repeats 0 --json runs.jsonl   # the table of an earlier run
 
-docs/performance.md describes the method. Needs java, mvn, pip and 30 GB of disk.
+Both clusters have replication factor 3, min.insync.replicas=2 and default timeouts, and share all
+cores and one disk with the client. Ringmain fsyncs on all replicas and Kafka on none. CPU and
+memory are sums over three processes, and a GB counts once. A failover is the longest time from a
+scheduled send to its acknowledgement, for an idempotent librdkafka producer that refreshes metadata
+every 250 ms.
+
+Needs java, mvn, pip and 30 GB of disk.
 """
 
 import argparse

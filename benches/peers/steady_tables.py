@@ -1,4 +1,4 @@
-"""The Markdown tables of the steady-state comparison, as docs/performance.md has them."""
+"""The Markdown tables of the steady-state comparison."""
 
 from collections.abc import Callable, Iterable
 
