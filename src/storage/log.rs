@@ -28,6 +28,7 @@ mod append;
 mod carried;
 mod compaction;
 mod compat;
+pub(crate) mod copy;
 mod data_dir;
 mod decode;
 mod deferring;
@@ -395,6 +396,8 @@ struct LogInner<D: Disk, S: DerivedState> {
     maintenance: Semaphore,
     /// One compaction runs at a time.
     compaction_turn: Semaphore,
+    /// Copies to another disk that are in progress. No compaction begins while there is one.
+    copies: Cell<usize>,
     /// Held throughout a truncation.
     truncating: Semaphore,
     /// Keeps a checkpoint and a truncation apart.
@@ -512,6 +515,8 @@ struct LogState<F: crate::io::disk::DiskFile> {
     recovered_snapshot: Option<(Offset, Vec<u8>)>,
     /// The derived state has changed without an append since the last checkpoint.
     is_snapshot_stale: bool,
+    /// It is closed only for the moment, and can be read: see [`Log::freeze`].
+    is_frozen: bool,
     /// How many segments were removed since the log was opened.
     removed_segments: u64,
     integrity: verify::Integrity,
@@ -570,6 +575,7 @@ impl<S: DerivedState> OpenedLog<S> {
             dropped_below: flushed.dropped_below,
             recovered_snapshot: None,
             is_snapshot_stale: false,
+            is_frozen: false,
             removed_segments: 0,
             integrity: Default::default(),
             end_at_tick: log_end,
@@ -589,6 +595,7 @@ impl<S: DerivedState> OpenedLog<S> {
                 progress_waiters: Waiters::default(),
                 maintenance: Semaphore::new(1),
                 compaction_turn: Semaphore::new(1),
+                copies: Cell::new(0),
                 truncations: Cell::new(flushed.truncations),
                 truncating: Semaphore::new(1),
                 checkpointing: Semaphore::new(1),

@@ -35,6 +35,7 @@ use crate::io::local::{Semaphore, oneshot};
 use checkpoints::Checkpoints;
 pub(crate) use reading::StartupReader;
 pub use startup::Found;
+pub(crate) use unassigned::FormerLog;
 
 /// An ownership epoch is a run's generation and, in so many low bits, the moves of the partition in it.
 const MOVES_BITS: u32 = u16::BITS;
@@ -98,7 +99,7 @@ pub(crate) struct LogManager<D: Disk, L> {
     slots: RefCell<KeyMap<Slot<L>>>,
     /// Logs that moved to another core, as they left. Until that core writes a checkpoint, only ours has them.
     departed: RefCell<KeyMap<CheckpointEntry>>,
-    unassigned: RefCell<KeyMap<unassigned::Unassigned>>,
+    unassigned: RefCell<KeyMap<FormerLog>>,
     checkpoints: Checkpoints,
     write_back: write_back::WriteBack,
     has_failed: Cell<bool>,

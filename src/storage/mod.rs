@@ -17,6 +17,7 @@ pub mod checkpoint;
 pub mod commit;
 pub(crate) mod core_folders;
 pub mod derived;
+pub(crate) mod dir_moves;
 pub(crate) mod dropped;
 pub mod error;
 mod framing;

@@ -1,6 +1,7 @@
 //! The names of a partition's files, as Kafka gives them: the base offset in 20 digits.
 
-use crate::base::{Offset, PartitionIndex};
+use super::log_manager::PartitionKey;
+use crate::base::{Offset, PartitionIndex, TopicId};
 
 /// What a file of a partition's folder is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,23 @@ pub fn folder_aside(folder: &str, id: uuid::Uuid, suffix: &str) -> String {
 pub(crate) fn is_folder_aside(name: &str, suffix: &str) -> bool {
     let parts = name.strip_suffix(suffix).and_then(|it| it.rsplit_once('.'));
     parts.is_some_and(|(_, id)| uuid::Uuid::try_parse(id).is_ok())
+}
+
+/// `TOPIC.TOPIC_ID.PARTITION` and the suffix: a name that tells its partition even where the topic is shortened.
+pub(crate) fn key_aside(topic: &str, key: PartitionKey, suffix: &str) -> String {
+    let suffix = format!(".{}{suffix}", key.partition);
+    folder_aside(topic, key.topic_id.0, &suffix)
+}
+
+/// The partition of a name that [`key_aside`] made with `suffix`.
+pub(crate) fn parse_key_aside(name: &str, suffix: &str) -> Option<PartitionKey> {
+    let mut parts = name.strip_suffix(suffix)?.rsplit('.');
+    let partition = parts.next()?.parse().ok()?;
+    let topic_id = TopicId(uuid::Uuid::try_parse(parts.next()?).ok()?);
+    Some(PartitionKey {
+        topic_id,
+        partition,
+    })
 }
 
 /// The topic and partition of a folder named `TOPIC-PARTITION`.

@@ -1,4 +1,4 @@
-//! A partition changes its core, with all that it knows.
+//! A partition changes its core or its disk, with all that it knows.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -12,6 +12,7 @@ use crate::io::local::Permit;
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
 use crate::partition::state::PartitionState;
+use crate::storage::log::copy::{FrozenLog, Seal};
 use crate::storage::{CoreStorage, Log, LogParts, LogSetup, PartitionCheckpoint};
 
 /// A partition on its way to another core.
@@ -27,6 +28,20 @@ impl PartitionParts {
     /// What a start has to know of it.
     pub fn checkpoint(&self) -> &PartitionCheckpoint {
         &self.log.checkpoint
+    }
+}
+
+/// A partition whose copy on another disk is being sealed. Dropping this lets it go on where it is.
+pub(crate) struct FrozenPartition<'a, D: Disk> {
+    partition: &'a Partition<D>,
+    log: FrozenLog<D, Replayed>,
+    _edits: Permit,
+}
+
+impl<D: Disk> FrozenPartition<'_, D> {
+    /// Ends the partition here, and returns it with the sealed copy as its log.
+    pub fn into_parts(self, seal: Seal<D::File>, now: TimestampMs) -> PartitionParts {
+        self.partition.end_with(self.log.into_parts(seal, now))
     }
 }
 
@@ -49,16 +64,38 @@ impl<D: Disk> Partition<D> {
         }
         let _lock = self.lock_edits().await;
         let log = self.log.take_apart().await?;
+        Ok(self.end_with(log))
+    }
+
+    /// See [`Log::freeze`]. No fetched batch is appended either, and the leader epoch stays.
+    pub(crate) async fn freeze(
+        &self,
+        segments: [Permit; 2],
+    ) -> io::Result<(FrozenPartition<'_, D>, Seal<D::File>)> {
+        if self.log.is_truncating() {
+            return Err(io::Error::other("the log is being truncated"));
+        }
+        let edits = self.lock_edits().await;
+        let (log, seal) = self.log.freeze(segments).await?;
+        let frozen = FrozenPartition {
+            partition: self,
+            log,
+            _edits: edits,
+        };
+        Ok((frozen, seal))
+    }
+
+    fn end_with(&self, log: LogParts) -> PartitionParts {
         let nothing = Replayed::new(LeaderEpochs::new(), TimestampMs(0));
         let role = self.replication.state.take();
         self.replication.has_moved.set(true);
         self.replication.wake_all();
-        Ok(PartitionParts {
+        PartitionParts {
             role,
             state: self.state.borrow().clone(),
             replayed: self.replayed.replace(nothing),
             log,
-        })
+        }
     }
 
     /// Opens a partition that another core has [taken apart](Self::take_apart), without a look at the disk.

@@ -131,7 +131,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let Some(_turn) = inner.compaction_turn.try_acquire(1) else {
             return Ok(None);
         };
-        if inner.state.borrow().is_closed() {
+        if inner.state.borrow().is_closed() || self.is_being_copied() {
             return Ok(None); // the files may be another core's by now
         }
         let _task = BackgroundTask::begin(inner);

@@ -26,12 +26,12 @@ use crate::storage::truncation::untag_checkpoint;
 /// A log that is flushed whole and that nobody has open, on its way to another core.
 #[derive(Debug)]
 pub struct LogParts {
-    segments: Vec<SegmentParts>,
-    mark: Mark,
-    tail_block: Option<Vec<u8>>,
-    snapshots: Vec<Offset>,
-    compaction: CompactionMark,
-    dropped_below: Offset,
+    pub(super) segments: Vec<SegmentParts>,
+    pub(super) mark: Mark,
+    pub(super) tail_block: Option<Vec<u8>>,
+    pub(super) snapshots: Vec<Offset>,
+    pub(super) compaction: CompactionMark,
+    pub(super) dropped_below: Offset,
     /// What a start has to know of it.
     pub checkpoint: PartitionCheckpoint,
 }

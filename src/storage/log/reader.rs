@@ -243,7 +243,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
 impl<F: DiskFile> LogState<F> {
     fn check_readable(&self, offset: Offset) -> Result<(), ReadError> {
-        if self.condition == Condition::Closed {
+        if self.condition == Condition::Closed && !self.is_frozen {
             return Err(ReadError::Closed);
         }
         if offset < self.log_start || offset > self.log_end {

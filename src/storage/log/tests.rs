@@ -4,6 +4,7 @@ mod backlog;
 mod compaction;
 mod crash;
 mod deletion;
+mod dir_moves;
 mod node;
 mod real;
 mod recovery;

@@ -7,23 +7,16 @@ use std::rc::Rc;
 use uuid::Uuid;
 
 use super::{LogManager, ManagedLog, Offline, PartitionKey, Slot};
-use crate::base::TopicId;
 use crate::io::disk::Disk;
 use crate::storage::error::is_unreadable;
-use crate::storage::names::folder_aside;
+use crate::storage::names::{folder_aside, key_aside, parse_key_aside};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
 const SUFFIX: &str = "-damaged";
 
 /// The partition of which a folder with this name is the damaged copy.
 pub(crate) fn key_of_copy(name: &str) -> Option<PartitionKey> {
-    let mut parts = name.strip_suffix(SUFFIX)?.rsplit('.');
-    let partition = parts.next()?.parse().ok()?;
-    let topic_id = TopicId(Uuid::try_parse(parts.next()?).ok()?);
-    Some(PartitionKey {
-        topic_id,
-        partition,
-    })
+    parse_key_aside(name, SUFFIX)
 }
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
@@ -53,11 +46,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             drop(self.checkpoints.writing.acquire(1).await);
             owner.log().abandon().await;
         }
-        let copy = dir.with_file_name(folder_aside(
-            topic,
-            key.topic_id.0,
-            &format!(".{}{SUFFIX}", key.partition),
-        ));
+        let copy = dir.with_file_name(key_aside(topic, key, SUFFIX));
         let metadata = match disk.read_file(&dir.join(PARTITION_METADATA)).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
                 Vec::new()

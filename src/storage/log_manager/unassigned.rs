@@ -6,26 +6,50 @@ use std::path::Path;
 use super::{LogManager, ManagedLog, PartitionKey, Slot, moves_of};
 use crate::io::disk::Disk;
 use crate::storage::truncation::untag_checkpoint;
-use crate::storage::{LogIdentity, lost};
+use crate::storage::{DerivedState, Log, LogIdentity, lost};
 
+/// What orders the entries of a log that is gone.
 #[derive(Clone, Copy)]
-pub(super) struct Unassigned {
+pub(crate) struct FormerLog {
     truncations: u32,
     moves: u16,
+}
+
+impl FormerLog {
+    pub fn of<D: Disk, S: DerivedState>(log: &Log<D, S>) -> Self {
+        Self {
+            truncations: untag_checkpoint(log.last_checkpoint()).0,
+            moves: moves_of(log),
+        }
+    }
 }
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// To be called once the log is retired, so that no truncation is in progress.
     pub fn remember_unassigned(&self, key: PartitionKey, slot: &Slot<L>) {
-        let (checkpoint, moves) = match slot {
-            Slot::Online(owner) => (Some(owner.log().last_checkpoint()), moves_of(owner.log())),
-            Slot::Offline(offline) => (offline.checkpoint.clone(), 0),
+        let former = match slot {
+            Slot::Online(owner) => FormerLog::of(owner.log()),
+            Slot::Offline(offline) => FormerLog {
+                truncations: (offline.checkpoint.clone()).map_or(0, |it| untag_checkpoint(it).0),
+                moves: 0,
+            },
         };
-        let truncations = checkpoint.map_or(0, |it| untag_checkpoint(it).0);
-        self.unassigned
-            .borrow_mut()
-            .entry(key)
-            .or_insert(Unassigned { truncations, moves });
+        self.remember_former(key, former);
+    }
+
+    /// If the replica is created here again in this run, it is ordered behind that log.
+    pub fn remember_former(&self, key: PartitionKey, former: FormerLog) {
+        let mut unassigned = self.unassigned.borrow_mut();
+        let known = unassigned.entry(key).or_insert(former);
+        known.truncations = known.truncations.max(former.truncations);
+        known.moves = known.moves.max(former.moves);
+    }
+
+    /// For a store on a disk that is added while the node runs.
+    pub fn inherit_former(&self, other: &Self) {
+        for (key, former) in other.unassigned.borrow().iter() {
+            self.remember_former(*key, *former);
+        }
     }
 
     /// For a partition that is open again, or whose topic is deleted.

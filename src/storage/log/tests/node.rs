@@ -26,14 +26,14 @@ pub fn topic_id(partition: usize) -> TopicId {
     TopicId(uuid::Uuid::from_u128(partition as u128 + 1))
 }
 
-fn key(partition: usize) -> PartitionKey {
+pub fn key(partition: usize) -> PartitionKey {
     PartitionKey {
         topic_id: topic_id(partition),
         partition: 0,
     }
 }
 
-fn folder(partition: usize) -> String {
+pub fn folder(partition: usize) -> String {
     format!("t-{partition}")
 }
 
@@ -155,6 +155,19 @@ impl Node {
         flaw: Flaw,
         announce: impl Fn(usize, Rc<Promise>),
     ) -> Result<Self, String> {
+        let partitions: Vec<_> = (0..partition_count).collect();
+        Self::start_with(disk, spawn, core_count, &partitions, flaw, announce).await
+    }
+
+    /// The same with these partitions. Without partition 0, that is on another disk.
+    pub async fn start_with(
+        disk: &SimDisk,
+        spawn: &Spawn,
+        core_count: usize,
+        partitions: &[usize],
+        flaw: Flaw,
+        announce: impl Fn(usize, Rc<Promise>),
+    ) -> Result<Self, String> {
         let failed = |error: io::Error| format!("starting: {error}");
         disk.create_dir_all(Path::new(DATA_DIR))
             .await
@@ -170,7 +183,8 @@ impl Node {
             let storage = CoreStorage::new(disk.clone(), spawn.clone(), 5_000, 100_000, 3);
             storage.flaw.set(flaw);
             storage.backlog.attach(reader.backlog());
-            let own: Vec<_> = (shard..partition_count).step_by(core_count).collect();
+            let mut own = partitions.to_vec();
+            own.retain(|partition| partition % core_count == shard);
             let core = Core::recover(
                 storage,
                 &reader,
@@ -254,13 +268,23 @@ impl Node {
         }
         let (key, host) = (key(held.partition), &self.cores[to]);
         if host.storage.flaw.get() != Flaw::UnannouncedGuest {
-            let home = placement(key.topic_id, 0, self.cores.len() as u16);
-            host.manager.expect_guests(home).await?;
+            self.expect(held.partition, to).await?;
         }
         let log = held.log();
         let _kept = log.keep_segments().await;
         let parts = log.take_apart().await?;
         self.cores[from].manager.depart(key);
+        self.adopt(held, to, parts);
+        Ok(())
+    }
+
+    pub async fn expect(&self, partition: usize, core: usize) -> io::Result<()> {
+        let home = placement(topic_id(partition), 0, self.cores.len() as u16);
+        self.cores[core].manager.expect_guests(home).await
+    }
+
+    pub fn adopt(&self, held: &Held, to: usize, parts: LogParts) {
+        let (key, host, log) = (key(held.partition), &self.cores[to], held.log());
         let identity = host.manager.identity(key, moves_of(&log) + 1);
         let (trace, promise) = (held.trace.clone(), held.promise.clone());
         let setup = LogSetup {
@@ -278,7 +302,6 @@ impl Node {
                 promise,
             },
         );
-        Ok(())
     }
 
     /// The loads here are too small for a real overload.
@@ -309,10 +332,15 @@ impl Node {
         }
     }
 
-    pub async fn delete(&self, held: &Held) {
+    /// Takes a partition out of later checkpoints.
+    pub fn give_up(&self, held: &Held) {
         self.cores[held.core.get()]
             .manager
             .remove(key(held.partition));
+    }
+
+    pub async fn delete(&self, held: &Held) {
+        self.give_up(held);
         held.log().retire().await.unwrap();
     }
 
@@ -347,6 +375,9 @@ impl Core {
                 "damaged checkpoints: {:?}",
                 found.checkpoints.damaged
             ));
+        }
+        if !partitions.contains(&0) {
+            found.logged.partitions.remove(&(topic_id(0), 0));
         }
         let is_known = |topic: &TopicId| partitions.iter().any(|it| topic_id(*it) == *topic);
         if let Some((topic, _)) = found.logged.partitions.keys().find(|it| !is_known(&it.0)) {
