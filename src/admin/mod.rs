@@ -15,6 +15,7 @@ pub mod balancer;
 pub(crate) mod can_stop;
 pub(crate) mod cluster;
 pub(crate) mod disk_problems;
+mod disks;
 pub(crate) mod forget;
 mod guard;
 mod listener;

@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use super::can_stop::{self, StopCheck};
 use super::cluster::ClusterStatus;
 use super::disk_problems::{self, DiskProblem};
+use super::disks::{self, DiskStatus};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
 use super::placement::{self, PoolStatus};
@@ -148,6 +149,7 @@ struct StatusBody {
     #[serde(flatten)]
     node: Status,
     disk_problems: Vec<DiskProblem>,
+    disks: Vec<DiskStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -170,6 +172,7 @@ async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> J
         placement_warnings: warnings.into_iter().map(|it| it.text).collect(),
         node: Status::of(&state),
         disk_problems: DiskProblem::all(&state),
+        disks: disks::list(&state),
         cluster: state.cluster(),
         stop_checks,
     })

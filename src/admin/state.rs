@@ -54,8 +54,8 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Moves {
-    /// Partitions that are not where they started.
-    owners: HashMap<PartitionKey, ShardId>,
+    /// Partitions that are not where they started, and how often each had changed its disk by then.
+    owners: HashMap<PartitionKey, (ShardId, u64)>,
     /// Newest first.
     last: VecDeque<MovedPartition>,
 }
@@ -214,8 +214,9 @@ impl AdminState {
         if let Some(shard) = self.0.metrics.shards().get(usize::from(to.0)) {
             shard.count_move(moved.pause_us);
         }
+        let owner = (to, self.disk_changes(key));
         let mut moves = lock(&self.0.moves);
-        moves.owners.insert(key, to);
+        moves.owners.insert(key, owner);
         moves.last.push_front(moved);
         moves.last.truncate(MOVES_KEPT);
     }
@@ -223,12 +224,19 @@ impl AdminState {
     /// The shard that has the partition.
     pub(super) fn owner_of(&self, key: PartitionKey) -> ShardId {
         let moved = lock(&self.0.moves).owners.get(&key).copied();
+        let moved = moved
+            .filter(|it| it.1 == self.disk_changes(key))
+            .map(|it| it.0);
         let Some(homes) = self.log_dirs().map(|dirs| dirs.homes()) else {
             let shard_count = u16::try_from(self.0.metrics.shards().len()).unwrap_or(u16::MAX);
             return moved.unwrap_or_else(|| shard_of(key.topic_id, key.partition, shard_count));
         };
         let moved = moved.filter(|owner| homes.shards_of(key).contains(owner));
         moved.unwrap_or_else(|| homes.home_of(key))
+    }
+
+    fn disk_changes(&self, key: PartitionKey) -> u64 {
+        (self.0.log_dirs.get()).map_or(0, |dirs| dirs.moves.completed_count(key))
     }
 
     pub(crate) fn set_log_dirs(&self, dirs: Arc<LogDirs>) {

@@ -1,7 +1,8 @@
-//! DescribeLogDirs and AlterReplicaLogDirs: where partitions lie on the disk.
+//! DescribeLogDirs and AlterReplicaLogDirs: in which data directories replicas lie, and moves between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -19,56 +20,109 @@ use super::Broker;
 use super::errors::{ResponseError, text};
 use crate::base::PartitionIndex;
 use crate::base::compact::CollectCompact;
-use crate::io::disk::{Disk, Space};
-use crate::partition::Partition;
+use crate::base::limits::TOPIC_NAME_CHARS_MAX;
+use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs};
+use crate::protocol::dir_details;
 use crate::shard::messages::PartitionKey;
 use crate::shard::offsets::Inspect;
+
+/// By topic and partition.
+type Replicas = BTreeMap<TopicName, BTreeMap<PartitionIndex, DescribeLogDirsPartition>>;
 
 pub async fn describe_log_dirs(
     broker: &Broker,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let homes = broker.shard().partitions().log_dirs().homes();
+    let dirs = Arc::clone(broker.shard().partitions().log_dirs());
+    let has_details = request
+        .unknown_tagged_fields
+        .contains_key(&dir_details::TAG);
+    let mut replicas = describe_replicas(broker, &dirs, request).await;
+    let details = has_details.then(|| dirs.details(&broker.image(), &broker.config()));
+    let mut details = details.into_iter().flatten();
     let mut results = Vec::new();
-    for (index, dir) in homes.dirs.iter() {
-        let path = dir.absolute_path();
-        let described =
-            DescribeLogDirsResult::default().with_log_dir(text(&path.to_string_lossy()));
-        // The last look, so that the response does not wait for a disk that hangs.
-        let known = dir.space().filter(|_| homes.dirs.has_map());
-        let space = match (dir.failure(), known) {
-            (None, Some(known)) => Ok(Space {
-                total_bytes: known.total_bytes,
-                free_bytes: known.free_bytes,
-            }),
-            _ => homes.dirs.disk(index).space(&dir.path).await,
-        };
-        // What is still free then is the reserve, which no new replica may use.
-        let is_full = match homes.dirs.has_map() {
-            true => dir.space().is_some_and(|it| it.is_full),
-            false => broker.image().is_disk_full(broker.config().node_id),
-        };
-        let is_here = |key| homes.dir_of(key) == Some(index);
-        results.push(match space {
-            Ok(space) => described
+    for (index, dir) in dirs.iter() {
+        let mut described = DescribeLogDirsResult::default()
+            .with_log_dir(text(&dir.absolute_path().to_string_lossy()));
+        if let Some(json) = details.next().and_then(|it| serde_json::to_vec(&it).ok()) {
+            described = described.with_unknown_tagged_field(dir_details::TAG, json.into());
+        }
+        let topics = replicas.remove(&index).unwrap_or_default().into_iter();
+        let topics = topics.map(|(name, partitions)| {
+            DescribeLogDirsTopic::default()
+                .with_name(name)
+                .with_partitions(partitions.into_values().collect())
+        });
+        results.push(match space_of(broker, &dirs, dir).await {
+            // What is still free on a full one is the reserve, which no new replica may use.
+            Some(space) => described
                 .with_total_bytes(saturated(space.total_bytes))
-                .with_usable_bytes(saturated(if is_full { 0 } else { space.free_bytes }))
-                .with_topics(partition_sizes(broker, request.clone(), is_here).await),
-            Err(error) => {
-                debug!(%error, dir = %path.display(), "cannot ask for the free space");
-                described.with_error_code(ResponseError::KafkaStorageError.code())
-            }
+                .with_usable_bytes(saturated(if space.is_full { 0 } else { space.free_bytes }))
+                .with_topics(topics.collect()),
+            None => described.with_error_code(ResponseError::KafkaStorageError.code()),
         });
     }
     DescribeLogDirsResponse::default().with_results(results)
 }
 
-/// The partitions that the request names, or all; those that are not here are left out.
-async fn partition_sizes(
+async fn space_of(broker: &Broker, dirs: &LogDirs, dir: &LogDir) -> Option<DirSpace> {
+    if dirs.has_map() {
+        // As of the last look, so that the response waits for no disk.
+        return dir.space().filter(|_| dir.failure().is_none());
+    }
+    let space = broker.shard().partitions().space().await;
+    let space = space.inspect_err(|error| debug!(%error, "cannot ask for the free space"));
+    space.ok().map(|space| DirSpace {
+        total_bytes: space.total_bytes,
+        free_bytes: space.free_bytes,
+        is_full: broker.image().is_disk_full(broker.config().node_id),
+    })
+}
+
+/// A replica that is moving is also in its target, as a future replica.
+async fn describe_replicas(
+    broker: &Broker,
+    dirs: &Arc<LogDirs>,
+    request: DescribeLogDirsRequest,
+) -> BTreeMap<DirIndex, Replicas> {
+    let mut wanted = named_partitions(broker, request);
+    // In this order, a move that ends meanwhile is seen as running or as complete.
+    let (moves, homes) = (dirs.moves.all(), dirs.homes());
+    let is_online = |dir| dirs.get(dir).failure().is_none();
+    wanted.retain(|(_, key)| homes.dir_of(*key).is_some_and(is_online));
+    let keys = || wanted.iter().map(|(_, key)| *key).collect();
+    let call = Inspect(|it| (it.size_bytes(), it.log_end().0.abs_diff(it.log_start().0)));
+    let sizes = broker.shard().call_retrying(call, keys).await;
+    let mut replicas: BTreeMap<DirIndex, Replicas> = BTreeMap::new();
+    for ((topic, key), size) in wanted.into_iter().zip(sizes) {
+        let (Ok((size_bytes, offsets)), Some(dir)) = (size, homes.dir_of(key)) else {
+            continue;
+        };
+        let mut add = |dir, partition: DescribeLogDirsPartition| {
+            let partitions = replicas.entry(dir).or_default().entry(topic.clone());
+            let partition = partition.with_partition_index(key.partition);
+            partitions.or_default().insert(key.partition, partition);
+        };
+        let sized =
+            |bytes| DescribeLogDirsPartition::default().with_partition_size(saturated(bytes));
+        add(dir, sized(size_bytes));
+        if let Some(moving) = moves.get(&key)
+            && let Some(target) = moving.destination(Some(dir))
+        {
+            let (bytes, lag) =
+                (moving.progress).map_or((0, offsets), |it| (it.copied_bytes, it.offset_lag));
+            let future = sized(bytes).with_offset_lag(saturated(lag));
+            add(target, future.with_is_future_key(true));
+        }
+    }
+    replicas
+}
+
+/// Those of the request that exist, or all.
+fn named_partitions(
     broker: &Broker,
     request: DescribeLogDirsRequest,
-    is_here: impl Fn(PartitionKey) -> bool,
-) -> Vec<DescribeLogDirsTopic> {
+) -> Vec<(TopicName, PartitionKey)> {
     let image = broker.image();
     let mut wanted: Vec<(TopicName, PartitionKey)> = Vec::new();
     match request.topics {
@@ -96,57 +150,33 @@ async fn partition_sizes(
             }
         }
     }
-    wanted.retain(|(_, key)| is_here(*key));
-    let keys = || wanted.iter().map(|(_, key)| *key).collect();
-    let call = Inspect(Partition::size_bytes);
-    let sizes = broker.shard().call_retrying(call, keys).await;
-    let mut topics: BTreeMap<TopicName, BTreeMap<PartitionIndex, u64>> = BTreeMap::new();
-    for ((topic, key), size) in wanted.into_iter().zip(sizes) {
-        if let Ok(size_bytes) = size {
-            topics
-                .entry(topic)
-                .or_default()
-                .insert(key.partition, size_bytes);
-        }
-    }
-    let topics = topics.into_iter().map(|(name, sizes)| {
-        let partitions = sizes.into_iter().map(|(partition, size_bytes)| {
-            DescribeLogDirsPartition::default()
-                .with_partition_index(partition)
-                .with_partition_size(saturated(size_bytes))
-        });
-        DescribeLogDirsTopic::default()
-            .with_name(name)
-            .with_partitions(partitions.collect())
-    });
-    topics.collect()
+    wanted
 }
 
 fn saturated(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// A partition may "move" to where it is.
+/// Begins, redirects or cancels moves. A replica "moves" to where it is to cancel.
 pub fn alter_replica_log_dirs(
     broker: &Broker,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let homes = broker.shard().partitions().log_dirs().homes();
+    let dirs = Arc::clone(broker.shard().partitions().log_dirs());
+    let cordoned = broker.config().cordoned_dirs();
     let mut topics: BTreeMap<TopicName, BTreeMap<PartitionIndex, i16>> = BTreeMap::new();
     for asked in request.dirs {
-        let mut dirs = homes.dirs.iter();
-        let dir = dirs.find(|(_, it)| it.absolute_path() == Path::new(asked.path.as_str()));
-        let dir = dir.map(|(index, _)| index);
+        let path = Path::new(asked.path.as_str());
+        let target = dirs.iter().find(|(_, it)| it.absolute_path() == path);
+        let target = target.map(|(index, dir)| (index, cordoned.contains(&dir.path)));
         for topic in asked.topics {
             let results = topics.entry(topic.name.clone()).or_default();
             for partition in topic.partitions {
-                let code = match broker.key_by_name(&topic.name, partition) {
-                    _ if dir.is_none() => ResponseError::LogDirNotFound.code(),
-                    None => ResponseError::UnknownTopicOrPartition.code(),
-                    Some(key) if homes.dir_of(key).is_none_or(|it| Some(it) == dir) => 0,
-                    Some(_) => ResponseError::InvalidRequest.code(),
+                let result = match target {
+                    Some(target) => request_move(broker, &dirs, &topic.name, partition, target),
+                    None => Err(ResponseError::LogDirNotFound),
                 };
-                results.insert(partition, code);
+                results.insert(partition, result.err().map_or(0, |error| error.code()));
             }
         }
     }
@@ -161,4 +191,38 @@ pub fn alter_replica_log_dirs(
             .with_partitions(partitions.collect())
     });
     AlterReplicaLogDirsResponse::default().with_results(results.collect())
+}
+
+fn request_move(
+    broker: &Broker,
+    dirs: &Arc<LogDirs>,
+    name: &str,
+    partition: PartitionIndex,
+    (target, is_cordoned): (DirIndex, bool),
+) -> Result<(), ResponseError> {
+    let (image, node) = (broker.image(), broker.config().node_id);
+    let topic = image.topic(name);
+    let assigned = topic.and_then(|it| it.partition(partition));
+    let hosted = topic.filter(|_| assigned.is_some_and(|it| it.replicas.contains(&node)));
+    let current = || dirs.homes().dir_of(hosted?.key(partition));
+    let source = current();
+    let has_failed = |dir| dirs.get(dir).failure().is_some();
+    if has_failed(target) || source.is_some_and(has_failed) {
+        return Err(ResponseError::KafkaStorageError);
+    }
+    if is_cordoned && source != Some(target) {
+        return Err(ResponseError::InvalidReplicaAssignment);
+    }
+    if let Some(topic) = hosted {
+        (dirs.moves).request(topic, partition, target, image.version(), current);
+        return Ok(());
+    }
+    // kafka-reassign-partitions asks until the replica is here, and by then it is created.
+    if dirs.has_map() && name.len() <= TOPIC_NAME_CHARS_MAX {
+        dirs.moves.prefer(name, partition, target);
+    }
+    Err(match assigned {
+        Some(_) => ResponseError::ReplicaNotAvailable,
+        None => ResponseError::UnknownTopicOrPartition,
+    })
 }

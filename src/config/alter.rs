@@ -489,6 +489,9 @@ fn accepted_broker(
     })?;
     check_cores(broker, &changed, scope).map_err(AlterError::InvalidRequest)?;
     // A bad value that is already in force must not block unrelated changes.
+    if changed.cordoned_dirs() != broker.cordoned_dirs() {
+        (changed.check_cordoned_dirs()).map_err(AlterError::InvalidRequest)?;
+    }
     let before = ConnectionLimits::from_settings(&broker.settings).ignored;
     let after = ConnectionLimits::from_settings(&changed.settings).ignored;
     if let Some((key, reason)) = after.iter().find(|it| !before.contains(it)) {

@@ -18,6 +18,7 @@ pub(crate) mod cluster;
 mod core_keys;
 pub mod cores;
 pub mod describe;
+pub(crate) mod dir_moves;
 pub(crate) mod encoding;
 pub mod endpoint;
 mod environment;

@@ -112,7 +112,7 @@ impl Lifecycle {
         let (is_open, shards) = spawn_blocking(move || (shards.wait_ready(), shards))
             .await
             .map_err(NodeError::run)?;
-        let moving = MoveTurn::default();
+        let moving = Arc::clone(&log_dirs.moves.turn);
         let mut epoch = None;
         if is_open
             && handle.start().await

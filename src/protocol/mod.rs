@@ -17,6 +17,7 @@ pub mod builder;
 pub mod compaction;
 pub mod compression;
 pub mod contents;
+pub(crate) mod dir_details;
 pub(crate) mod error_codes;
 pub mod fetch;
 pub mod frame;

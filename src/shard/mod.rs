@@ -3,7 +3,7 @@
 //!
 //! Reading order: `calls` (how shards call each other), [`messages`] (what else they say), [`mailbox`] (the channels),
 //! [`routes`] (to which shard), [`partitions`] (the partitions of this shard), [`moves`] (of partitions between
-//! shards), [`coordinators`] (the groups and transactions of this shard), [`core`]
+//! shards), `dir_moves` (between disks), [`coordinators`] (the groups and transactions of this shard), [`core`]
 //! (the shard itself), `appends` (produced batches),
 //! [`openings`] (batches of transactions), `offsets` (lookups and DeleteRecords),
 //! [`markers`] (how partitions hear of the ends of transactions), [`removal`] (of old segments),
@@ -24,6 +24,7 @@ pub mod connections;
 mod contacts;
 pub mod coordinators;
 pub mod core;
+mod dir_moves;
 mod events;
 pub(crate) mod follower_reads;
 mod layout;

@@ -74,6 +74,9 @@ impl Shard {
         if partition.log().is_damaged() {
             return Err("it is damaged".to_owned());
         }
+        if partition.log().is_being_copied() {
+            return Err("it is moving to another disk".to_owned());
+        }
         if !partitions.log_dirs().homes().shards_of(key).contains(&to) {
             return Err("that core does not serve its disk".to_owned());
         }
@@ -90,21 +93,30 @@ impl Shard {
         let owner = if departed.is_ok() { to } else { self.id() };
         let reason = match departed {
             Ok(departed) => {
-                if &*departed.topic.name == TRANSACTIONS_TOPIC {
-                    self.pass_on_marker_serial(to).await;
-                }
-                let adopt = |done| Request::Adopt {
-                    departed: Box::new(departed),
-                    done,
-                };
-                self.ask_once(to, adopt).await;
+                self.send_departed(departed, to).await;
                 None
             }
             Err(reason) => Some(reason),
         };
+        self.release_calls(key, owner).await;
+        reason.map_or_else(|| Ok(begun.elapsed()), Err)
+    }
+
+    /// Resolves when `to` has opened the partition.
+    pub(super) async fn send_departed(&self, departed: Departed, to: ShardId) {
+        if &*departed.topic.name == TRANSACTIONS_TOPIC {
+            self.pass_on_marker_serial(to).await;
+        }
+        let adopt = |done| Request::Adopt {
+            departed: Box::new(departed),
+            done,
+        };
+        self.ask_once(to, adopt).await;
+    }
+
+    pub(super) async fn release_calls(&self, key: PartitionKey, owner: ShardId) {
         let release = |done| Request::Release { key, owner, done };
         self.ask(&self.all(), release).await;
-        reason.map_or_else(|| Ok(begun.elapsed()), Err)
     }
 
     /// Ends or loads the partition's coordinator, if it has one, after its calls were held or released.
@@ -118,6 +130,15 @@ impl Shard {
 
     /// Keeps calls away, and takes the partition apart.
     async fn detach(&self, key: PartitionKey) -> Result<Departed, String> {
+        self.hold_calls(key).await?;
+        match executor::timeout(PATIENCE, self.partitions().detach(key)).await {
+            Ok(detached) => detached,
+            Err(_) => Err("the disk takes too long".to_owned()),
+        }
+    }
+
+    /// Resolves when nobody appends to the partition. Calls must be released after an error too.
+    pub(super) async fn hold_calls(&self, key: PartitionKey) -> Result<(), String> {
         let hold = |done| Request::Hold { key, done };
         let mut others = self.all();
         others.retain(|shard| *shard != self.id());
@@ -144,13 +165,10 @@ impl Shard {
         if self.partitions().admission().awaits_retry(key) {
             return Err("a new producer is retrying its first batch".to_owned());
         }
-        match executor::timeout(PATIENCE, self.partitions().detach(key)).await {
-            Ok(detached) => detached,
-            Err(_) => Err("the disk takes too long".to_owned()),
-        }
+        Ok(())
     }
 
-    fn all(&self) -> Vec<ShardId> {
+    pub(super) fn all(&self) -> Vec<ShardId> {
         (0..self.shard_count()).map(ShardId).collect()
     }
 

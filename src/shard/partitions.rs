@@ -252,6 +252,8 @@ impl Partitions {
                 match self.slot(key) {
                     Some(Slot::Online(partition)) => partition.set_config(config.clone()),
                     Some(Slot::Offline(_)) => {}
+                    // It is on its way from another disk.
+                    None if self.is_moving(key) => {}
                     None => missing.push((key, Arc::clone(topic), config.clone())),
                 }
             }

@@ -14,6 +14,7 @@ use super::compaction::{DiskShare, keep_compact};
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
 use super::coordinators::publish_lag;
 use super::core::Shard;
+use super::dir_moves::keep_moving;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
 use super::messages::{Answer, PartitionKey, Request, ShardCosts, ShardDisk};
@@ -565,7 +566,9 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     .detach();
                 }
                 Request::Release { key, owner, done } => {
-                    self.shard.router().routes().release(key, owner);
+                    let routes = self.shard.router().routes();
+                    routes.follow_dirs(self.shard.partitions().log_dirs());
+                    routes.release(key, owner);
                     self.shard.rehost_coordinator(key);
                     let _ = done.send_async(self.shard.id()).await;
                 }
@@ -652,6 +655,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 .keep_each_store(Partitions::keep_measuring_space)
                 .await;
         }));
+        if partitions.log_dirs().has_map() {
+            let moves = keep_moving(Rc::clone(&self.shard), self.image_turn.clone());
+            self.background.push(executor::spawn_local(moves));
+        }
         let removal = keep_short(partitions.clone());
         self.background.push(executor::spawn_local(removal));
         if self.config.cleaner_enable {

@@ -10,6 +10,7 @@ mod power;
 
 mod backlog;
 mod crash;
+mod dir_moves;
 mod disk_full;
 mod folder_names;
 mod log_dirs;

@@ -20,7 +20,7 @@ class Broker:
 
     nodes = 1
 
-    def __init__(self, binary, config="", cores=2):
+    def __init__(self, binary, config="", cores=2, disks=1):
         self.foreign = os.environ.get("RINGMAIN_TEST_BOOTSTRAP")
         self.process = None
         if self.foreign:
@@ -31,6 +31,7 @@ class Broker:
         self.home = tempfile.mkdtemp(prefix="interop-", dir=parent)
         self.binary, self.cores = binary, cores
         self.data = os.path.join(self.home, "data")
+        self.dirs = data_dirs(self.data, disks)
         self.config = os.path.join(self.home, "ringmain.toml")
         with open(self.config, "w") as file:
             file.write(config)
@@ -43,7 +44,7 @@ class Broker:
         self.process = subprocess.Popen(
             [
                 self.binary, "serve", "--listen", self.listen, "--admin", self.admin,
-                "--data-dir", self.data, "--config", self.config,
+                "--override", f"log.dirs={','.join(self.dirs)}", "--config", self.config,
                 "--cores", ",".join(str(core) for core in cores),
             ],
             stdout=subprocess.PIPE,
@@ -92,6 +93,10 @@ class Broker:
             shutil.rmtree(self.home, ignore_errors=True)
 
 
+def data_dirs(first, count):
+    return [first, *(f"{first}-{number}" for number in range(2, count + 1))]
+
+
 def free_address():
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
@@ -104,9 +109,10 @@ class ApacheKafka:
     foreign = True
     nodes = 1
 
-    def __init__(self, kafka, settings={}):
+    def __init__(self, kafka, settings={}, disks=1):
         self.home = tempfile.mkdtemp(prefix="kafka-", dir=os.path.dirname(kafka.jars))
         self.data = os.path.join(self.home, "data")
+        self.dirs = data_dirs(self.data, disks)
         self.java = kafka.java
         self.config = os.path.join(self.home, "server.properties")
         self.bootstrap, controller = free_address(), free_address()
@@ -118,7 +124,7 @@ class ApacheKafka:
             "controller.listener.names": "CONTROLLER",
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
             "controller.quorum.voters": f"1@{controller}",
-            "log.dirs": self.data,
+            "log.dirs": ",".join(self.dirs),
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,

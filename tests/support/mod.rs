@@ -12,6 +12,7 @@ pub mod calls;
 pub mod certificates;
 pub mod floods;
 pub mod groups;
+pub mod log_dirs;
 pub mod skip;
 pub mod transactions;
 pub mod waiting;

@@ -41,7 +41,6 @@ impl Rule for DescribeLogDirsRequest {
     }
 }
 
-/// Changes nothing, as there is one directory.
 impl Rule for AlterReplicaLogDirsRequest {
     async fn serve(self, call: Call<'_>) -> Self::Response {
         if call.context.authorize(Alter, Cluster, CLUSTER) {

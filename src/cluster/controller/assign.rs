@@ -126,7 +126,7 @@ impl Placer {
         let registered = self.active.len() + self.inactive.len();
         let reason = if replication_factor > registered && self.cordoned_count > 0 {
             format!(
-                "Only {registered} broker(s) take new replicas; {} more are decommissioned.",
+                "Only {registered} broker(s) take new replicas; {} more are decommissioned or have all their log directories cordoned.",
                 self.cordoned_count
             )
         } else if self.active.is_empty() {

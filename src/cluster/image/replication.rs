@@ -12,6 +12,7 @@ use crate::cluster::entries::MetadataEntry;
 use crate::cluster::reports::{BrokerEpoch, Incarnation};
 use crate::config::Endpoint;
 use crate::config::cluster::CORDONED;
+use crate::config::dir_moves::{CORDONED_DIRS, CordonedDirs};
 use crate::storage::log_manager::PartitionKey;
 
 pub(crate) const NO_LEADER: NodeId = NodeId(-1);
@@ -115,9 +116,9 @@ impl MetadataImage {
 
     /// Whether placement must give the broker no new replicas.
     pub(crate) fn is_cordoned(&self, node: NodeId) -> bool {
-        self.broker_overrides(node)
-            .get(CORDONED)
-            .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+        let setting = |name| self.broker_overrides(node).get(name);
+        setting(CORDONED).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+            || setting(CORDONED_DIRS).is_some_and(|text| CordonedDirs::parse(text).is_all())
     }
 
     pub(crate) fn uncordoned_broker_count(&self) -> usize {

@@ -4,14 +4,18 @@
 //! nothing of them.
 //!
 //! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
-//! disk), [`survey`] (the configured directories against the known ones), [`failure`]. All but [`LogDirs::update`] is pure.
+//! disk), [`survey`] (the configured directories against the known ones), [`moves`] (of replicas between directories),
+//! [`failure`], [`details`] (for operators). All but [`LogDirs::update`] is pure.
 
 pub(crate) mod binding;
+mod details;
 pub(crate) mod failure;
 pub(crate) mod file;
+pub(crate) mod moves;
 pub(crate) mod replicas;
 pub(crate) mod survey;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -25,12 +29,14 @@ use super::pools::CoreLayout;
 use super::store::RealFiles;
 use super::{MetadataImage, TopicImage};
 use crate::base::sync::lock;
-use crate::base::{ShardId, TopicId};
+use crate::base::{NodeId, ShardId, TopicId};
 use crate::config::BrokerConfig;
+use crate::config::dir_moves::CordonedDirs;
 use crate::io::device::Device;
 use crate::io::real_disk::RealDisk;
 use crate::storage::log_manager::PartitionKey;
 use file::KnownDir;
+use moves::DirMoves;
 use replicas::Candidate;
 pub(crate) use replicas::ReplicaDirs;
 
@@ -111,6 +117,12 @@ impl LogDir {
         *lock(&self.space) = space;
     }
 
+    /// The shard that opens a partition which lies here.
+    pub fn home_of(&self, key: PartitionKey) -> Option<ShardId> {
+        let position = shard_of(key.topic_id, key.partition, self.shard_count().max(1));
+        self.shards.get(usize::from(position.0)).copied()
+    }
+
     /// What the directory's files call a shard: they know only its own cores.
     pub fn position_of(&self, shard: ShardId) -> Option<ShardId> {
         let position = self.shards.binary_search(&shard).ok()?;
@@ -138,6 +150,7 @@ pub(crate) struct LogDirs {
     replicas: Mutex<Arc<ReplicaDirs>>,
     updating: Mutex<()>,
     rebuild_count: AtomicU64,
+    pub moves: DirMoves,
 }
 
 impl LogDirs {
@@ -150,6 +163,7 @@ impl LogDirs {
             replicas: Mutex::default(),
             updating: Mutex::default(),
             rebuild_count: AtomicU64::new(0),
+            moves: DirMoves::default(),
         }
     }
 
@@ -166,6 +180,7 @@ impl LogDirs {
             replicas: Mutex::new(Arc::new(replicas)),
             updating: Mutex::default(),
             rebuild_count: AtomicU64::new(0),
+            moves: DirMoves::default(),
         }
     }
 
@@ -247,15 +262,61 @@ impl LogDirs {
             return Ok(());
         }
         let has_failed = |dir| self.get(dir).failure().is_some();
-        let unplaced = (self.homes().replicas).unplaced(former, image, config.node_id, has_failed);
-        if unplaced.is_empty() {
-            return Ok(());
+        let (node, cordoned) = (config.node_id, config.cordoned_dirs());
+        let mut unplaced = (self.homes().replicas).unplaced(former, image, node, has_failed);
+        let preferred = self.take_preferences(image, node, &cordoned);
+        if !unplaced.is_empty() {
+            let layout = CoreLayout::of(config);
+            let fits_pools = |topic: &TopicImage, partition, dir| {
+                layout.fits_disk(topic, partition, &self.get(dir).shards)
+            };
+            let mut candidates = self.candidates();
+            let is_open = |it: &Candidate| !cordoned.contains(&self.get(it.dir).path);
+            if candidates.iter().any(is_open) {
+                candidates.retain(is_open);
+            }
+            self.update(|replicas| {
+                for (topic, partitions) in &mut unplaced {
+                    partitions.retain(|partition| {
+                        let key = topic.key(*partition);
+                        let dir = preferred.get(&key).inspect(|dir| replicas.set(key, **dir));
+                        dir.is_none()
+                    });
+                }
+                replicas.place(&unplaced, &candidates, fits_pools);
+            })?;
         }
-        let layout = CoreLayout::of(config);
-        let fits_pools = |topic: &TopicImage, partition, dir| {
-            layout.fits_disk(topic, partition, &self.get(dir).shards)
-        };
-        self.update(|replicas| replicas.place(&unplaced, &self.candidates(), fits_pools))
+        // One that returns to the node is opened where it was.
+        for (key, dir) in preferred {
+            if let Some(topic) = image.topic_by_id(key.topic_id) {
+                let current = || self.homes().dir_of(key);
+                (self.moves).request(topic, key.partition, dir, image.version(), current);
+            }
+        }
+        Ok(())
+    }
+
+    /// The directories that AlterReplicaLogDirs has named for replicas before the node had them, if they can be used.
+    fn take_preferences(
+        &self,
+        image: &MetadataImage,
+        node: NodeId,
+        cordoned: &CordonedDirs,
+    ) -> BTreeMap<PartitionKey, DirIndex> {
+        let preferences = self.moves.preferences().into_iter();
+        let due = preferences.filter_map(|(name, index)| {
+            let topic = image.topic(&name.0)?;
+            topic
+                .partition(name.1)
+                .filter(|it| it.replicas.contains(&node))?;
+            self.moves.forget_preference(&name);
+            let dir = self.get(index);
+            let is_usable = dir.failure().is_none()
+                && !cordoned.contains(&dir.path)
+                && !dir.space().is_some_and(|it| it.is_full);
+            is_usable.then(|| (topic.key(name.1), index))
+        });
+        due.collect()
     }
 
     /// For deleted topics, once all shards have dropped them. The file has them until its next write. Blocks.
@@ -263,9 +324,10 @@ impl LogDirs {
         let mut topics = topics.into_iter().peekable();
         if self.has_map() && topics.peek().is_some() {
             let _turn = lock(&self.updating);
-            let mut replicas = lock(&self.replicas);
-            let replicas = Arc::make_mut(&mut replicas);
-            topics.for_each(|topic| replicas.remove_topic(topic));
+            for topic in topics {
+                Arc::make_mut(&mut lock(&self.replicas)).remove_topic(topic);
+                self.moves.forget_topic(topic);
+            }
         }
     }
 
@@ -307,10 +369,9 @@ impl Homes {
 
     /// The shard that opens the partition, or else answers for it.
     pub fn home_of(&self, key: PartitionKey) -> ShardId {
-        let among = |count| shard_of(key.topic_id, key.partition, count);
-        match self.shards_of(key) {
-            [] => among(self.dirs.shard_count),
-            shards => shards[usize::from(among(shards.len() as u16).0)],
-        }
+        let home = self
+            .dir_of(key)
+            .and_then(|it| self.dirs.get(it).home_of(key));
+        home.unwrap_or_else(|| shard_of(key.topic_id, key.partition, self.dirs.shard_count))
     }
 }

@@ -91,8 +91,9 @@ pub(super) const ROWS: &[Setting] = settings! {
       "`broker,controller`; a node outside the voter list may also have `broker`. A controller \
        alone is refused."],
     ["replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807", AtLeast(0),
-      Medium, ClusterWide, Inert(ONE_DIRECTORY),
-      "The most that moves between directories may take, in bytes a second."],
+      Medium, ClusterWide, Effective,
+      "The most that this broker copies between its data directories, in bytes a second. Records \
+       that are appended during a move do not count."],
     ["replica.fetch.backoff.ms", Int, "1000", AtLeast(0), Medium, ReadOnly, Effective,
       "The longest wait of a follower after a failed fetch, in milliseconds."],
     ["replica.fetch.max.bytes", Int, "1048576", AtLeast(0), Medium, ReadOnly, Effective,

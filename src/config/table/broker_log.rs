@@ -5,6 +5,8 @@ use super::reasons::*;
 use super::{Setting, settings};
 
 pub(super) const ROWS: &[Setting] = settings! {
+    ["cordoned.log.dirs", List, "", Any, Medium, PerBroker, Effective,
+      "The entries of `log.dirs` that get no new replicas, or `*` for all."],
     ["alter.config.policy.class.name", Class, null, Any, Low, ReadOnly, Refused(JAVA),
       "A Java class that may refuse a change of settings."],
     ["auto.create.topics.enable", Boolean, "true", Any, High, ReadOnly, Effective,

@@ -8,10 +8,10 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The address that clients of each listener are told to connect to, as NAME://HOST:PORT, if it \
        differs from `listeners`; required for a wildcard address."],
     ["alter.log.dirs.replication.quota.window.num", Int, "11", AtLeast(1), Low, ReadOnly,
-      Inert(ONE_DIRECTORY),
+      Inert(MOVE_THROTTLE),
       "How many windows the quota for moves between directories remembers."],
     ["alter.log.dirs.replication.quota.window.size.seconds", Int, "1", AtLeast(1), Low, ReadOnly,
-      Inert(ONE_DIRECTORY),
+      Inert(MOVE_THROTTLE),
       "The length of such a window, in seconds."],
     ["background.threads", Int, "10", AtLeast(1), High, ClusterWide, Inert(THREADS),
       "How many threads do background work."],
@@ -72,7 +72,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How many threads process requests."],
     ["num.network.threads", Int, "3", AtLeast(1), High, ClusterWide, Inert(THREADS),
       "How many threads serve the sockets."],
-    ["num.replica.alter.log.dirs.threads", Int, null, Any, High, ReadOnly, Inert(ONE_DIRECTORY),
+    ["num.replica.alter.log.dirs.threads", Int, null, Any, High, ReadOnly, Inert(THREADS),
       "How many threads move replicas between directories."],
     ["queued.max.request.bytes", Long, "-1", Any, Medium, ReadOnly, Effective,
       "Maximum total bytes of requests over 32 KiB that this node is reading or processing; \

@@ -22,10 +22,10 @@ pub(super) const METADATA: &str = "Ringmain keeps its metadata in `metadata/` of
                                    and snapshots it by itself";
 pub(super) const METRICS: &str = "metrics are served by the admin HTTP server, see \
                                   `ringmain.admin.listener`";
+pub(super) const MOVE_THROTTLE: &str = "moves between directories are throttled without windows";
 pub(super) const NAME_CHANGES: &str = "a reloaded certificate may always have other names";
 pub(super) const NO_TOKENS: &str = "delegation tokens are not supported";
 pub(super) const OFFSETS_CODEC: &str = "the offsets topic is not compressed";
-pub(super) const ONE_DIRECTORY: &str = "there is one data directory";
 pub(super) const OTHER_CLASS: &str =
     "Java classes cannot be loaded, and this one is not built in; remove the key";
 pub(super) const PEER_TIMEOUTS: &str =

@@ -9,6 +9,7 @@
 mod checks;
 mod forgetting;
 mod preparing;
+mod unfinished_moves;
 mod watching;
 
 use std::collections::BTreeMap;
@@ -60,6 +61,7 @@ impl Drop for HeldDirs {
 
 impl HeldDirs {
     pub fn open(config: &BrokerConfig) -> Result<Self, NodeError> {
+        config.check_cordoned_dirs().map_err(NodeError::Config)?;
         let mut held = checks::inspect(config).map_err(NodeError::Run)?;
         let file = lock_for_node(&held.metadata_dir, config.node_id).map_err(NodeError::run)?;
         lock(&held.locks).insert(held.metadata_dir.clone(), file);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 
-use super::{HeldDirs, Listed};
+use super::{HeldDirs, Listed, unfinished_moves};
 use crate::base::{NodeId, ShardId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::identity::{
@@ -78,10 +78,16 @@ impl HeldDirs {
         let (identity, image) = (&joined.identity, joined.image);
         let dirs = self.bind_cores(joined);
         let mut replicas = self.known_replicas(joined);
+        let resumed = unfinished_moves::settle(&dirs, &replicas, image);
         let strays = reconcile(&dirs, &mut replicas, image, identity.node_id)?;
         let shard_count = joined.cores.len() as u16;
         let dirs = LogDirs::several(dirs, shard_count, self.metadata_dir.clone(), replicas);
         let dirs = Arc::new(dirs);
+        for (key, target) in resumed {
+            if let Some(topic) = image.topic_by_id(key.topic_id) {
+                dirs.moves.resume(topic, key.partition, target);
+            }
+        }
         let map_path = file::path_in(&self.metadata_dir);
         let save_map = || (dirs.update(|_| ())).map_err(|error| cannot("write", &map_path, error));
         let raise = |path: &Path, directory_id: &str| {
@@ -235,7 +241,7 @@ fn reconcile(
 }
 
 /// Runs blocking work in one of several directories. `None` if that has failed, before or by this.
-fn attempt<T: Send + 'static>(
+pub(super) fn attempt<T: Send + 'static>(
     dir: &LogDir,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Option<T> {

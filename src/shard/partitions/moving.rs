@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use super::Partitions;
+use super::{Partitions, Store};
 use crate::base::ShardId;
 use crate::config::TopicConfig;
 use crate::partition::Partition;
 use crate::shard::messages::{PartitionKey, ShardCosts};
 use crate::shard::moves::Departed;
-use crate::storage::log_manager::{Slot, moves_of};
+use crate::storage::log_manager::{FormerLog, Slot, moves_of};
 
 impl Partitions {
     /// Has the checkpoint say that the commit log may hold partitions that started on that shard. Resolves
@@ -50,6 +50,20 @@ impl Partitions {
         })
     }
 
+    /// Takes out a partition that has moved to another disk.
+    pub(in crate::shard) fn vacate(&self, store: &Store, key: PartitionKey) {
+        store.logs.remove(key);
+        self.wake_all(key);
+    }
+
+    /// Its old disk still has entries of such a partition. Should its new disk fail, the replica that is created in
+    /// its place may be put on the old one, or move there.
+    pub(in crate::shard) fn remember_vacated(&self, key: PartitionKey, former: FormerLog) {
+        if self.exists(key) {
+            (self.stores().iter()).for_each(|store| store.logs.remember_former(key, former));
+        }
+    }
+
     /// Opens a partition that another shard has taken out; calls of this shard go to it from now on. One that
     /// was deleted or reassigned meanwhile is dropped.
     pub async fn adopt(&self, departed: Departed) {
@@ -63,7 +77,7 @@ impl Partitions {
         let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
         let topic = known.unwrap_or(topic);
         let config = TopicConfig::from_overrides(&self.config().topic_defaults, &topic.overrides);
-        // Only cores that share a disk exchange partitions, and these have one store.
+        self.0.router.routes().follow_dirs(&self.0.dirs);
         let store = self.store_for(key).unwrap_or(&self.stores()[0]);
         let setup = self.setup(store, key, &topic, config, moves);
         let partition = Rc::new(Partition::of_parts(&store.storage, setup, parts));

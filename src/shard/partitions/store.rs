@@ -176,6 +176,7 @@ impl Partitions {
     pub(in crate::shard) fn insert_store(&self, store: Rc<Store>) {
         self.give_up_failed_stores();
         let list = self.0.stores.latest();
+        (list.stores.iter()).for_each(|it| store.logs.inherit_former(&it.logs));
         let others = list.stores.iter().filter(|it| it.dir != store.dir);
         let mut stores: Vec<_> = others.cloned().collect();
         stores.push(store);

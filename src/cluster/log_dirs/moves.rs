@@ -1,0 +1,275 @@
+//! The moves between a node's directories that were asked for. Request handlers add them, and the shards that own the
+//! replicas carry them out (`shard::dir_moves`). A move outlasts a restart only by its future folder.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use super::DirIndex;
+use crate::base::sync::lock;
+use crate::base::{PartitionIndex, TopicId};
+use crate::cluster::TopicImage;
+use crate::storage::log_manager::PartitionKey;
+
+/// Directories that are remembered for replicas which the node does not have yet. Further replicas are placed as usual.
+const PREFERENCES_MAX: usize = 10_000;
+
+/// What was not used of the throttle is kept for so long.
+const BURST: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(crate) struct DirMoves {
+    state: Mutex<State>,
+    added: Notify,
+    throttle: Mutex<Throttle>,
+    /// Held while a partition changes its core or its disk. Whoever stops the shards takes it for good.
+    pub turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    moves: BTreeMap<PartitionKey, Move>,
+    /// Why the last move of a replica was given up.
+    failures: BTreeMap<PartitionKey, String>,
+    /// How often replicas have changed their directory in this run.
+    completed: HashMap<PartitionKey, u64>,
+    preferences: BTreeMap<(Arc<str>, PartitionIndex), DirIndex>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Move {
+    pub topic: Arc<str>,
+    /// Of the metadata in which the node had the replica.
+    pub image_version: i64,
+    /// Where the replica is to be; `None` if that no longer matters. A cancelled move names where it is.
+    target: Option<DirIndex>,
+    /// The directory that has a future folder for it.
+    pub future_in: Option<DirIndex>,
+    pub progress: Option<Progress>,
+    is_claimed: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub copied_bytes: u64,
+    pub offset_lag: u64,
+}
+
+impl Move {
+    /// Where a replica is to go that is in `current` now.
+    pub fn destination(&self, current: Option<DirIndex>) -> Option<DirIndex> {
+        self.target
+            .filter(|target| current.is_some_and(|it| it != *target))
+    }
+}
+
+impl DirMoves {
+    /// Replaces an earlier request. `current` looks the replica up in the node's map.
+    pub fn request(
+        &self,
+        topic: &TopicImage,
+        partition: PartitionIndex,
+        target: DirIndex,
+        image_version: i64,
+        current: impl FnOnce() -> Option<DirIndex>,
+    ) {
+        let (key, state) = (topic.key(partition), &mut *lock(&self.state));
+        state.failures.remove(&key);
+        (state.preferences).remove(&(Arc::clone(&topic.name), partition));
+        // Under the lock, because a move that is committed meanwhile leaves the table afterwards.
+        if !state.moves.contains_key(&key) && current() == Some(target) {
+            return;
+        }
+        let known = state.moves.entry(key).or_insert_with(|| Move {
+            topic: Arc::clone(&topic.name),
+            image_version,
+            target: None,
+            future_in: None,
+            progress: None,
+            is_claimed: false,
+        });
+        known.image_version = image_version;
+        if known.target.replace(target) != Some(target) {
+            known.progress = None;
+        }
+        self.added.notify_waiters();
+    }
+
+    /// For a move whose future folder a startup has found.
+    pub fn resume(&self, topic: &TopicImage, partition: PartitionIndex, target: DirIndex) {
+        self.request(topic, partition, target, i64::MIN, || None);
+        self.update(topic.key(partition), |it| it.future_in = Some(target));
+    }
+
+    /// Remembers where a replica is to be created.
+    pub fn prefer(&self, topic: &str, partition: PartitionIndex, dir: DirIndex) {
+        let (preferences, name) = (
+            &mut lock(&self.state).preferences,
+            (topic.into(), partition),
+        );
+        if preferences.len() < PREFERENCES_MAX || preferences.contains_key(&name) {
+            preferences.insert(name, dir);
+        }
+    }
+
+    pub(super) fn preferences(&self) -> BTreeMap<(Arc<str>, PartitionIndex), DirIndex> {
+        lock(&self.state).preferences.clone()
+    }
+
+    pub(super) fn forget_preference(&self, name: &(Arc<str>, PartitionIndex)) {
+        lock(&self.state).preferences.remove(name);
+    }
+
+    pub fn all(&self) -> BTreeMap<PartitionKey, Move> {
+        lock(&self.state).moves.clone()
+    }
+
+    pub fn failures(&self) -> BTreeMap<PartitionKey, String> {
+        lock(&self.state).failures.clone()
+    }
+
+    pub fn completed_count(&self, key: PartitionKey) -> u64 {
+        lock(&self.state).completed.get(&key).copied().unwrap_or(0)
+    }
+
+    pub(super) fn forget_topic(&self, topic: TopicId) {
+        let state = &mut *lock(&self.state);
+        state.failures.retain(|key, _| key.topic_id != topic);
+        state.completed.retain(|key, _| key.topic_id != topic);
+    }
+
+    /// Resolves when there is a move. Other threads wake it.
+    pub async fn any(&self) {
+        let added = self.added.notified();
+        if lock(&self.state).moves.is_empty() {
+            added.await;
+        }
+    }
+
+    /// The first move that nobody works on and that `is_due`. Only its claimant touches its future folder.
+    pub fn claim(&self, is_due: impl Fn(PartitionKey, &Move) -> bool) -> Option<Claim<'_>> {
+        let mut state = lock(&self.state);
+        let mut moves = state.moves.iter_mut();
+        let (key, found) = moves.find(|(key, it)| !it.is_claimed && is_due(**key, it))?;
+        found.is_claimed = true;
+        Some(Claim {
+            moves: self,
+            key: *key,
+        })
+    }
+
+    fn update<T>(&self, key: PartitionKey, change: impl FnOnce(&mut Move) -> T) -> Option<T> {
+        lock(&self.state).moves.get_mut(&key).map(change)
+    }
+
+    /// Counts bytes that were copied, and returns how long copies are to wait. `rate` is in bytes per second.
+    pub fn charge(&self, bytes: u64, rate: Option<u64>, now: Duration) -> Duration {
+        lock(&self.throttle).charge(bytes, rate, now)
+    }
+}
+
+/// The right to work on a move, which stays in the table meanwhile.
+pub(crate) struct Claim<'a> {
+    moves: &'a DirMoves,
+    pub key: PartitionKey,
+}
+
+impl Claim<'_> {
+    pub fn get(&self) -> Move {
+        let found = self.moves.update(self.key, |it| it.clone());
+        found.expect("only its claimant removes a move")
+    }
+
+    pub fn set_future_in(&self, dir: Option<DirIndex>) {
+        self.moves.update(self.key, |it| it.future_in = dir);
+    }
+
+    pub fn set_progress(&self, progress: Progress) {
+        let change = |it: &mut Move| it.progress = (it.target == it.future_in).then_some(progress);
+        self.moves.update(self.key, change);
+    }
+
+    /// The future folder has become the replica.
+    pub fn complete(&self) {
+        self.set_future_in(None);
+        *lock(&self.moves.state)
+            .completed
+            .entry(self.key)
+            .or_default() += 1;
+    }
+
+    /// Unless another target was asked for since. `reason` is for the operator.
+    pub fn give_up(&self, target: DirIndex, reason: Option<String>) {
+        let state = &mut *lock(&self.moves.state);
+        if let Some(it) = state.moves.get_mut(&self.key)
+            && it.target.take_if(|it| *it == target).is_some()
+        {
+            state.failures.extend(reason.map(|it| (self.key, it)));
+        }
+    }
+
+    /// Takes the move out of the table if nothing is left to do.
+    pub fn finish(self, current: Option<DirIndex>) {
+        let moves = &mut lock(&self.moves.state).moves;
+        let is_over = |it: &Move| it.future_in.is_none() && it.destination(current).is_none();
+        if moves.get(&self.key).is_some_and(is_over) {
+            moves.remove(&self.key);
+            // Nothing is to be unclaimed, and the key may soon be another move's.
+            std::mem::forget(self);
+        }
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.moves.update(self.key, |it| it.is_claimed = false);
+    }
+}
+
+/// A token bucket that goes into debt.
+#[derive(Debug, Default)]
+struct Throttle {
+    debt_bytes: f64,
+    settled_at: Duration,
+}
+
+impl Throttle {
+    fn charge(&mut self, bytes: u64, rate: Option<u64>, now: Duration) -> Duration {
+        let elapsed = now.saturating_sub(self.settled_at);
+        self.settled_at += elapsed;
+        let Some(rate) = rate.map(|it| it as f64) else {
+            self.debt_bytes = 0.0;
+            return Duration::ZERO;
+        };
+        let repaid = self.debt_bytes - rate * elapsed.as_secs_f64();
+        self.debt_bytes = repaid.max(-rate * BURST.as_secs_f64()) + bytes as f64;
+        match self.debt_bytes > 0.0 {
+            true => Duration::try_from_secs_f64(self.debt_bytes / rate).unwrap_or(Duration::MAX),
+            false => Duration::ZERO,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_throttle_follows_its_rate_and_saves_little() {
+        let mut throttle = Throttle::default();
+        // The time in ms, the rate, the bytes, and the wait in ms.
+        for (now_ms, rate, bytes, wait_ms) in [
+            (60_000, Some(1000), 600, 500),
+            (60_250, Some(1000), 0, 250),
+            (60_250, Some(2000), 0, 125),
+            (60_250, Some(0), 0, Duration::MAX.as_millis()),
+            (60_250, None, 5000, 0),
+            (60_250, Some(1000), 0, 0),
+        ] {
+            let wait = throttle.charge(bytes, rate, Duration::from_millis(now_ms));
+            assert_eq!(wait.as_millis(), wait_ms, "{now_ms} {rate:?} {bytes}");
+        }
+    }
+}

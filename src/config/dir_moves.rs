@@ -1,0 +1,56 @@
+//! The settings for moving replicas between data directories, and for keeping new ones out of a directory.
+
+use std::path::{Path, absolute};
+
+use super::BrokerConfig;
+use super::layers::Reader;
+
+pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
+pub(crate) const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+/// The value of `cordoned.log.dirs` (KIP-1066): paths, or `*` for all directories.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct CordonedDirs(Vec<String>);
+
+impl CordonedDirs {
+    pub fn parse(text: &str) -> Self {
+        let entries = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+        Self(entries.map(str::to_owned).collect())
+    }
+
+    pub fn is_all(&self) -> bool {
+        self.0 == ["*"]
+    }
+
+    pub fn contains(&self, dir: &Path) -> bool {
+        self.is_all() || self.0.iter().any(|entry| is_same(entry, dir))
+    }
+}
+
+fn is_same(entry: &str, dir: &Path) -> bool {
+    absolute(entry).is_ok_and(|entry| absolute(dir).is_ok_and(|dir| dir == entry))
+}
+
+impl BrokerConfig {
+    pub(crate) fn cordoned_dirs(&self) -> CordonedDirs {
+        let entries = Reader(|name: &str| self.settings.value(name)).list(CORDONED_DIRS);
+        CordonedDirs::parse(&entries.join(","))
+    }
+
+    /// # Errors
+    /// `cordoned.log.dirs` names something that is not a data directory of this broker.
+    pub(crate) fn check_cordoned_dirs(&self) -> Result<(), String> {
+        let (cordoned, dirs) = (self.cordoned_dirs(), self.log_dirs());
+        let is_unknown = |entry: &&String| !dirs.iter().any(|dir| is_same(entry, dir));
+        match cordoned.0.iter().find(is_unknown) {
+            Some(_) if cordoned.is_all() => Ok(()),
+            Some(entry) if entry == "*" => Err(format!(
+                "`{CORDONED_DIRS}` has `*` beside other entries; give `*` alone, or only paths"
+            )),
+            Some(entry) => Err(format!(
+                "`{CORDONED_DIRS}` names {entry}, which is not in `log.dirs`; correct it, or take it out"
+            )),
+            None => Ok(()),
+        }
+    }
+}

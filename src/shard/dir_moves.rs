@@ -1,0 +1,368 @@
+//! Moves replicas of this shard to other data directories while they are in use (KIP-113).
+//!
+//! One task creates and removes the future folders as moves are requested and cancelled. Others each take one move,
+//! copy its log until little is missing, and then [hand it over](handover). `storage::dir_moves` has the steps on disk.
+//!
+//! The throttle does not count what is appended to a log during its move. So the copy gains on the log at the
+//! throttle's rate, however fast that is written.
+
+mod handover;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_lite::future::{or, zip};
+use tracing::{debug, info, warn};
+
+use super::core::Shard;
+use super::messages::{PartitionKey, ShardDisk};
+use super::partitions::{OTHER_RESERVE_BYTES, Store};
+use crate::base::time::monotonic_now;
+use crate::cluster::log_dirs::moves::{Claim, Move, Progress};
+use crate::cluster::log_dirs::{DirIndex, LogDirs};
+use crate::config::dir_moves::MOVE_RATE;
+use crate::io::disk::Disk;
+use crate::io::executor;
+use crate::io::local::{Semaphore, join_all};
+use crate::io::ring::across_threads;
+use crate::partition::replayed::Replayed;
+use crate::partition::{Partition, PartitionError};
+use crate::storage::dir_moves::MovePaths;
+use crate::storage::log::RESERVE_PART;
+use crate::storage::log::copy::{CopyError, LogCopy};
+
+/// Replicas that a core copies at the same time. Each takes two steps' worth of memory.
+const COPIES_AT_A_TIME: usize = 2;
+
+const STEP_BYTES_MIN: u64 = 4 << 10;
+const STEP_BYTES_MAX: u64 = 4 << 20;
+
+/// The handover begins when no more than this is missing.
+const HANDOVER_BYTES_MAX: u64 = 1 << 20;
+
+/// A cancellation, another throttle or a failed directory is noticed within this.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Failed handovers are usual under load. They are logged every so many attempts.
+const ATTEMPTS_PER_LOG_LINE: u32 = 20;
+
+/// Why a move does not go on.
+enum Stop {
+    /// It was cancelled or redirected, or the replica is not open here at present. The table says what is due.
+    Superseded,
+    /// The replica has left the node.
+    Gone,
+    Failed(String),
+}
+
+impl From<CopyError> for Stop {
+    fn from(error: CopyError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+/// Runs until it is dropped. `image_turn` keeps images and the shutdown out.
+pub(super) async fn keep_moving(shard: Rc<Shard>, image_turn: Semaphore) {
+    let mover = Mover {
+        dirs: Arc::clone(shard.partitions().log_dirs()),
+        shard,
+        image_turn,
+    };
+    let copies = (0..COPIES_AT_A_TIME).map(|_| mover.keep_copying());
+    zip(mover.keep_folders(), join_all(copies)).await;
+}
+
+struct Mover {
+    shard: Rc<Shard>,
+    dirs: Arc<LogDirs>,
+    image_turn: Semaphore,
+}
+
+/// A move that is being copied.
+struct Job<'a> {
+    mover: &'a Mover,
+    claim: &'a Claim<'a>,
+    partition: Rc<Partition<ShardDisk>>,
+    source: Rc<Store>,
+    target: DirIndex,
+    paths: MovePaths,
+    copy: LogCopy<ShardDisk, Replayed>,
+    /// What may be copied without regard to the throttle, and the log's size when that was last raised.
+    credit_bytes: u64,
+    size_bytes: u64,
+}
+
+impl Mover {
+    /// Waits for a move of this shard that `is_due`, given its destination.
+    async fn claim(&self, is_due: impl Fn(&Move, Option<DirIndex>) -> bool) -> Claim<'_> {
+        loop {
+            across_threads(self.dirs.moves.any()).await;
+            let (homes, version) = (self.dirs.homes(), self.shard.partitions().image().version());
+            let claim = self.dirs.moves.claim(|key, it| {
+                self.shard.owner_of(key) == self.shard.id()
+                    && it.image_version <= version
+                    && is_due(it, it.destination(homes.dir_of(key)))
+            });
+            match claim {
+                Some(claim) => return claim,
+                None => executor::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
+        self.dirs.homes().dir_of(key)
+    }
+
+    fn paths(&self, claim: &Claim<'_>, target: DirIndex) -> MovePaths {
+        let source = self.dir_of(claim.key).unwrap_or(target);
+        let path = |dir| &self.dirs.get(dir).path;
+        MovePaths::new(&claim.get().topic, claim.key, path(source), path(target))
+    }
+
+    /// Gives each move a future folder in its destination, and none elsewhere.
+    async fn keep_folders(&self) {
+        loop {
+            let is_due = |it: &Move, destination: Option<DirIndex>| {
+                destination.is_none() || it.future_in != destination
+            };
+            let claim = self.claim(is_due).await;
+            let (known, current) = (claim.get(), self.dir_of(claim.key));
+            match (known.future_in, known.destination(current)) {
+                (Some(dir), destination) if destination != Some(dir) => {
+                    let paths = self.paths(&claim, dir);
+                    if let Err(error) = paths.discard_future(&self.dirs.disk(dir)).await {
+                        warn!(%error, dir = %paths.future.display(), "cannot remove the copy of a replica that does not move; remove it");
+                    }
+                    claim.set_future_in(None);
+                }
+                (None, Some(target)) => {
+                    let paths = self.paths(&claim, target);
+                    claim.set_future_in(Some(target));
+                    if let Err(error) = paths.announce(&self.dirs.disk(target)).await {
+                        self.give_up(&claim, target, CopyError::Target(error).to_string());
+                    }
+                }
+                _ => {}
+            }
+            claim.finish(current);
+            executor::yield_if_needed().await;
+        }
+    }
+
+    async fn keep_copying(&self) {
+        loop {
+            let is_due = |it: &Move, destination: Option<DirIndex>| {
+                destination.is_some() && it.future_in == destination
+            };
+            let claim = self.claim(is_due).await;
+            let Some(target) = claim.get().future_in else {
+                continue;
+            };
+            match self.carry_out(&claim, target).await {
+                Ok(()) => {}
+                Err(Stop::Superseded) => executor::sleep(POLL_INTERVAL).await,
+                Err(Stop::Gone) => claim.give_up(target, None),
+                Err(Stop::Failed(reason)) => self.give_up(&claim, target, reason),
+            }
+            let current = self.dir_of(claim.key);
+            claim.finish(current);
+        }
+    }
+
+    fn give_up(&self, claim: &Claim<'_>, target: DirIndex, reason: String) {
+        let partition = format!("{}-{}", claim.get().topic, claim.key.partition);
+        warn!(partition, to = %self.dirs.get(target).path.display(), reason, "a replica stays in its data directory");
+        claim.give_up(target, Some(reason));
+    }
+
+    async fn carry_out(&self, claim: &Claim<'_>, target: DirIndex) -> Result<(), Stop> {
+        let partition = self.replica(claim, target)?;
+        let source = self.shard.partitions().store_with(claim.key);
+        let source = Rc::clone(source.ok_or(Stop::Superseded)?);
+        let paths = self.paths(claim, target);
+        let mut job = Job {
+            mover: self,
+            claim,
+            copy: LogCopy::new(
+                partition.log(),
+                self.dirs.disk(target),
+                paths.future.clone(),
+            ),
+            credit_bytes: 0,
+            size_bytes: partition.size_bytes(),
+            partition,
+            source: Rc::clone(&source),
+            target,
+            paths: paths.clone(),
+        };
+        let result = job.run().await;
+        drop(job);
+        if result.is_err() {
+            // One that stays is harmless, and goes at the next start.
+            let _ = paths.unmark_source(source.disk()).await;
+        }
+        result
+    }
+
+    /// The replica, if its move is to go on.
+    fn replica(
+        &self,
+        claim: &Claim<'_>,
+        target: DirIndex,
+    ) -> Result<Rc<Partition<ShardDisk>>, Stop> {
+        let (key, partitions) = (claim.key, self.shard.partitions());
+        let image = partitions.image();
+        let assigned = image.partition(key);
+        if !assigned.is_some_and(|(_, it)| it.replicas.contains(&partitions.config().node_id)) {
+            return Err(Stop::Gone);
+        }
+        if claim.get().destination(self.dir_of(key)) != Some(target) {
+            return Err(Stop::Superseded);
+        }
+        let partition = partitions.get(key).map_err(|error| match error {
+            PartitionError::Offline { reason } => Stop::Failed(format!("it is offline: {reason}")),
+            _ => Stop::Superseded,
+        })?;
+        if partition.log().is_damaged() || partition.log().is_broken() {
+            return Err(Stop::Failed("it is damaged".to_owned()));
+        }
+        match partitions.lost().contains(&key) {
+            true => Err(Stop::Superseded),
+            false => Ok(partition),
+        }
+    }
+
+    /// Resolves when one of the directories has failed.
+    async fn failure_of(&self, dirs: &[DirIndex]) -> String {
+        loop {
+            for dir in dirs.iter().map(|it| self.dirs.get(*it)) {
+                if let Some(reason) = dir.failure() {
+                    return format!("{} has failed: {reason}", dir.path.display());
+                }
+            }
+            executor::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Job<'_> {
+    async fn run(&mut self) -> Result<(), Stop> {
+        let (mover, dirs) = (self.mover, [self.source.dir, self.target]);
+        let failure = async || Err(Stop::Failed(mover.failure_of(&dirs).await));
+        let partition = format!("{}-{}", self.claim.get().topic, self.claim.key.partition);
+        let [from, to] = dirs.map(|dir| mover.dirs.get(dir).path.display());
+        info!(partition, %from, %to, bytes = self.size_bytes, "moving a replica to another data directory");
+        or(failure(), self.prepare()).await?;
+        let mut attempts = 0;
+        loop {
+            or(failure(), self.catch_up()).await?;
+            let obstacle = match self.hand_over(attempts).await {
+                Ok(Ok(pause)) => {
+                    info!(partition, %from, %to, ?pause, "a replica moved to another data directory");
+                    return Ok(());
+                }
+                Ok(Err(obstacle)) => obstacle,
+                Err(stop) => return Err(stop),
+            };
+            attempts += 1;
+            match attempts % ATTEMPTS_PER_LOG_LINE {
+                0 => warn!(partition, %to, obstacle, "a copied replica cannot take over yet"),
+                _ => debug!(partition, %to, obstacle, "a copied replica cannot take over yet"),
+            }
+            executor::sleep(POLL_INTERVAL * attempts.min(10)).await;
+        }
+    }
+
+    async fn prepare(&self) -> Result<(), Stop> {
+        let disk = &self.mover.dirs.disk(self.target);
+        (self.paths.prepare_target(disk).await).map_err(CopyError::Target)?;
+        let marked = self.paths.mark_source(self.source.disk()).await;
+        marked.map_err(|error| Stop::Failed(format!("cannot write beside the replica: {error}")))
+    }
+
+    /// Whether the move is to go on, with the same replica.
+    fn check(&self) -> Result<(), Stop> {
+        let present = self.mover.replica(self.claim, self.target)?;
+        match Rc::ptr_eq(&present, &self.partition) {
+            true => Ok(()),
+            false => Err(Stop::Superseded),
+        }
+    }
+
+    /// Resolves when the copy is flushed and lacks little, and no compaction runs.
+    async fn catch_up(&mut self) -> Result<(), Stop> {
+        loop {
+            while !self.step().await? {}
+            self.copy.flush().await?;
+            let idle = executor::timeout(POLL_INTERVAL, self.partition.keep_segments());
+            if idle.await.is_ok() && self.copy.missing_bytes() <= STEP_BYTES_MAX {
+                return Ok(());
+            }
+        }
+    }
+
+    /// True if the rest may be left to the handover.
+    async fn step(&mut self) -> Result<bool, Stop> {
+        self.check()?;
+        self.check_room().await?;
+        let size_bytes = self.partition.size_bytes();
+        self.credit_bytes += size_bytes.saturating_sub(self.size_bytes);
+        self.size_bytes = size_bytes;
+        let share = self.rate().map_or(u64::MAX, |rate| rate / 10);
+        let bytes_max =
+            (share.saturating_add(self.credit_bytes)).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
+        let copied = self.copy.step(bytes_max).await;
+        // A replica that is deleted or rebuilt cannot be read.
+        self.check()?;
+        let copied = copied?;
+        self.claim.set_progress(Progress {
+            copied_bytes: self.copy.copied_bytes(),
+            offset_lag: self.copy.offset_lag(),
+        });
+        let Some(copied) = copied else {
+            return Ok(true);
+        };
+        let free = copied.min(self.credit_bytes);
+        self.credit_bytes -= free;
+        self.throttle(copied - free).await?;
+        let appended = self.partition.size_bytes().saturating_sub(self.size_bytes);
+        Ok(self.copy.missing_bytes() <= HANDOVER_BYTES_MAX.min(self.credit_bytes + appended))
+    }
+
+    fn rate(&self) -> Option<u64> {
+        (self.mover.shard.partitions().config()).throttled_rate(MOVE_RATE)
+    }
+
+    async fn throttle(&self, mut bytes: u64) -> Result<(), Stop> {
+        loop {
+            let moves = &self.mover.dirs.moves;
+            let wait = moves.charge(std::mem::take(&mut bytes), self.rate(), monotonic_now());
+            if wait.is_zero() {
+                executor::yield_if_needed().await;
+                return Ok(());
+            }
+            executor::sleep(wait.clamp(Duration::from_millis(1), POLL_INTERVAL)).await;
+            self.check()?;
+        }
+    }
+
+    /// The rest of the copy must leave the target's reserve free, or its replicas would refuse appends.
+    async fn check_room(&self) -> Result<(), Stop> {
+        let target = self.mover.dirs.get(self.target);
+        let Ok(space) = self.mover.dirs.disk(self.target).space(&target.path).await else {
+            return Ok(());
+        };
+        let commit_log_bytes = self.mover.shard.partitions().config().commit_log_bytes;
+        let reserve = commit_log_bytes * u64::from(target.shard_count()) + OTHER_RESERVE_BYTES;
+        let room = (space.free_bytes).saturating_sub(reserve.min(space.total_bytes / RESERVE_PART));
+        match self.copy.missing_bytes() {
+            missing if missing < room => Ok(()),
+            missing => Err(Stop::Failed(format!(
+                "{} has room for {room} more bytes, and the copy needs {missing}; free some space",
+                target.path.display()
+            ))),
+        }
+    }
+}

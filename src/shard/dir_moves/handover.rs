@@ -1,0 +1,221 @@
+//! The end of a move: calls are held as for a [migration](crate::shard::moves), the copy is sealed, the map is changed,
+//! and the replica opens on its home shard in the target directory, which may be this one.
+//!
+//! Every wait while calls are held has a limit, except that for the map: a node does not outlive its metadata's disk.
+
+use std::future::ready;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::{or, zip};
+use tracing::warn;
+
+use super::{Job, POLL_INTERVAL, STEP_BYTES_MAX, Stop};
+use crate::base::{ShardId, TimestampMs};
+use crate::cluster::log_dirs::DirIndex;
+use crate::io::executor;
+use crate::io::local::{Permit, oneshot};
+use crate::io::ring::across_threads;
+use crate::observability::logging;
+use crate::shard::calls::{Lane, Pending};
+use crate::shard::core::Shard;
+use crate::shard::moves::Departed;
+use crate::storage::error::is_full;
+use crate::storage::log::copy::CopyError;
+use crate::storage::log_manager::{FormerLog, moves_of};
+
+/// What each disk gets to finish its part while calls are held. It doubles with each attempt, so that a slow disk
+/// succeeds in the end.
+const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const PATIENCE_MAX: Duration = Duration::from_secs(8);
+
+/// Why a handover is to be tried again.
+type Obstacle = String;
+
+impl Job<'_> {
+    /// Returns for how long the replica's clients waited at most.
+    pub(super) async fn hand_over(
+        &mut self,
+        attempts: u32,
+    ) -> Result<Result<Duration, Obstacle>, Stop> {
+        let (mover, key) = (self.mover, self.claim.key);
+        let shard = &mover.shard;
+        let owner = mover.dirs.get(self.target).home_of(key);
+        let Some(owner) = self.ready_owner(owner).await else {
+            return Ok(Err("the other disk is not in service yet".into()));
+        };
+        let turn = across_threads(mover.dirs.moves.turn.lock()).await;
+        let image_turn = mover.image_turn.acquire(1).await;
+        self.check()?;
+        let partition = Rc::clone(&self.partition);
+        let image = shard.partitions().image();
+        let topic = Arc::clone(image.topic_by_id(key.topic_id).ok_or(Stop::Gone)?);
+        let moves = moves_of(partition.log()).checked_add(1);
+        let moves =
+            moves.ok_or_else(|| Stop::Failed("it moved too often since the start".into()))?;
+        if self.copy.missing_bytes() > 2 * STEP_BYTES_MAX {
+            return Ok(Err("it is written faster than it is copied".into()));
+        }
+        let Ok(segments) = executor::timeout(POLL_INTERVAL, partition.keep_segments()).await else {
+            return Ok(Err("its segments are in use".into()));
+        };
+
+        let (begun, patience) = (Instant::now(), PATIENCE_MIN * (1 << attempts.min(8)));
+        let patience = patience.min(PATIENCE_MAX);
+        let frozen = async {
+            shard.hold_calls(key).await?;
+            let frozen = executor::timeout(patience, partition.freeze(segments)).await;
+            let frozen = frozen.map_err(|_| "its disk takes too long".to_owned())?;
+            frozen.map_err(|error| error.to_string())
+        };
+        let (frozen, seal) = match frozen.await {
+            Ok(frozen) => frozen,
+            Err(obstacle) => {
+                shard.release_calls(key, shard.id()).await;
+                return Ok(Err(obstacle));
+            }
+        };
+        let sealed = {
+            let dirs = [self.source.dir, self.target];
+            let mut sealing = pin!(self.copy.seal(&seal));
+            match executor::timeout(patience, &mut sealing).await {
+                Ok(sealed) => sealed,
+                Err(_) => {
+                    drop(frozen);
+                    let release = async {
+                        shard.release_calls(key, shard.id()).await;
+                        drop((turn, image_turn));
+                    };
+                    // Its writes must end before those of the next attempt begin.
+                    let failure = async { Err(Stop::Failed(mover.failure_of(&dirs).await)) };
+                    let ended = async {
+                        match sealing.await {
+                            Err(error @ CopyError::Target(_)) => Err(error.into()),
+                            _ => Ok(Err("the other disk takes too long".to_owned())),
+                        }
+                    };
+                    return zip(release, or(failure, ended)).await.1;
+                }
+            }
+        };
+        let committed = match sealed {
+            Ok(()) => self.commit().await,
+            Err(error) => Err(error.into()),
+        };
+        if let Err(stop) = committed {
+            drop(frozen);
+            shard.release_calls(key, shard.id()).await;
+            return Err(stop);
+        }
+
+        let former = FormerLog::of(partition.log());
+        let parts = frozen.into_parts(seal, TimestampMs::now());
+        shard.partitions().vacate(&self.source, key);
+        self.claim.complete();
+        let departed = Departed {
+            key,
+            topic,
+            moves,
+            parts,
+        };
+        shard.send_departed(departed, owner).await;
+        shard.release_calls(key, owner).await;
+        let pause = begun.elapsed();
+        drop(turn);
+        for other in shard.all() {
+            let remember = move |it: &Rc<Shard>| it.partitions().remember_vacated(key, former);
+            // One that is stopping opens no replica any more.
+            let _ = shard.run_on(other, remember);
+        }
+        // Otherwise it may be the last copy, which the next start puts aside.
+        if mover.dirs.get(self.target).failure().is_none() {
+            self.delete_original(image_turn).await;
+        }
+        Ok(Ok(pause))
+    }
+
+    /// The shard, if it has its store in the target. On a disk that has just replaced another, that takes a while.
+    async fn ready_owner(&self, owner: Option<ShardId>) -> Option<ShardId> {
+        let (owner, target) = (owner?, self.target);
+        let has_store = move |shard: &Rc<Shard>| -> Pending<bool> {
+            let mut stores = shard.partitions().stores().iter();
+            Box::pin(ready(stores.any(|it| it.dir == target && !it.has_failed())))
+        };
+        let callee = self.mover.shard.callee(owner, Lane::Request).await;
+        callee.call(has_store, || false).await.then_some(owner)
+    }
+
+    /// Afterwards the map names the target, which has the replica's folder. After an error it names the source.
+    async fn commit(&self) -> Result<(), Stop> {
+        let (source, target) = (self.source.dir, self.target);
+        self.check()?;
+        self.remap(source, target).await.map_err(Stop::Failed)?;
+        let disk = self.mover.dirs.disk(target);
+        let installed = executor::timeout(PATIENCE_MAX, self.paths.install(&disk));
+        let reason = match installed.await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => CopyError::Target(error).to_string(),
+            Err(_) => "the other disk does not respond".to_owned(),
+        };
+        // The original is complete, and the copy has taken no append.
+        if let Err(error) = self.remap(target, source).await {
+            let message = format!(
+                "a move between data directories can be neither finished ({reason}) nor undone ({error}); check the disks, then start the broker again"
+            );
+            logging::exit(1, &message);
+        }
+        Err(Stop::Failed(reason))
+    }
+
+    /// Ends the process if the stored map is in doubt.
+    async fn remap(&self, from: DirIndex, to: DirIndex) -> Result<(), String> {
+        let (dirs, key) = (Arc::clone(&self.mover.dirs), self.claim.key);
+        let remap = move || {
+            dirs.update(|replicas| {
+                let is_due = replicas.get(key) == Some(from) && dirs.get(to).failure().is_none();
+                is_due.then(|| replicas.set(key, to))
+            })
+        };
+        match executor::run_blocking(remap).await {
+            Ok(remapped) => remapped.ok_or_else(|| "a data directory has failed".to_owned()),
+            Err(error) if is_full(&error) => Err(format!(
+                "cannot write metadata/replica-dirs: {error}; free some space"
+            )),
+            Err(error) => logging::exit(
+                1,
+                &format!(
+                    "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
+                ),
+            ),
+        }
+    }
+
+    /// Images wait for a while, because a new topic may need the folder's name.
+    async fn delete_original(&self, image_turn: Permit) {
+        let (partition, source) = (Rc::clone(&self.partition), Rc::clone(&self.source));
+        let (paths, (done, mut deleted)) = (self.paths.clone(), oneshot());
+        executor::spawn_local(async move {
+            let retired = async {
+                let folder = partition.log().retire().await?;
+                (source.doomed).add_folder(folder, partition.file_delete_delay_ms());
+                paths.unmark_source(source.disk()).await
+            };
+            let _ = done.send(retired.await);
+        })
+        .detach();
+        let early = executor::timeout(PATIENCE_MAX, &mut deleted).await;
+        drop(image_turn);
+        let deleted = async {
+            match early {
+                Ok(deleted) => deleted,
+                Err(_) => deleted.await,
+            }
+            .unwrap_or(Ok(()))
+        };
+        if let Err(error) = deleted.await {
+            warn!(%error, dir = %self.partition.log().dir().display(), "cannot remove the old folder of a replica that has moved; the next start removes it");
+        }
+    }
+}
