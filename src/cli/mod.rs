@@ -1,7 +1,7 @@
 //! The command line: one file a command.
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
-//! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`log`], [`bench`], [`tune`], [`generate`]),
+//! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
 //! then what they share: [`options`], [`command_config`] (TLS and SASL), [`output`] (tables, JSON,
 //! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
 //! JSON lines), [`units`], [`reassign`] (moving replicas), [`scratch`] (brokers as child processes).

@@ -26,6 +26,7 @@ pub mod connection;
 pub(crate) mod connector;
 pub mod consumer;
 mod deletions;
+pub(crate) mod disks;
 pub mod error;
 pub mod fetched;
 pub mod groups;

@@ -289,39 +289,14 @@ fn read_log_dirs_with(
     version: i16,
     mut on_failed: impl FnMut(&str),
 ) -> Result<(LogDirs, Vec<i64>), WireError> {
-    let flexible = version >= 2;
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
-    if version >= 3 {
-        reader.read_i16()?; // error of the whole
-    }
     let (mut dirs, mut usable) = (LogDirs::default(), Vec::new());
-    for _ in 0..reader.read_count(flexible, 4)? {
-        let (code, path) = (reader.read_i16()?, reader.read_string(flexible)?);
-        if code != 0 {
-            on_failed(path);
+    for dir in super::disks::read_dirs(body, version)?.1 {
+        if dir.error_code != 0 {
+            on_failed(&dir.path);
         }
-        dirs.paths.push(path.to_owned());
-        for _ in 0..reader.read_count(flexible, 2)? {
-            let topic = reader.read_string(flexible)?;
-            for _ in 0..reader.read_count(flexible, 21)? {
-                let partition = reader.read_i32()?;
-                let size = reader.read_i64()?;
-                reader.read_i64()?; // how far a move lags
-                let is_future = reader.read_bool()?;
-                reader.skip_tagged_fields(flexible)?;
-                if !is_future {
-                    let size = u64::try_from(size).unwrap_or(0);
-                    dirs.sizes.insert((topic.to_owned(), partition), size);
-                }
-            }
-            reader.skip_tagged_fields(flexible)?;
-        }
-        if version >= 4 {
-            reader.read_i64()?; // bytes of the file system
-            usable.push(reader.read_i64()?);
-        }
-        reader.skip_tagged_fields(flexible)?;
+        usable.extend((version >= 4).then(|| dir.usable_bytes.map_or(-1, u64::cast_signed)));
+        dirs.paths.push(dir.path);
+        dirs.sizes.extend(dir.replicas);
     }
     Ok((dirs, usable))
 }

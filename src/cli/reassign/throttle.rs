@@ -16,6 +16,12 @@ const SETTING: &str = "ringmain.reassignment.throttled.rate";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Rate(Option<u64>);
 
+impl Rate {
+    pub fn bytes_per_second(self) -> Option<u64> {
+        self.0
+    }
+}
+
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {

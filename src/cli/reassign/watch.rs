@@ -134,7 +134,7 @@ fn still_running(
     Ok(running)
 }
 
-fn progress_bar() -> ProgressBar {
+pub fn progress_bar() -> ProgressBar {
     match ProgressStyle::with_template(
         "{bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {msg} and {eta} left",
     ) {

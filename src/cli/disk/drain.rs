@@ -1,0 +1,447 @@
+//! `ringmain disk drain`. The broker gets all moves at once, and finishes them without the command.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use kafka_protocol::ResponseError;
+use serde::Serialize;
+
+use super::{Disk, DiskSelection, Node};
+use crate::cli::options::ConnectArgs;
+use crate::cli::output::{Column, Listing, counted, print_json, print_line, print_lines, tell};
+use crate::cli::reassign::throttle::{self, Rate};
+use crate::cli::reassign::watch::progress_bar;
+use crate::cli::units::show_bytes;
+use crate::cli::{Failure, interrupt};
+use crate::client::configs::{ConfigSource, Resource};
+use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
+use crate::client::{ClientError, Cluster};
+use crate::config::dir_moves::{CORDONED_DIRS, MOVE_RATE};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Between the lines of progress where there is no terminal for a bar.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+const DETACHED: &str = "submitted moves go on, and the cordon and a throttle stay; run the command again to watch them, or with --cancel";
+
+/// Cordon a disk, and move all its replicas to the broker's other disks while they are in use.
+#[derive(Debug, Args)]
+pub(super) struct DrainArgs {
+    #[command(flatten)]
+    selection: DiskSelection,
+    /// Move only to this disk; can be repeated
+    #[arg(long, value_name = "DISK")]
+    to: Vec<String>,
+    /// Bytes per second that the broker copies, such as 50MB, or `off`
+    #[arg(long, value_name = "RATE", value_parser = throttle::parse)]
+    throttle: Option<Rate>,
+    /// Cancel the moves off this disk, and let it take new replicas again
+    #[arg(long, conflicts_with = "to")]
+    cancel: bool,
+    /// Show the moves without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+struct Move {
+    topic: String,
+    partition: i32,
+    bytes: u64,
+    to: String,
+}
+
+/// By replica.
+type Plan = BTreeMap<TopicPartition, Move>;
+
+#[derive(Serialize)]
+struct Report<'a> {
+    node: i32,
+    path: &'a str,
+    dry_run: bool,
+    cancelled: bool,
+    bytes: u64,
+    moves: Vec<&'a Move>,
+}
+
+pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
+    let mut cluster = args.connect.connect()?;
+    let (node, source) = args.selection.find(&mut cluster)?;
+    let disk = &node.disks[source];
+    let mut plan = match args.cancel {
+        true => running(&node.disks, source),
+        false => plan(&node.disks, source, &args.to).map_err(Failure::run)?,
+    };
+    if !args.dry_run {
+        let mut drain = Drain {
+            cluster,
+            node: &node,
+            path: &disk.dir.path,
+            args,
+        };
+        match args.cancel {
+            true => drain.cancel(&plan)?,
+            false => drain.execute(&mut plan)?,
+        }
+    }
+    let report = Report {
+        node: node.broker.id,
+        path: &disk.dir.path,
+        dry_run: args.dry_run,
+        cancelled: args.cancel,
+        bytes: total_bytes(&plan),
+        moves: plan.values().collect(),
+    };
+    match args.json {
+        true => print_json(&report),
+        false => print(&report, disk),
+    }
+}
+
+fn total_bytes(plan: &Plan) -> u64 {
+    plan.values()
+        .fold(0, |sum, it| it.bytes.saturating_add(sum))
+}
+
+/// The moves off the disk that are in progress.
+fn running(disks: &[Disk], source: usize) -> Plan {
+    let replicas = disks[source].dir.replicas.iter();
+    let moves = replicas.filter_map(|(name, bytes)| {
+        let target = disks.iter().find(|it| it.dir.futures.contains_key(name))?;
+        Some((name.clone(), move_of(name, *bytes, target)))
+    });
+    moves.collect()
+}
+
+fn move_of(name: &TopicPartition, bytes: u64, target: &Disk) -> Move {
+    Move {
+        topic: name.0.clone(),
+        partition: name.1,
+        bytes,
+        to: target.dir.path.clone(),
+    }
+}
+
+/// Each replica goes to the disk with the fewest of its topic, and then with the most free space; the largest first.
+/// One that is moving to a suitable disk keeps it.
+fn plan(disks: &[Disk], source: usize, allowed: &[String]) -> Result<Plan, String> {
+    let path = &disks[source].dir.path;
+    if !disks[source].is_online() {
+        return Err(format!(
+            "{path} is offline and cannot be read; `ringmain disk forget` has its replicas rebuilt from other nodes"
+        ));
+    }
+    let is_usable = |it: &&Disk| it.dir.path != *path && it.is_online() && !it.is_cordoned;
+    let mut targets: Vec<&Disk> = disks.iter().filter(is_usable).collect();
+    if let Some(name) = (allowed.iter()).find(|name| !targets.iter().any(|it| it.is_named(name))) {
+        return Err(format!(
+            "`{name}` is no other disk of this node that is online and not cordoned; `ringmain disk list` shows them"
+        ));
+    }
+    targets.retain(|it| allowed.is_empty() || allowed.iter().any(|name| it.is_named(name)));
+    if targets.is_empty() {
+        return Err(format!(
+            "this node has no disk but {path} that is online and not cordoned; add one to log.dirs, or empty the node with `ringmain cluster decommission`"
+        ));
+    }
+    let mut free: Vec<u64> = (targets.iter())
+        .map(|it| it.dir.usable_bytes.unwrap_or(u64::MAX))
+        .collect();
+    let mut counts: BTreeMap<(usize, &str), usize> = BTreeMap::new();
+    for (index, target) in targets.iter().enumerate() {
+        for (topic, _) in target.dir.replicas.keys() {
+            *counts.entry((index, topic)).or_default() += 1;
+        }
+    }
+    let mut replicas: Vec<_> = disks[source].dir.replicas.iter().collect();
+    replicas.sort_by_key(|(_, bytes)| Reverse(**bytes));
+    let mut plan = Plan::new();
+    for (name, bytes) in replicas {
+        let copied = |index: usize| targets[index].dir.futures.get(name).copied();
+        let missing = |index| bytes.saturating_sub(copied(index).unwrap_or(0));
+        let fitting = (0..targets.len()).filter(|index| free[*index] > missing(*index));
+        let best = fitting.min_by_key(|index| {
+            let count = counts.get(&(*index, name.0.as_str())).copied();
+            (copied(*index).is_none(), count, Reverse(free[*index]))
+        });
+        let Some(index) = best else {
+            return Err(format!(
+                "the other disks have no room for {}-{} ({}); free some space, or move replicas to other nodes",
+                name.0,
+                name.1,
+                show_bytes(*bytes)
+            ));
+        };
+        free[index] -= missing(index);
+        *counts.entry((index, &name.0)).or_default() += 1;
+        plan.insert(name.clone(), move_of(name, *bytes, targets[index]));
+    }
+    Ok(plan)
+}
+
+struct Drain<'a> {
+    cluster: Cluster,
+    /// As it was at the beginning.
+    node: &'a Node,
+    path: &'a str,
+    args: &'a DrainArgs,
+}
+
+impl Drain<'_> {
+    /// Adds to the plan the replicas that reached the disk before its cordon did.
+    fn execute(&mut self, plan: &mut Plan) -> Result<(), Failure> {
+        self.set_cordoned(true)?;
+        let former_rate = self.set_throttle()?;
+        if !self.args.json && !plan.is_empty() {
+            let (count, bytes) = (counted(plan.len() as u64, "replica"), total_bytes(plan));
+            tell(&format!("moving {count}, {}", show_bytes(bytes)));
+        }
+        let watched = self.submit(plan.iter().map(|(name, it)| (name, &*it.to)));
+        let left = (watched.and_then(|()| self.watch(plan))).inspect_err(|_| tell(DETACHED))?;
+        if let Some(rate) = former_rate {
+            self.set(MOVE_RATE, rate.as_deref())?;
+        }
+        let failed = left.dir.details.iter().flat_map(|it| &it.failed_moves);
+        match (left.replica_count(), failed.into_iter().next()) {
+            (0, _) => Ok(()),
+            (count, example) => Err(Failure::run(format!(
+                "{} still holds {} and stays cordoned; {}",
+                self.path,
+                counted(count as u64, "replica"),
+                example.map_or(
+                    "they are offline, or their moves were cancelled; see `ringmain cluster status` and the broker's log".to_owned(),
+                    |it| format!("{} did not move: {}", it.partition, it.reason)
+                )
+            ))),
+        }
+    }
+
+    fn cancel(&mut self, running: &Plan) -> Result<(), Failure> {
+        self.set_cordoned(false)?;
+        self.set_throttle()?;
+        let path = self.path;
+        self.submit(running.keys().map(|name| (name, path)))
+    }
+
+    /// Returns the disk when nothing moves off it any more.
+    fn watch(&mut self, planned: &mut Plan) -> Result<Disk, Failure> {
+        let bar = progress_bar();
+        let interrupted = bar.clone();
+        interrupt::on_signal(move |signal| {
+            interrupted.finish_and_clear();
+            tell(DETACHED);
+            interrupt::die_of(signal)
+        })?;
+        let mut told_at = Instant::now();
+        loop {
+            let started = Instant::now();
+            let mut disks = self.describe()?;
+            let source = disks.iter().position(|it| it.dir.path == self.path);
+            let source = source.ok_or_else(|| Failure::run("the disk has left log.dirs"))?;
+            let running = running(&disks, source);
+            if running.is_empty() {
+                let is_new = |name| !planned.contains_key(name);
+                if !disks[source].is_cordoned || !disks[source].dir.replicas.keys().any(is_new) {
+                    bar.finish_and_clear();
+                    return Ok(disks.swap_remove(source));
+                }
+                let more = plan(&disks, source, &self.args.to).map_err(Failure::run)?;
+                self.submit(more.iter().map(|(name, it)| (name, &*it.to)))?;
+                planned.extend(more);
+                continue;
+            }
+            let copied = |name| disks.iter().find_map(|it| it.dir.futures.get(name));
+            let missing = running.iter().fold(0, |sum, (name, it)| {
+                let missing = it.bytes.saturating_sub(copied(name).copied().unwrap_or(0));
+                missing.saturating_add(sum)
+            });
+            planned.extend(running.clone());
+            let (total, left) = (
+                total_bytes(planned),
+                counted(running.len() as u64, "replica"),
+            );
+            let done = total.saturating_sub(missing);
+            if bar.is_hidden() && told_at.elapsed() >= LINE_INTERVAL {
+                told_at = Instant::now();
+                let (done, total) = (show_bytes(done), show_bytes(total));
+                tell(&format!("{done} of {total} copied, {left} left"));
+            }
+            bar.set_length(total);
+            bar.set_position(done);
+            bar.set_message(left);
+            // A broker with many partitions is asked less often.
+            std::thread::sleep((4 * started.elapsed()).clamp(POLL_INTERVAL, LINE_INTERVAL));
+        }
+    }
+
+    /// Waits for a broker that restarts, up to the timeout.
+    fn describe(&mut self) -> Result<Vec<Disk>, Failure> {
+        let started = Instant::now();
+        loop {
+            match Node::describe(&mut self.cluster, self.node.broker.clone()) {
+                Ok(node) => return Ok(node.disks),
+                Err(error) if started.elapsed() >= self.args.connect.timeout => {
+                    return Err(error.into());
+                }
+                Err(_) => {
+                    std::thread::sleep(POLL_INTERVAL);
+                    if let Ok(cluster) = self.args.connect.connect() {
+                        self.cluster = cluster;
+                    }
+                }
+            }
+        }
+    }
+
+    fn submit<'m>(
+        &mut self,
+        moves: impl Iterator<Item = (&'m TopicPartition, &'m str)>,
+    ) -> Result<(), Failure> {
+        use ResponseError::{ReplicaNotAvailable, UnknownTopicOrPartition};
+        let mut by_target: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
+        for (name, to) in moves {
+            by_target.entry(to).or_default().push(name);
+        }
+        let client = self.cluster.broker(&self.node.broker.address)?;
+        // It was deleted or reassigned meanwhile.
+        let gone = [ReplicaNotAvailable.code(), UnknownTopicOrPartition.code()];
+        for (to, replicas) in by_target {
+            for chunk in replicas.chunks(PARTITIONS_PER_REQUEST_MAX) {
+                let mut refusals = client.move_to_dir(to, chunk)?.into_iter();
+                if let Some(((topic, partition), code)) = refusals.find(|it| !gone.contains(&it.1))
+                {
+                    let what = format!("cannot move {topic}-{partition} to {to}");
+                    return Err(ClientError::refused(what, code, None).into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn set_cordoned(&mut self, is_cordoned: bool) -> Result<(), Failure> {
+        let disks = self.node.disks.iter();
+        let cordoned = disks.filter(|it| match it.dir.path == self.path {
+            true => is_cordoned,
+            false => it.is_cordoned,
+        });
+        let paths: Vec<&str> = cordoned.map(|it| it.dir.path.as_str()).collect();
+        // An empty list, not none: that would bring back the value of the broker's file.
+        self.set(CORDONED_DIRS, Some(&paths.join(",")))
+    }
+
+    /// Returns the broker's own former value if `--throttle` has replaced it.
+    fn set_throttle(&mut self) -> Result<Option<Option<String>>, Failure> {
+        let Some(rate) = self.args.throttle else {
+            return Ok(None);
+        };
+        let broker = &self.node.broker;
+        let client = self.cluster.broker(&broker.address)?;
+        let mut former =
+            client.describe_configs(Resource::Broker(broker.id), Some(&[MOVE_RATE]))?;
+        let former = former.pop().filter(|it| it.source == ConfigSource::Broker);
+        let value = rate.bytes_per_second().map(|it| it.to_string());
+        self.set(MOVE_RATE, value.as_deref())?;
+        // `off` is for good, and the same rate is that of an earlier, interrupted drain.
+        let former = former.and_then(|it| it.value);
+        Ok(Some(
+            former.filter(|it| value.as_ref().is_some_and(|new| new != it)),
+        ))
+    }
+
+    fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), Failure> {
+        let broker = &self.node.broker;
+        let client = self.cluster.broker(&broker.address)?;
+        Ok(client.set_config(Resource::Broker(broker.id), name, value)?)
+    }
+}
+
+fn print(report: &Report<'_>, disk: &Disk) -> Result<(), Failure> {
+    use Column::{Number, Text};
+    if report.dry_run && !report.moves.is_empty() {
+        let mut listing = Listing::new(&[Text("PARTITION"), Number("SIZE"), Text("TO")]);
+        for it in &report.moves {
+            let partition = format!("{}-{}", it.topic, it.partition);
+            listing.row([partition, show_bytes(it.bytes), it.to.clone()]);
+        }
+        print_lines(&listing.text())?;
+    }
+    let name = format!("{} of node {}", report.path, report.node);
+    let count = report.moves.len() as u64;
+    let (moves, bytes) = (counted(count, "move"), show_bytes(report.bytes));
+    let replicas = format!("{} ({bytes})", counted(count, "replica"));
+    let next = match disk
+        .dir
+        .details
+        .as_ref()
+        .is_some_and(|it| it.holds_metadata)
+    {
+        true => "it still holds the node's metadata",
+        false => "to remove it, take it out of log.dirs and restart the node",
+    };
+    print_line(&match (report.cancelled, report.dry_run) {
+        (true, true) => format!("would cancel {moves} and uncordon {name}"),
+        (true, false) => format!("cancelled {moves}; {name} takes new replicas"),
+        (false, true) => format!("would cordon {name} and move {replicas}"),
+        (false, false) => {
+            format!("moved {replicas}; {name} is cordoned and has no replicas; {next}")
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::disks::DescribedDir;
+
+    fn disk(path: &str, usable_bytes: u64, replicas: &[(i32, u64)]) -> Disk {
+        let replicas = replicas.iter();
+        let dir = DescribedDir {
+            path: path.to_owned(),
+            usable_bytes: Some(usable_bytes),
+            replicas: replicas.map(|it| (("t".to_owned(), it.0), it.1)).collect(),
+            ..DescribedDir::default()
+        };
+        Disk {
+            dir,
+            is_cordoned: false,
+        }
+    }
+
+    #[test]
+    fn replicas_are_spread_over_the_disks_that_can_take_them() {
+        let targets = |disks: &[Disk], allowed: &[String]| {
+            plan(disks, 0, allowed)
+                .map(|plan| plan.into_values().map(|it| it.to).collect::<String>())
+        };
+        let mut disks = [
+            disk("/a", 0, &[(0, 50), (1, 40), (2, 30)]),
+            disk("/b", 1000, &[(3, 1)]),
+            disk("/c", 100, &[]),
+        ];
+        assert_eq!(targets(&disks, &[]).unwrap(), "/c/b/c");
+        assert_eq!(targets(&disks, &["/b/".into()]).unwrap(), "/b/b/b");
+        disks[1].dir.futures.insert(("t".to_owned(), 0), 10);
+        assert_eq!(targets(&disks, &[]).unwrap(), "/b/c/c");
+        disks[1].is_cordoned = true;
+        assert!(
+            targets(&disks, &[])
+                .unwrap_err()
+                .contains("no room for t-2")
+        );
+        assert!(
+            targets(&disks, &["/b".into()])
+                .unwrap_err()
+                .contains("`/b`")
+        );
+        disks[2].dir.error_code = 56;
+        assert!(targets(&disks, &[]).unwrap_err().contains("no disk but /a"));
+    }
+}

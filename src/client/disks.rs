@@ -1,0 +1,130 @@
+//! A broker's data directories, and moves of replicas between them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
+use kafka_protocol::messages::{AlterReplicaLogDirsRequest, ApiKey, DescribeLogDirsRequest};
+
+use super::reassignments::TopicPartition;
+use super::responses::text;
+use super::topics::topic_name;
+use super::{Client, ClientError};
+use crate::protocol::dir_details::{DirDetails, TAG};
+use crate::protocol::wire::{Reader, WireError};
+
+/// One result of DescribeLogDirs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DescribedDir {
+    pub path: String,
+    pub error_code: i16,
+    pub total_bytes: Option<u64>,
+    pub usable_bytes: Option<u64>,
+    /// Sizes in bytes.
+    pub replicas: BTreeMap<TopicPartition, u64>,
+    /// Of replicas that are moving here: the bytes that are copied.
+    pub futures: BTreeMap<TopicPartition, u64>,
+    /// Only from Ringmain.
+    pub details: Option<DirDetails>,
+}
+
+impl Client {
+    pub(crate) fn describe_dirs(&mut self) -> Result<Vec<DescribedDir>, ClientError> {
+        let api = ApiKey::DescribeLogDirs;
+        let version = self.version(api, 2, 4)?;
+        let request = DescribeLogDirsRequest::default()
+            .with_topics(None)
+            .with_unknown_tagged_field(TAG, Bytes::new());
+        let body = self.call(api, version, &request)?;
+        match read_dirs(&body, version).map_err(|source| self.unreadable(api, source))? {
+            (0, dirs) => Ok(dirs),
+            (code, _) => {
+                let what = format!("no data directories from {}", self.address());
+                Err(ClientError::refused(what, code, None))
+            }
+        }
+    }
+
+    /// Asks for moves of replicas to the directory `path`. Returns the error codes of those that are refused.
+    pub(crate) fn move_to_dir(
+        &mut self,
+        path: &str,
+        replicas: &[&TopicPartition],
+    ) -> Result<Vec<(TopicPartition, i16)>, ClientError> {
+        let api = ApiKey::AlterReplicaLogDirs;
+        let version = self.version(api, 1, 1)?;
+        let topics = replicas.chunk_by(|a, b| a.0 == b.0).map(|replicas| {
+            AlterReplicaLogDirTopic::default()
+                .with_name(topic_name(&replicas[0].0))
+                .with_partitions(replicas.iter().map(|it| it.1).collect())
+        });
+        let dir = AlterReplicaLogDir::default()
+            .with_path(text(path))
+            .with_topics(topics.collect());
+        let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]);
+        let body = self.call(api, version, &request)?;
+        read_refusals(&body).map_err(|source| self.unreadable(api, source))
+    }
+}
+
+/// DescribeLogDirs 1 to 4, with the error code of the whole.
+pub(super) fn read_dirs(body: &[u8], version: i16) -> Result<(i16, Vec<DescribedDir>), WireError> {
+    let flexible = version >= 2;
+    let mut reader = Reader::of_response(body);
+    reader.read_i32()?; // throttle time
+    let code = if version >= 3 { reader.read_i16()? } else { 0 };
+    let mut dirs = Vec::new();
+    for _ in 0..reader.read_count(flexible, 4)? {
+        let mut dir = DescribedDir {
+            error_code: reader.read_i16()?,
+            path: reader.read_string(flexible)?.to_owned(),
+            ..DescribedDir::default()
+        };
+        for _ in 0..reader.read_count(flexible, 2)? {
+            let topic = reader.read_string(flexible)?;
+            for _ in 0..reader.read_count(flexible, 21)? {
+                let partition = reader.read_i32()?;
+                let size = u64::try_from(reader.read_i64()?).unwrap_or(0);
+                reader.read_i64()?; // offset lag
+                let sizes = match reader.read_bool()? {
+                    true => &mut dir.futures,
+                    false => &mut dir.replicas,
+                };
+                sizes.insert((topic.to_owned(), partition), size);
+                reader.skip_tagged_fields(flexible)?;
+            }
+            reader.skip_tagged_fields(flexible)?;
+        }
+        if version >= 4 {
+            dir.total_bytes = reader.read_i64()?.try_into().ok();
+            dir.usable_bytes = reader.read_i64()?.try_into().ok();
+        }
+        reader.read_tagged_fields(flexible, |tag, mut field| {
+            if tag == TAG.unsigned_abs() {
+                dir.details = serde_json::from_slice(field.take(field.remaining())?).ok();
+            }
+            Ok(())
+        })?;
+        dirs.push(dir);
+    }
+    Ok((code, dirs))
+}
+
+/// AlterReplicaLogDirs 1.
+fn read_refusals(body: &[u8]) -> Result<Vec<(TopicPartition, i16)>, WireError> {
+    let mut reader = Reader::of_response(body);
+    reader.read_i32()?; // throttle time
+    let mut refusals = Vec::new();
+    for _ in 0..reader.read_count(false, 6)? {
+        let topic = reader.read_string(false)?;
+        for _ in 0..reader.read_count(false, 6)? {
+            let (partition, code) = (reader.read_i32()?, reader.read_i16()?);
+            if code != 0 {
+                refusals.push(((topic.to_owned(), partition), code));
+            }
+        }
+    }
+    Ok(refusals)
+}
