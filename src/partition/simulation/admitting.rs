@@ -28,7 +28,7 @@ impl Broker {
     pub fn admission(&self, key: PartitionKey) -> Rc<RefCell<Admission>> {
         match self.routing.moved_to.borrow().get(&key) {
             Some(core) => Rc::clone(&core.admission),
-            None => Rc::clone(&self.cores.borrow()[usize::from(self.home_of(key).0)].admission),
+            None => (self.home_of(key).unwrap_or_else(|| self.cores().remove(0))).admission,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 
 use futures_lite::future::yield_now;
@@ -10,12 +10,14 @@ use futures_lite::future::yield_now;
 use super::admitting::Routing;
 use super::control::{Control, SESSION_TIMEOUT};
 use super::coordinators::Coordinators;
+use super::disks::path_of;
 use super::fetching::Connections;
 use super::invariants::Observed;
 use super::scheduler::Process;
 use super::world::{World, partition_in};
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId};
 use crate::cluster::MetadataImage;
+use crate::cluster::log_dirs::DirIndex;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use crate::io::disk::Disk;
 use crate::io::local::{Gate, Notify, Semaphore};
@@ -52,7 +54,10 @@ pub struct Broker {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub process: Rc<Process>,
-    pub disk: SimDisk,
+    pub disks: Vec<SimDisk>,
+    /// The second one.
+    pub has_failed_disk: Cell<bool>,
+    pub disk_move_turn: Semaphore,
     pub control: Control,
     pub coordinators: Coordinators,
     pub connections: Connections,
@@ -77,6 +82,9 @@ pub struct Broker {
 
 #[derive(Clone)]
 pub struct Core {
+    pub dir: DirIndex,
+    /// Among the cores of its disk.
+    pub position: ShardId,
     pub storage: Rc<CoreStorage<SimDisk>>,
     pub logs: Rc<LogManager<SimDisk, Replica>>,
     pub repairs: Rc<Repairs<SimDisk>>,
@@ -110,15 +118,17 @@ impl World {
 
 impl Broker {
     pub fn start(world: &Rc<World>, node: NodeId) -> Rc<Self> {
-        let disk = world.machine(node).disk.borrow().clone();
-        disk.hold_flushes();
+        let disks = world.machine(node).disks.borrow().clone();
+        disks.iter().for_each(SimDisk::hold_flushes);
         let incarnation = Incarnation(world.next_seed());
         let broker = Rc::new_cyclic(|broker| Self {
             world: Rc::clone(world),
             node,
             incarnation,
             process: Process::new(&world.clock, node, world.next_seed()),
-            disk,
+            disks,
+            has_failed_disk: world.machine(node).is_second_disk_unmounted.clone(),
+            disk_move_turn: Semaphore::new(1),
             control: Control::open(world, node, incarnation),
             coordinators: Coordinators::new(broker),
             connections: Connections::default(),
@@ -157,7 +167,7 @@ impl Broker {
         if self.is_disk_stalled.get() {
             return;
         }
-        for flush in self.disk.take_held_flushes() {
+        for flush in self.disks.iter().flat_map(SimDisk::take_held_flushes) {
             self.process
                 .after(self.world.below(self.world.plan.flush_ms_max + 1), || {
                     drop(flush)
@@ -167,18 +177,55 @@ impl Broker {
 
     /// Opens the replicas of the saved image, on any number of cores.
     pub async fn recover(self: &Rc<Self>, image: &MetadataImage) {
-        let (world, data_dir) = (&self.world, Path::new(DATA_DIR));
-        self.disk.create_dir_all(data_dir).await.unwrap();
-        self.disk.sync_dir(Path::new("/")).await.unwrap();
+        let world = &self.world;
+        if self.has_failed_disk.get() {
+            world.trace.count(self.node, "unmounted disk");
+        }
+        for dir in self.online_dirs() {
+            self.disk(dir).create_dir_all(path_of(dir)).await.unwrap();
+            self.disk(dir).sync_dir(Path::new("/")).await.unwrap();
+        }
+        if world.plan.disk_count > 1 {
+            let is_gone = |key| image.is_assigned_elsewhere(key, self.node);
+            let replica_dirs = &world.machine(self.node).replica_dirs;
+            (replica_dirs.borrow_mut()).remap(|key, dir| (!is_gone(key)).then_some(dir));
+            self.settle_moves().await;
+        }
         self.sweep_unassigned(image).await;
+        self.place_new(&MetadataImage::empty(""), image);
+        for dir in self.online_dirs() {
+            self.recover_dir(dir, image).await;
+        }
+        for core in self.cores() {
+            core.logs.save_first_checkpoint().await.unwrap();
+        }
+        for core in self.cores() {
+            core.logs.start_commit_log().await.unwrap();
+        }
+        // Recovery reads through extents too, but no consumer has those.
+        self.disks.iter().for_each(SimDisk::forget_fetches);
+        for replica in self.replicas() {
+            if !world.has_damaged_segment(self.node, replica.key()) {
+                world.audit(self.node, &replica).await;
+            }
+        }
+        self.apply(image).await;
+        self.start_coordinators();
+        self.start_upkeep();
+    }
+
+    async fn recover_dir(self: &Rc<Self>, dir: DirIndex, image: &MetadataImage) {
+        let (world, disk, data_dir) = (&self.world, self.disk(dir), path_of(dir));
+        let is_here = |key| world.dir_of(self.node, key) == dir;
         let shard_count = world.pick(&[1, 1, 2]);
         let reader = StartupReader::new(data_dir, shard_count, placement);
         for shard in (0..shard_count).map(ShardId) {
-            let replicas = Some(folders_of(image, self.node));
-            let mut found = reader.read(&self.disk, shard, replicas).await.unwrap();
+            let mut replicas = folders_of(image, self.node);
+            replicas.retain(|(key, _)| is_here(*key));
+            let mut found = reader.read(disk, shard, Some(replicas)).await.unwrap();
             let tail_bytes = world.pick(&[1_000, 100_000]);
             let storage = CoreStorage::new(
-                self.disk.clone(),
+                disk.clone(),
                 Rc::clone(&self.process.spawner),
                 tail_bytes,
                 100_000,
@@ -187,7 +234,7 @@ impl Broker {
             storage.backlog.attach(reader.backlog());
             storage.set_direct_bytes_min(world.pick(&[400, 9_000]));
             let setup = ManagerSetup {
-                data_dir: PathBuf::from(DATA_DIR),
+                data_dir: data_dir.to_owned(),
                 shard,
                 shard_count,
                 placement,
@@ -199,6 +246,8 @@ impl Broker {
             };
             let logs = LogManager::new(Rc::clone(&storage), setup);
             let core = Core {
+                dir,
+                position: shard,
                 admission: Rc::default(),
                 repairs: Rc::new(Repairs::new(self.node, Rc::clone(&logs))),
                 logs,
@@ -206,51 +255,44 @@ impl Broker {
             };
             self.cores.borrow_mut().push(core.clone());
             for key in self.unopened(image) {
-                if placement(key.topic_id, key.partition, shard_count) == shard {
+                if is_here(key) && placement(key.topic_id, key.partition, shard_count) == shard {
                     self.open(&core, key, &mut found).await;
                 }
             }
+            (found.logged.partitions).retain(|&(topic_id, partition), _| {
+                is_here(PartitionKey {
+                    topic_id,
+                    partition,
+                })
+            });
             core.logs.finish_recovery(found).await.unwrap();
         }
-        for core in self.cores() {
-            core.logs.save_first_checkpoint().await.unwrap();
-        }
-        for core in self.cores() {
-            core.logs.start_commit_log().await.unwrap();
-        }
-        // Recovery reads through extents too, but no consumer has those.
-        self.disk.forget_fetches();
-        for replica in self.replicas() {
-            if !world.has_damaged_segment(self.node, replica.key()) {
-                world.audit(self.node, &replica).await;
-            }
-        }
-        self.apply(image).await;
-        self.start_coordinators();
-        self.start_upkeep();
     }
 
     pub async fn apply(self: &Rc<Self>, image: &MetadataImage) {
         let _lock = self.placement_lock.acquire(1).await;
+        self.apply_locked(image).await;
+    }
+
+    pub async fn apply_locked(self: &Rc<Self>, image: &MetadataImage) {
+        self.place_new(&self.image(), image);
         self.drop_unassigned(image).await;
         for key in self.unopened(image) {
             let former = self.dropped_by.borrow_mut().remove(&key);
             let core = former
                 .inspect(|_| self.world.trace.count(self.node, "replica returned"))
-                .unwrap_or_else(|| self.cores().remove(self.home_of(key).0.into()));
-            self.open(&core, key, &mut Found::default()).await;
+                .or_else(|| self.home_of(key));
+            if let Some(core) = core {
+                self.open(&core, key, &mut Found::default()).await;
+            }
         }
         if image
             .registration(self.node)
             .is_some_and(|it| it.incarnation == self.incarnation)
         {
             for key in self.lost.take() {
-                lost::clear(
-                    &self.disk,
-                    &Path::new(DATA_DIR).join(self.world.folder(key)),
-                )
-                .await
-                .unwrap();
+                let (disk, folder) = self.world.locate(self.node, key);
+                lost::clear(&disk, &folder).await.unwrap();
             }
         }
         for replica in self.replicas() {
@@ -280,7 +322,7 @@ impl Broker {
         }
         // Keeps the lock from an image that would open the logs again.
         self.has_exited.set(true);
-        self.record_clean_stop(epoch);
+        self.record_clean_stop(epoch.filter(|_| !self.has_failed_disk.get()));
         std::future::pending().await
     }
 
@@ -308,7 +350,7 @@ impl Broker {
             };
             setup.identity = owner.logs.prepare_assigned(key, &setup.dir).await.unwrap();
             if lost::detect(
-                &this.disk,
+                &owner.storage.disk,
                 &setup.dir,
                 key.topic_id,
                 setup.checkpoint.as_ref(),
@@ -356,7 +398,7 @@ impl Broker {
     pub fn setup(&self, core: &Core, key: PartitionKey, moves: u16) -> PartitionSetup {
         let world = &self.world;
         PartitionSetup {
-            dir: Path::new(DATA_DIR).join(world.folder(key)),
+            dir: path_of(core.dir).join(world.folder(key)),
             identity: core.logs.identity(key, moves),
             node: self.node,
             leader_epoch: LeaderEpoch::UNKNOWN,
@@ -381,8 +423,15 @@ impl Broker {
                 .collect(),
             ..ReplicaReport::default()
         };
-        for core in self.cores() {
+        report.offline.extend(self.failed_replicas(&self.image()));
+        let cores = self.cores();
+        for core in &cores {
             core.repairs.report(&mut report, self.world.clock.now());
+        }
+        if self.world.plan.disk_count > 1 {
+            let unwritable = cores.iter().flat_map(|it| it.repairs.unwritable());
+            report.unwritable.extend(unwritable);
+            report.is_disk_full &= cores.iter().all(|it| it.repairs.is_disk_full());
         }
         report
     }
@@ -405,14 +454,6 @@ impl Broker {
 
     pub fn cores(&self) -> Vec<Core> {
         self.cores.borrow().clone()
-    }
-
-    pub fn home_of(&self, key: PartitionKey) -> ShardId {
-        placement(
-            key.topic_id,
-            key.partition,
-            self.cores.borrow().len() as u16,
-        )
     }
 
     pub fn core_of(&self, key: PartitionKey) -> Option<Core> {

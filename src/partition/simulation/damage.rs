@@ -5,10 +5,12 @@ use std::path::Path;
 use futures_lite::future::block_on;
 
 use super::broker::DATA_DIR;
+use super::disks::path_of;
 use super::world::World;
 use crate::base::NodeId;
 use crate::cluster::store::{MetadataFile, MetadataFiles};
 use crate::io::disk::Disk;
+use crate::io::sim_disk::SimDisk;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::PARTITION_METADATA;
@@ -31,8 +33,9 @@ impl World {
                 .iter()
                 .rfind(|it| !it.is_active && !it.has_marker && it.end <= end)
         {
-            let path = self.dir(key).join(file_name(segment.base, FileKind::Log));
-            self.overwrite(node, &path, BATCH_CRC_POSITION, "damaged segment");
+            let (disk, folder) = self.locate(node, key);
+            let path = folder.join(file_name(segment.base, FileKind::Log));
+            self.overwrite(node, &disk, &path, BATCH_CRC_POSITION, "damaged segment");
             self.machine(node).damaged.set(Some(key));
         }
     }
@@ -51,18 +54,22 @@ impl World {
     }
 
     pub fn damage_folder(&self, node: NodeId, key: PartitionKey) {
+        let (disk, folder) = self.locate(node, key);
         self.overwrite(
             node,
-            &self.dir(key).join(PARTITION_METADATA),
+            &disk,
+            &folder.join(PARTITION_METADATA),
             0,
             "damaged folder",
         );
     }
 
     pub fn damage_commit_log(&self, node: NodeId) {
+        let dir = self.any_dir();
         self.overwrite(
             node,
-            &Path::new(DATA_DIR).join("core-000/commit-1.log"),
+            &self.disk(node, dir),
+            &path_of(dir).join("core-000/commit-1.log"),
             0,
             "damaged commit log",
         );
@@ -80,10 +87,11 @@ impl World {
 
     /// Down to the reserve: appends are refused, and other writes go on.
     pub fn fill_disk(&self, node: NodeId, is_full: bool) {
-        self.machine(node)
-            .disk
-            .borrow()
-            .report_free_bytes(if is_full { 0 } else { u64::MAX });
+        match is_full {
+            true => self.disk(node, self.any_dir()).report_free_bytes(0),
+            false => (self.machine(node).disks.borrow().iter())
+                .for_each(|it| it.report_free_bytes(u64::MAX)),
+        }
     }
 
     pub fn has_damaged_copy(&self, node: NodeId) -> bool {
@@ -91,23 +99,21 @@ impl World {
     }
 
     pub fn has_folder(&self, node: NodeId, suffix: &str) -> bool {
-        let names = block_on(
-            self.machine(node)
-                .disk
-                .borrow()
-                .list_dir(Path::new(DATA_DIR)),
-        );
-        names.unwrap().iter().any(|name| name.ends_with(suffix))
+        self.dirs().into_iter().any(|dir| {
+            let names = block_on(self.disk(node, dir).list_dir(path_of(dir)));
+            names.unwrap().iter().any(|name| name.ends_with(suffix))
+        })
     }
 
-    fn overwrite(&self, node: NodeId, path: &Path, position: usize, event: &'static str) {
-        if self
-            .machine(node)
-            .disk
-            .borrow()
-            .damage(path, position, b"junk")
-            .is_ok()
-        {
+    fn overwrite(
+        &self,
+        node: NodeId,
+        disk: &SimDisk,
+        path: &Path,
+        position: usize,
+        event: &'static str,
+    ) {
+        if disk.damage(path, position, b"junk").is_ok() {
             self.trace.count(node, event);
         }
     }

@@ -1,11 +1,10 @@
 //! What goes wrong in a random run. To add a fault, write a method and list it in [`FAULTS`].
 
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use futures_lite::future::block_on;
 
-use super::broker::{Broker, DATA_DIR};
+use super::broker::Broker;
 use super::network::{Kind, Message};
 use super::requests::{Acks, Request};
 use super::world::{CLIENTS, Stop, World};
@@ -41,6 +40,9 @@ const FAULTS: &[Fault] = &[
     Injector::damage_derived_file,
 ];
 
+/// Further ones, for nodes with two disks.
+const DISK_FAULTS: &[Fault] = &[Injector::fail_disk, Injector::move_between_disks];
+
 pub struct Injector {
     world: Rc<World>,
     /// Each ends a fault at its time.
@@ -60,6 +62,7 @@ impl Injector {
             .map(|_| world.pick(FAULTS))
             // It has many forms, and strikes only once a run.
             .chain([Self::destroy_data as Fault])
+            .chain(DISK_FAULTS.repeat(2 * usize::from(world.plan.disk_count - 1)))
             .collect();
         let (fault_percent, restart_percent) = (world.pick(&[5, 10, 20]), world.pick(&[4, 10, 40]));
         let end_ms = world.clock.now_ms() + duration_ms;
@@ -138,7 +141,7 @@ impl Injector {
         let (world, machine) = (&self.world, self.world.machine(node));
         world.start_node(node);
         if world.percent(70) {
-            let disk = machine.disk.borrow();
+            let disk = world.disk(node, world.any_dir());
             disk.crash_at(disk.operations() + 1 + world.below(120));
         } else {
             machine.metadata.borrow().set_faults(Faults {
@@ -283,6 +286,40 @@ impl Injector {
         self.write_burst(key);
     }
 
+    fn move_between_disks(&mut self, key: PartitionKey, node: NodeId) {
+        for node in self.world.plan.nodes() {
+            self.world
+                .on_broker(node, self.world.below(50), move |broker| {
+                    broker.spawn(async move |it| {
+                        it.move_to_other_disk(key).await.unwrap_or_default()
+                    });
+                });
+        }
+        self.write_burst(key);
+        if self.world.percent(20) {
+            self.world.run_for(self.world.below(200));
+            self.crash(key, node);
+        }
+    }
+
+    /// The disk comes back with a restart, or is forgotten, which destroys data.
+    fn fail_disk(&mut self, key: PartitionKey, node: NodeId) {
+        self.write_burst(key);
+        let world = Rc::clone(&self.world);
+        world.on_broker(node, 0, |it| it.spawn(Broker::fail_second_disk));
+        match world.below(3) {
+            0 if !std::mem::replace(&mut self.has_destroyed_data, true) => {
+                world.on_broker(node, 1, |it| it.spawn(Broker::forget_second_disk));
+            }
+            1 => {
+                world.machine(node).is_second_disk_unmounted.set(true);
+                self.crash(key, node);
+            }
+            _ => {}
+        }
+        self.later(move |world| world.restart_with_both_disks(node));
+    }
+
     fn reassign(&mut self, key: PartitionKey, node: NodeId) {
         self.world.reassign_randomly(node, key);
     }
@@ -317,7 +354,7 @@ impl Injector {
     fn damage_derived_file(&mut self, key: PartitionKey, node: NodeId) {
         self.crash(key, node);
         let world = &self.world;
-        let (disk, dir) = (world.machine(node).disk.borrow(), world.dir(key));
+        let (disk, dir) = world.locate(node, key);
         let suffix = world.pick(&[LEADER_EPOCH_CHECKPOINT, ".snapshot", "index"]);
         let names = block_on(disk.list_dir(&dir)).unwrap_or_default();
         if let Some(name) = names.iter().rfind(|name| name.ends_with(suffix)) {
@@ -336,7 +373,7 @@ impl World {
         self.trace.log(CLIENTS, format_args!("the faults end"));
         self.heal_network();
         for node in self.plan.nodes() {
-            self.machine(node).disk.borrow().crash_at(u64::MAX);
+            (self.machine(node).disks.borrow().iter()).for_each(|it| it.crash_at(u64::MAX));
             self.machine(node)
                 .metadata
                 .borrow()
@@ -346,6 +383,9 @@ impl World {
         }
         // A process that was paused may have a shutdown pending.
         self.run_for(1);
+        for node in self.plan.nodes() {
+            self.restart_with_both_disks(node);
+        }
         self.run_until("all nodes are active", || {
             self.plan.nodes().for_each(|node| self.start_node(node));
             self.are_all_active()
@@ -375,7 +415,12 @@ impl World {
         self.stop_node(node, Stop::Kill);
         self.trace.count(node, "wipe");
         let machine = self.machine(node);
-        machine.disk.replace(SimDisk::new(self.next_seed()));
+        machine
+            .disks
+            .borrow_mut()
+            .fill_with(|| SimDisk::new(self.next_seed()));
+        machine.replica_dirs.take();
+        machine.is_second_disk_unmounted.set(false);
         machine.metadata.replace(SimFiles::new(self.next_seed()));
         machine.clean_stop.take();
         machine.checkpointed.take();
@@ -386,15 +431,19 @@ impl World {
     /// Stops a node and removes the folder of a replica.
     pub fn remove_folder(&self, node: NodeId, key: PartitionKey) {
         self.stop_node(node, Stop::Kill);
-        let disk = self.machine(node).disk.borrow();
-        if block_on(disk.remove_dir_all(&self.dir(key))).is_ok() {
-            block_on(disk.sync_dir(Path::new(DATA_DIR))).unwrap();
+        let (disk, folder) = self.locate(node, key);
+        if block_on(disk.remove_dir_all(&folder)).is_ok() {
+            block_on(disk.sync_dir(folder.parent().unwrap())).unwrap();
             self.trace.count(node, "removed folder");
             self.machine(node).destroyed.borrow_mut().insert(key);
         }
     }
 
-    pub fn dir(&self, key: PartitionKey) -> PathBuf {
-        Path::new(DATA_DIR).join(self.folder(key))
+    /// Does nothing to a node whose disks work.
+    fn restart_with_both_disks(&self, node: NodeId) {
+        self.machine(node).is_second_disk_unmounted.set(false);
+        if self.broker(node).is_some_and(|it| it.has_failed_disk.get()) {
+            self.stop_node(node, self.any_stop());
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! | files | what |
 //! |---|---|
 //! | [`scheduler`], [`network`], [`plan`], [`world`], [`trace`] | time, messages and machines |
-//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`coordinators`] | one process; they stand in for `shard` and `node` |
+//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`audit`] | what was written, committed and promised, and the checks against it |
 //! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`] | the tests |
@@ -21,6 +21,7 @@ mod coordinator_scenarios;
 mod coordinators;
 mod cut_off_scenarios;
 mod damage;
+mod disks;
 mod faults;
 mod fetching;
 mod history;

@@ -11,6 +11,8 @@ use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
 pub struct Plan {
     pub seed: u64,
     pub node_count: i32,
+    /// Of each node: 1 or 2.
+    pub disk_count: u16,
     /// Each has one partition.
     pub topics: Vec<Topic>,
     pub min_in_sync: usize,
@@ -74,6 +76,7 @@ impl Plan {
         let mut plan = Self {
             seed,
             node_count,
+            disk_count: 1,
             topics: topics.collect(),
             min_in_sync: pick(random, &[1, 2, 2]),
             allows_unclean_election: random.percent(10),
@@ -91,6 +94,7 @@ impl Plan {
         if random.percent(50) {
             plan.add_coordinators(|| place(random));
         }
+        plan.disk_count = pick(random, &[1, 1, 2]);
         plan
     }
 

@@ -1,14 +1,15 @@
 //! Reassignments: the operator's requests, and a broker that drops its replicas as a shard does.
 
-use std::path::Path;
 use std::rc::Rc;
 
-use super::broker::{Broker, DATA_DIR};
+use super::broker::Broker;
+use super::disks::path_of;
 use super::world::World;
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::cluster::control::Request;
 use crate::cluster::controller::reassign::Reassignments;
+use crate::cluster::log_dirs::DirIndex;
 use crate::cluster::plane::Event;
 use crate::io::disk::Disk;
 use crate::storage::log_manager::{PartitionKey, Slot};
@@ -62,8 +63,13 @@ impl Broker {
 
     /// At startup.
     pub async fn sweep_unassigned(&self, image: &MetadataImage) {
-        for key in self.unassigned(image) {
-            self.discard_folder(key).await;
+        let unassigned = self.unassigned(image);
+        for dir in self.online_dirs() {
+            for key in self.world.keys() {
+                if unassigned.contains(&key) || self.world.dir_of(self.node, key) != dir {
+                    self.discard_folder(dir, key).await;
+                }
+            }
         }
     }
 
@@ -87,7 +93,7 @@ impl Broker {
                     .remove(&key);
                 match &slot {
                     Slot::Online(replica) => drop(replica.retire().await.unwrap()),
-                    Slot::Offline(_) => self.discard_folder(key).await,
+                    Slot::Offline(_) => self.discard_folder(core.dir, key).await,
                 }
                 core.logs.remember_unassigned(key, &slot);
                 self.dropped_by.borrow_mut().insert(key, core);
@@ -95,21 +101,17 @@ impl Broker {
         }
     }
 
-    async fn discard_folder(&self, key: PartitionKey) {
-        let (world, data_dir) = (&self.world, Path::new(DATA_DIR));
-        world
-            .machine(self.node)
-            .checkpointed
-            .borrow_mut()
-            .remove(&key);
+    async fn discard_folder(&self, dir: DirIndex, key: PartitionKey) {
+        let (world, disk, data_dir) = (&self.world, self.disk(dir), path_of(dir));
+        let replica_dir = world.machine(self.node).replica_dirs.borrow().get(key);
+        if replica_dir.is_none_or(|it| it == dir) {
+            let checkpointed = &world.machine(self.node).checkpointed;
+            checkpointed.borrow_mut().remove(&key);
+        }
         let marked = data_dir.join(format!("{}-delete", world.next_seed()));
-        if self
-            .disk
-            .rename(&data_dir.join(world.folder(key)), &marked)
-            .await
-            .is_ok()
-        {
-            self.disk.sync_dir(data_dir).await.unwrap();
+        let folder = data_dir.join(world.folder(key));
+        if disk.rename(&folder, &marked).await.is_ok() {
+            disk.sync_dir(data_dir).await.unwrap();
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Scripted repairs.
 
+use super::disks::FIRST;
 use super::plan::Cleanup;
 use super::script::{Script, assert_caught, plan};
 use super::world::Stop;
@@ -32,7 +33,7 @@ fn a_power_loss_at_any_step_of_a_rebuild_loses_nothing() {
         let script = Script::start(plan(2, 2, Cleanup::Never));
         script.write_and_damage(1);
         script.scrub_damaged();
-        let disk = script.machine(node).disk.borrow().clone();
+        let disk = script.disk(node, FIRST);
         disk.crash_at(disk.operations() + operation);
         script.run_until("the node crashes", || script.broker(node).is_none());
         let was_rebuilt = script.trace.count_of("rebuild") > 0;

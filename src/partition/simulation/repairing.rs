@@ -1,9 +1,9 @@
 //! A broker's repairs, driven as a shard drives them.
 
-use std::path::Path;
 use std::rc::Rc;
 
-use super::broker::{Broker, Core, DATA_DIR};
+use super::broker::{Broker, Core};
+use super::disks::path_of;
 use crate::storage::log_manager::Found;
 
 const INTERVAL_MS: u64 = 300;
@@ -19,7 +19,7 @@ impl Broker {
                 continue;
             }
             for core in self.cores() {
-                core.storage.check_space(Path::new(DATA_DIR), 0).await;
+                core.storage.check_space(path_of(core.dir), 0).await;
                 core.repairs.verify_suspects(async |_| ()).await;
                 if core.repairs.release_copies(&self.image()).await > 0 {
                     self.world.trace.count(self.node, "damaged copy deleted");

@@ -33,7 +33,7 @@ impl Script {
         other.stop_node(node, Stop::Kill);
         self.stop_node(node, Stop::Kill);
         let (from, to) = (other.machine(node), self.machine(node));
-        to.disk.swap(&from.disk);
+        to.disks.swap(&from.disks);
         to.high_watermarks.swap(&from.high_watermarks);
         to.damaged.set(Some(self.key));
         to.destroyed.borrow_mut().insert(self.key);

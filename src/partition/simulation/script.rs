@@ -36,6 +36,7 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
     Plan {
         seed: 1,
         node_count: 5,
+        disk_count: 1,
         topics: vec![Topic {
             name: "t".to_owned(),
             cleanup,

@@ -130,7 +130,12 @@ impl Broker {
             return;
         };
         let has_flushed = replica.log().last_checkpoint().flushed_offset.0 > 0;
-        core.logs.write_checkpoint().await.unwrap();
+        let written = core.logs.write_checkpoint().await;
+        if core.logs.has_failed() {
+            return;
+        }
+        written.unwrap();
+        let has_flushed = has_flushed && self.world.dir_of(self.node, key) == core.dir;
         self.world
             .machine(self.node)
             .checkpointed
@@ -156,8 +161,9 @@ impl Broker {
         let to = self
             .cores()
             .into_iter()
-            .find(|core| !Rc::ptr_eq(&core.logs, &from.logs))?;
-        to.logs.expect_guests(self.home_of(key)).await.unwrap();
+            .find(|core| core.dir == from.dir && !Rc::ptr_eq(&core.logs, &from.logs))?;
+        let home = self.home_of(key)?;
+        to.logs.expect_guests(home.position).await.unwrap();
         let _segments = self
             .process
             .timeout(MOVE_TIMEOUT_MS, replica.keep_segments())

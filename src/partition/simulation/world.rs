@@ -13,6 +13,7 @@ use super::plan::{Cleanup, Plan, pick};
 use super::scheduler::{Clock, Process};
 use super::trace::Trace;
 use crate::base::NodeId;
+use crate::cluster::log_dirs::ReplicaDirs;
 use crate::cluster::reports::BrokerEpoch;
 use crate::cluster::store::sim::{Faults, SimFiles};
 use crate::cluster::{MetadataImage, PartitionImage};
@@ -41,7 +42,11 @@ pub struct World {
 
 /// What outlives a broker's process.
 pub struct Machine {
-    pub disk: RefCell<SimDisk>,
+    pub disks: RefCell<Vec<SimDisk>>,
+    /// Empty with one disk.
+    pub replica_dirs: RefCell<ReplicaDirs>,
+    /// Counts at startup.
+    pub is_second_disk_unmounted: Cell<bool>,
     pub metadata: RefCell<SimFiles>,
     pub clean_stop: Cell<Option<BrokerEpoch>>,
     pub high_watermarks: RefCell<BTreeMap<PartitionKey, SavedOffset>>,
@@ -70,7 +75,13 @@ impl Cluster {
     pub fn start(plan: Plan) -> Self {
         let (clock, mut random) = (Rc::default(), SimRandom::new(plan.seed));
         let machines = plan.nodes().map(|_| Machine {
-            disk: RefCell::new(SimDisk::new(random.next_u64())),
+            disks: RefCell::new(
+                (0..plan.disk_count)
+                    .map(|_| SimDisk::new(random.next_u64()))
+                    .collect(),
+            ),
+            replica_dirs: RefCell::default(),
+            is_second_disk_unmounted: Cell::new(false),
             metadata: RefCell::new(SimFiles::new(random.next_u64())),
             clean_stop: Cell::new(None),
             checkpointed: RefCell::default(),
@@ -141,7 +152,7 @@ impl World {
             };
             broker.schedule_flushes();
             self.observe(&broker);
-            if broker.has_exited.get() || broker.disk.has_crashed() {
+            if broker.has_exited.get() || broker.disks.iter().any(SimDisk::has_crashed) {
                 self.stop_node(broker.node, self.any_stop());
             }
         }
@@ -186,24 +197,28 @@ impl World {
 
     pub fn stop_node(&self, node: NodeId, stop: Stop) {
         let machine = self.machine(node);
-        let (disk, metadata) = (machine.disk.borrow().clone(), machine.metadata.borrow());
+        let metadata = machine.metadata.borrow();
         if let Some(broker) = machine.broker.take() {
             broker.kill();
         }
         metadata.set_faults(Faults::default());
         machine.has_power.set(stop == Stop::Kill);
-        machine.disk.replace(match stop {
+        match stop {
             Stop::Kill => {
                 self.trace.count(node, "kill");
                 metadata.kill();
-                disk.kill(self.next_seed())
             }
             Stop::PowerLoss => {
                 self.trace.count(node, "power loss");
                 metadata.power_cut();
-                disk.crash(self.next_seed())
             }
-        });
+        }
+        for disk in machine.disks.borrow_mut().iter_mut() {
+            *disk = match stop {
+                Stop::Kill => disk.kill(self.next_seed()),
+                Stop::PowerLoss => disk.crash(self.next_seed()),
+            };
+        }
         for peer in self.plan.nodes() {
             self.disconnect((peer, node, Kind::Position), 100);
         }
