@@ -85,7 +85,7 @@ impl DiskProblem {
                 "Check it with `journalctl -k` on the node's host. It returns by itself unless it fails first."
             }
             DiskState::Full => {
-                "Enlarge it, delete a topic, lower a retention, or reassign some of its replicas to other nodes."
+                "Enlarge it, delete a topic, lower a retention, or move its replicas with `ringmain disk drain`."
             }
         }
     }

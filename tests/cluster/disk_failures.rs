@@ -123,7 +123,7 @@ fn a_failed_disk_takes_only_its_replicas_offline_and_its_replacement_is_rebuilt(
     let (mut writer, affected) = (Writer::new(&cluster), cluster[1].on_second_disk("t"));
     let path = cluster[1].second_disk().path().display().to_string();
     let refusal = cluster.forget_disk(1, "").unwrap_err();
-    assert!(refusal.contains("has not failed"), "{refusal}");
+    assert!(refusal.contains("ringmain disk drain"), "{refusal}");
 
     cluster[1].second_disk().fail();
     writer.write();

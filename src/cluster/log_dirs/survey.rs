@@ -88,7 +88,7 @@ pub(crate) fn survey(
         let KnownDir { id, path, .. } = &known[left_out];
         return Err(format!(
             "`log.dirs` lacks the directory {path} (id {id}), which has {} replica(s) of this node; list it again. To \
-             remove it, first reassign its replicas to other nodes, or run `ringmain disk forget` if it has failed",
+             remove it, first run `ringmain disk drain`, or `ringmain disk forget` if it has failed",
             replica_counts[left_out]
         ));
     }

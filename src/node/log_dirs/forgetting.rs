@@ -118,7 +118,7 @@ impl Forgetter {
         match dir.failure() {
             Some(_) => Ok((index, dir)),
             None => Err(ForgetError::Refused(format!(
-                "the disk {} of node {node} has not failed; reassign its replicas to other nodes instead",
+                "the disk {} of node {node} has not failed; move its replicas with `ringmain disk drain` instead",
                 dir.path.display()
             ))),
         }

@@ -229,7 +229,7 @@ fn reconcile(
         if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) {
             return Err(format!(
                 "{} belongs in {}, whose commit log may have its newest records. No partition was changed; move the \
-                 folder back",
+                 folder back, and then use kafka-reassign-partitions with `log_dirs`, or `ringmain disk drain`",
                 copies[0].1.display(),
                 dir.path.display()
             ));
