@@ -59,9 +59,8 @@ class Tools:
         manifest = HERE / "pom.xml"
         jars = self.target / "java"
         copy = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
-        run_or_fail(
-            lambda: install(jars, manifest, ["mvn", "-q", "-B", "-f", str(manifest), *copy])
-        )
+        command = ["mvn", "-q", "-B", "-f", str(manifest), *copy]
+        run_or_fail(lambda: install(jars, manifest, command, is_exclusive=True))
         quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
         self.java = ["java", quiet, "-cp", f"{jars}/*"]
         self.floor = self.compile("floor.rs", "rustc", "--edition=2024", "-O")

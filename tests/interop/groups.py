@@ -126,7 +126,7 @@ def offsets_topic_is_kafkas(broker, kafka, kcat):
     found = ""
     for log in glob.glob(os.path.join(broker.data, "__consumer_offsets-*", "*.log")):
         if os.path.getsize(log) > 0:
-            found += kafka.tool("kafka.tools.DumpLogSegments", "--offsets-decoder", "--files", log)
+            found += kafka.tool("org.apache.kafka.tools.DumpLogSegments", "--offsets-decoder", "--files", log)
     broker.start()
     lines = [line for line in found.splitlines() if topic in line]
     assert any('"partition":3' in line and '"offset":2' in line for line in lines), lines

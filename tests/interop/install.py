@@ -1,13 +1,17 @@
 """Packages are installed below `target`, once for each state of their manifest."""
 
 import os
+import shutil
 import subprocess
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
-def install(folder, manifest, command):
-    """Runs the command unless it was done for this very manifest."""
+def install(folder, manifest, command, is_exclusive=False):
+    """Runs the command unless it was done for this very manifest.
+
+    With `is_exclusive` the folder is emptied first, so that a class path never has two versions of a jar.
+    """
     stamp = os.path.join(folder, "installed")
     with open(manifest) as file:
         wanted = file.read()
@@ -16,6 +20,8 @@ def install(folder, manifest, command):
             if file.read() == wanted:
                 return
     print(f"  installing what {os.path.relpath(manifest, HERE)} names", flush=True)
+    if is_exclusive:
+        shutil.rmtree(folder, ignore_errors=True)
     os.makedirs(folder, exist_ok=True)
     subprocess.run(command, check=True, timeout=900)
     with open(stamp, "w") as file:

@@ -24,7 +24,7 @@ class Kafka:
         self.jars = os.path.join(os.path.abspath(target), "interop-java")
         manifest = os.path.join(HERE, "java", "pom.xml")
         copy = ["dependency:copy-dependencies", f"-DoutputDirectory={self.jars}"]
-        install(self.jars, manifest, ["mvn", "-q", "-B", "-f", manifest, *copy])
+        install(self.jars, manifest, ["mvn", "-q", "-B", "-f", manifest, *copy], is_exclusive=True)
         classes = os.path.join(self.jars, "classes")
         path = f"{self.jars}/*:{classes}"
         for source in glob.glob(os.path.join(HERE, "java", "*.java")):
@@ -73,7 +73,7 @@ def dump(kafka, folder, closed_only=False):
         log.removesuffix(".log") + suffix for log in logs for suffix in [".index", ".timeindex"]
     ]
     for words in [[], ["--index-sanity-check"], ["--verify-index-only"]]:
-        text = kafka.tool("kafka.tools.DumpLogSegments", *words, "--files", ",".join(indexes))
+        text = kafka.tool("org.apache.kafka.tools.DumpLogSegments", *words, "--files", ",".join(indexes))
         for complaint in ["ismatch", "orrupt", "rror", "not in order", "out of order", "missing", "invalid"]:
             assert complaint not in text, f"{words} {folder}:\n{text}"
     return records
@@ -81,7 +81,7 @@ def dump(kafka, folder, closed_only=False):
 
 def dump_log(kafka, log):
     text = kafka.tool(
-        "kafka.tools.DumpLogSegments", "--deep-iteration", "--print-data-log", "--files", log
+        "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--print-data-log", "--files", log
     )
     base = int(os.path.basename(log).split(".")[0])
     assert f"Log starting offset: {base}" in text, f"{log}:\n{text[:500]}"
@@ -131,7 +131,7 @@ def files_are_kafkas(broker, kafka, kcat):
     for suffix in [".log", ".index", ".timeindex"]:
         assert glob.glob(os.path.join(folder, "*" + suffix))
     for snapshot in glob.glob(os.path.join(folder, "*.snapshot")):
-        kafka.tool("kafka.tools.DumpLogSegments", "--files", snapshot)
+        kafka.tool("org.apache.kafka.tools.DumpLogSegments", "--files", snapshot)
     print(f"  DumpLogSegments: {total} records in {segments} segments after a clean stop")
     broker.start()
 
@@ -174,7 +174,7 @@ def logger_tool(broker: Broker | Cluster, kafka: Kafka) -> None:
     """kafka-configs --entity-type broker-loggers."""
 
     def configs(*words: str) -> str:
-        return kafka.tool("kafka.admin.ConfigCommand", "--bootstrap-server", broker.bootstrap,
+        return kafka.tool("org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", broker.bootstrap,
                           "--entity-type", "broker-loggers", "--entity-name", "1", *words)
 
     levels = dict(re.findall(r"^ +(\S+)=([A-Z]+) ", configs("--describe"), re.MULTILINE))
@@ -193,7 +193,7 @@ def admin_tools(broker, kafka):
     bootstrap = ["--bootstrap-server", broker.bootstrap]
     topic = f"admin-{os.getpid()}"
     topics = "org.apache.kafka.tools.TopicCommand"
-    configs = "kafka.admin.ConfigCommand"
+    configs = "org.apache.kafka.tools.ConfigCommand"
     kafka.tool(topics, *bootstrap, "--create", "--topic", topic, "--partitions", "3",
                "--config", "retention.ms=3600000")
     assert topic in kafka.tool(topics, *bootstrap, "--list").splitlines()

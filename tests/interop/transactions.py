@@ -113,6 +113,6 @@ def decoded(broker, kafka, topic, decoder):
     """What the tool says of each log of the topic that is not empty."""
     logs = glob.glob(os.path.join(broker.data, f"{topic}-*", "*.log"))
     logs = ",".join(log for log in logs if os.path.getsize(log) > 0)
-    text = kafka.tool("kafka.tools.DumpLogSegments", decoder, "--files", logs)
+    text = kafka.tool("org.apache.kafka.tools.DumpLogSegments", decoder, "--files", logs)
     assert "isvalid: false" not in text, text
     return text.split("Dumping ")[1:]

@@ -25,7 +25,7 @@ PROGRAMS = {
     "franz-go": ("go", "franzsecured"),
     "kafkajs": ("node", "kafkajs-secured.js"),
 }
-TOOLS = {"kafka-acls": "org.apache.kafka.tools.AclCommand", "kafka-configs": "kafka.admin.ConfigCommand"}
+TOOLS = {"kafka-acls": "org.apache.kafka.tools.AclCommand", "kafka-configs": "org.apache.kafka.tools.ConfigCommand"}
 
 
 @dataclass(frozen=True)
