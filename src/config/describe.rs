@@ -47,6 +47,7 @@ pub fn describe_topic(
     let defaults = TopicDefaults::from_broker(broker);
     table::topic_settings()
         .filter(|setting| is_wanted(setting.name, names))
+        .filter(|setting| !table::is_internal(setting.name) || overrides.contains_key(setting.name))
         .map(|setting| {
             let value = defaults.effective(setting.name, overrides);
             let mut synonyms = match table::topic_synonyms(setting.name).first() {
@@ -70,6 +71,7 @@ pub fn describe_topic(
 pub fn describe_broker(broker: &BrokerSettings, names: Option<&[String]>) -> Vec<DescribedSetting> {
     table::broker_settings()
         .filter(|setting| is_wanted(setting.name, names))
+        .filter(|setting| !table::is_internal(setting.name) || broker.is_explicit(setting.name))
         .map(|setting| {
             let value = broker.value(setting.name);
             let synonyms = broker_chain(broker, setting.name);

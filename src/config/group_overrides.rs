@@ -2,13 +2,13 @@
 //!
 //! A config such as `consumer.session.timeout.ms` defaults to the broker's
 //! `group.consumer.session.timeout.ms`, and is bounded by `group.consumer.min.session.timeout.ms`
-//! and its `max` counterpart. As in Kafka 4.1, the bounds apply when configs are altered.
+//! and its `max` counterpart. As in Kafka, the bounds apply when configs are altered.
 
 use super::alter::{self, AlterError, Altered, Change, Operation};
 use super::describe::{DescribedSetting, DescribedSynonym, described, is_wanted};
 use super::layers::{BrokerSettings, Entries, Source};
-use super::table::Setting;
 use super::table::group::ROWS;
+use super::table::{Setting, is_internal};
 use super::value::Value;
 
 /// AlterConfigs: the given entries replace all that the group has.
@@ -45,7 +45,10 @@ pub(crate) fn describe(
     overrides: &Entries,
     names: Option<&[String]>,
 ) -> Vec<DescribedSetting> {
-    let wanted = ROWS.iter().filter(|row| is_wanted(row.name, names));
+    let wanted = ROWS
+        .iter()
+        .filter(|row| is_wanted(row.name, names))
+        .filter(|row| !is_internal(row.name) || overrides.contains_key(row.name));
     let describe = |row: &'static Setting| {
         let value = effective(broker, overrides, row.name);
         let synonym = DescribedSynonym {

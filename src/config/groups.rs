@@ -2,6 +2,9 @@
 
 use super::layers::{BrokerSettings, Reader};
 
+/// Where `group.coordinator.append.linger.ms` leaves the choice to the broker.
+const APPEND_LINGER_MS: u64 = 5;
+
 /// Each field is the setting that it is read from; their documentation is in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupsConfig {
@@ -61,7 +64,9 @@ impl GroupsConfig {
             offsets_topic_replication_factor: reader.unsigned("offsets.topic.replication.factor"),
             offsets_topic_segment_bytes: reader.integer("offsets.topic.segment.bytes"),
             coordinator_bytes: reader.unsigned("ringmain.coordinator.bytes"),
-            append_linger_ms: reader.unsigned("group.coordinator.append.linger.ms"),
+            append_linger_ms: reader
+                .limit("group.coordinator.append.linger.ms")
+                .unwrap_or(APPEND_LINGER_MS),
             serves_consumers: reader
                 .list("group.coordinator.rebalance.protocols")
                 .iter()

@@ -28,7 +28,7 @@ fn chain(described: &DescribedSetting) -> Vec<String> {
 #[test]
 fn every_topic_setting_is_described_with_value_source_type_and_text() {
     let described = describe_topic(&BrokerSettings::default(), &Entries::new(), None);
-    assert_eq!(described.len(), 34);
+    assert_eq!(described.len(), 38);
     for setting in described {
         assert!(setting.value.is_some(), "{}", setting.name);
         assert_eq!(setting.source, Source::Default, "{}", setting.name);
@@ -183,7 +183,9 @@ fn a_broker_describes_every_setting_with_its_source() {
     settings.dynamic_broker_entries = entries(&[("max.connections", "7")]);
     assert_eq!(
         describe_broker(&settings, None).len(),
-        table::broker_settings().count()
+        table::broker_settings()
+            .filter(|it| !table::is_internal(it.name))
+            .count()
     );
     let rows = [
         ("num.partitions", Some("3"), Source::StaticBroker, true),

@@ -22,6 +22,8 @@ pub(super) const ROWS: &[Setting] = settings! {
        a single node opens none."],
     ["controller.quorum.append.linger.ms", Int, "25", AtLeast(0), Medium, ReadOnly, Inert(QUORUM),
       "How long the quorum's leader gathers writes, in milliseconds."],
+    ["controller.quorum.auto.join.enable", Boolean, "false", Any, Low, ReadOnly, Inert(AUTO_JOIN),
+      "Whether a controller makes itself a voter."],
     ["controller.quorum.bootstrap.servers", List, "", Any, High, ReadOnly, Effective,
       "Controller listeners as `host:port`, through which a node joins its cluster; an alternative to \
        `controller.quorum.voters`. Empty nodes with the same list form a cluster. A node that lists only \
@@ -32,6 +34,11 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["controller.quorum.election.timeout.ms", Int, "500", AtLeast(0), High, ReadOnly,
       Effective,
       "How long a voter waits before it asks to lead, in milliseconds."],
+    ["controller.quorum.fetch.max.bytes", Int, "1048576", AtLeast(1), Low, ReadOnly, Inert(QUORUM_SIZES),
+      "The most metadata that a node fetches at a time, in bytes."],
+    ["controller.quorum.fetch.snapshot.max.bytes", Int, "1048576", AtLeast(1), Low, ReadOnly,
+      Inert(QUORUM_SIZES),
+      "The most of a metadata snapshot that a node fetches at a time, in bytes."],
     ["controller.quorum.fetch.timeout.ms", Int, "2000", AtLeast(0), High, ReadOnly, Inert(QUORUM),
       "How long a voter does without the leader before it calls an election, in milliseconds."],
     ["controller.quorum.request.timeout.ms", Int, "2000", AtLeast(0), Medium, ReadOnly,

@@ -74,6 +74,11 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["sasl.mechanism.inter.broker.protocol", String, "GSSAPI", Any, Medium, PerBroker,
       Effective,
       "The SASL mechanism between brokers."],
+    ["sasl.oauthbearer.allow.unverified.audience", Boolean, "false", Any, Medium, ReadOnly, Effective,
+      "Whether a token may name any audience while `sasl.oauthbearer.expected.audience` is not set. Otherwise \
+       it must then name none."],
+    ["sasl.oauthbearer.allow.unverified.issuer", Boolean, "false", Any, Medium, ReadOnly, Inert(ISSUER),
+      "Whether `sasl.oauthbearer.expected.issuer` may be left out."],
     ["sasl.oauthbearer.assertion.algorithm", String, "RS256", OneOfIgnoringCase(&["ES256",
       "RS256"]), Medium, ReadOnly, Refused(ASSERTIONS),
       "The algorithm that signs an OAuth assertion."],

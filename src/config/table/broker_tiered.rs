@@ -4,10 +4,16 @@ use super::reasons::*;
 use super::{Setting, settings};
 
 pub(super) const ROWS: &[Setting] = settings! {
+    ["follower.fetch.last.tiered.offset.enable", Boolean, "false", Any, Medium, ClusterWide, Inert(TIERED),
+      "Whether an empty follower starts after the last offset in remote storage."],
     ["log.local.retention.bytes", Long, "-2", AtLeast(-2), Medium, ClusterWide, Inert(TIERED),
       "Default of the topic setting `local.retention.bytes`."],
     ["log.local.retention.ms", Long, "-2", AtLeast(-2), Medium, ClusterWide, Inert(TIERED),
       "Default of the topic setting `local.retention.ms`."],
+    ["log.remote.copy.lag.bytes", Long, "-1", AtLeast(-1), Medium, ClusterWide, Inert(TIERED),
+      "Default of the topic setting `remote.copy.lag.bytes`."],
+    ["log.remote.copy.lag.ms", Long, "0", AtLeast(-1), Medium, ClusterWide, Inert(TIERED),
+      "Default of the topic setting `remote.copy.lag.ms`."],
     ["remote.fetch.max.wait.ms", Int, "500", AtLeast(1), Medium, ClusterWide, Inert(TIERED),
       "How long a fetch waits for remote storage, in milliseconds."],
     ["remote.list.offsets.request.timeout.ms", Long, "30000", AtLeast(1), Medium, ClusterWide,
@@ -40,6 +46,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["remote.log.manager.fetch.quota.window.size.seconds", Int, "1", AtLeast(1), Medium, ReadOnly,
       Inert(TIERED),
       "The length of such a window, in seconds."],
+    ["remote.log.manager.follower.thread.pool.size", Int, "2", AtLeast(1), Medium, ClusterWide, Inert(TIERED),
+      "How many threads look up the remote offsets of followers."],
     ["remote.log.manager.task.interval.ms", Long, "30000", AtLeast(1), Low, ReadOnly, Inert(TIERED),
       "How often segments are looked over for copying, in milliseconds."],
     ["remote.log.manager.thread.pool.size", Int, "2", AtLeast(1), Medium, ReadOnly, Inert(TIERED),

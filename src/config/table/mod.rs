@@ -1,12 +1,13 @@
 //! The one table of settings: what is in here is parsed, described, validated and documented
-//! from here, and nowhere else. Names, types, defaults and limits are those of Kafka 4.1 (its
+//! from here, and nowhere else. Names, types, defaults and limits are those of Kafka 4.4 (its
 //! `KafkaConfig` and `LogConfig` definitions); settings of our own start with `ringmain.`.
 //!
-//! Deliberately absent: Kafka's internal settings, and those that Kafka 4 removed
-//! ([`removed`] explains them to whoever still has one).
+//! Deliberately absent: the settings that Kafka has removed ([`removed`] explains them to whoever
+//! still has one).
 
 mod broker_cluster;
 mod broker_coordinators;
+mod broker_internal;
 mod broker_log;
 mod broker_network;
 mod broker_security;
@@ -18,6 +19,8 @@ mod reasons;
 mod removed;
 mod topic;
 
+#[cfg(test)]
+mod kafka_keys;
 #[cfg(test)]
 mod reference_page;
 #[cfg(test)]
@@ -183,6 +186,14 @@ pub fn broker_setting(name: &str) -> Option<&'static Setting> {
     BROKER_INDEX.get(name).copied()
 }
 
+/// Whether Kafka leaves this broker, topic or group setting out of its descriptions unless it is set.
+pub(super) fn is_internal(name: &str) -> bool {
+    name == "internal.segment.bytes"
+        || broker_internal::ROWS
+            .iter()
+            .any(|it| it.name == name || it.name.strip_prefix("group.") == Some(name))
+}
+
 /// A broker setting that gives the default of a topic setting, with the factor from its unit to
 /// the topic setting's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -216,6 +227,7 @@ pub fn topic_synonyms(topic_setting: &str) -> &'static [Synonym] {
         "local.retention.bytes" => synonyms!("log.local.retention.bytes"),
         "local.retention.ms" => synonyms!("log.local.retention.ms"),
         "max.compaction.lag.ms" => synonyms!("log.cleaner.max.compaction.lag.ms"),
+        "max.decompressed.message.bytes" => synonyms!("max.decompressed.message.bytes"),
         "max.message.bytes" => synonyms!("message.max.bytes"),
         "message.timestamp.after.max.ms" => synonyms!("log.message.timestamp.after.max.ms"),
         "message.timestamp.before.max.ms" => synonyms!("log.message.timestamp.before.max.ms"),
@@ -224,6 +236,8 @@ pub fn topic_synonyms(topic_setting: &str) -> &'static [Synonym] {
         "min.compaction.lag.ms" => synonyms!("log.cleaner.min.compaction.lag.ms"),
         "min.insync.replicas" => synonyms!("min.insync.replicas"),
         "preallocate" => synonyms!("log.preallocate"),
+        "remote.copy.lag.bytes" => synonyms!("log.remote.copy.lag.bytes"),
+        "remote.copy.lag.ms" => synonyms!("log.remote.copy.lag.ms"),
         "retention.bytes" => synonyms!("log.retention.bytes"),
         "retention.ms" => synonyms!(
             "log.retention.ms",
@@ -295,7 +309,7 @@ static TOPIC_INDEX: LazyLock<Index> = LazyLock::new(|| index(&[topic::ROWS]));
 
 static BROKER_INDEX: LazyLock<Index> = LazyLock::new(|| index(&BROKER_ROWS));
 
-const BROKER_ROWS: [&[Setting]; 7] = [
+const BROKER_ROWS: [&[Setting]; 8] = [
     own::ROWS,
     broker_cluster::ROWS,
     broker_log::ROWS,
@@ -303,6 +317,7 @@ const BROKER_ROWS: [&[Setting]; 7] = [
     broker_coordinators::ROWS,
     broker_security::ROWS,
     broker_tiered::ROWS,
+    broker_internal::ROWS,
 ];
 
 fn index(tables: &[&'static [Setting]]) -> Index {

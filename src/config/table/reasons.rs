@@ -2,17 +2,25 @@
 
 pub(super) const ASSERTIONS: &str =
     "OAuth assertions are not supported, only client credentials; remove the key";
+pub(super) const ASSIGNMENT: &str = "an assignment is computed as soon as its group changes";
 pub(super) const AUTHORIZER: &str =
     "Java classes cannot be loaded; use org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub(super) const AUTO_JOIN: &str = "`ringmain cluster add-voter` makes a node a voter";
 pub(super) const AUTOTUNING: &str = "the kernel sizes these buffers";
+pub(super) const BUFFERS: &str = "coordinators cache no write buffers";
 pub(super) const CHECKPOINT: &str = "one checkpoint per core holds this state; `log.flush.offset.checkpoint.interval.ms` sets its \
      interval";
 pub(super) const COMPACTION_PACE: &str = "compaction uses its own fixed I/O sizes";
+pub(super) const DECOMPRESSED: &str =
+    "Ringmain limits the decompressed size of whole batches, not of single records";
 pub(super) const EARLY_START: &str = "the controller listener always opens first";
 pub(super) const END_AWAITED: &str =
     "a waiting request resumes as soon as the previous transaction completes";
 pub(super) const FETCHERS: &str = "each core has one connection to each leader";
 pub(super) const FETCH_WAIT: &str = "a leader sends records to its followers as soon as it has any";
+pub(super) const INTERNAL: &str = "it is an internal setting of Kafka's implementation";
+pub(super) const ISSUER: &str =
+    "a token's issuer is checked whenever `sasl.oauthbearer.expected.issuer` is set";
 pub(super) const JAVA: &str = "Java classes cannot be loaded; remove the key";
 pub(super) const JAVA_TLS: &str = "TLS does not use Java's providers";
 pub(super) const KERBEROS: &str = "Kerberos is not supported";
@@ -34,6 +42,7 @@ pub(super) const PREALLOCATE: &str = "segments are always allocated ahead in ste
 pub(super) const PURGATORY: &str = "delayed requests are freed as soon as they complete";
 pub(super) const QUORUM: &str =
     "the quorum derives its timing from `controller.quorum.election.timeout.ms`";
+pub(super) const QUORUM_SIZES: &str = "the quorum's messages have fixed size limits";
 pub(super) const REGISTRATION: &str = "a node waits for its quorum without a time limit";
 pub(super) const SCOPES: &str = "ACLs do not use a token's scope";
 pub(super) const SHARE: &str = "share groups are not supported yet";

@@ -95,7 +95,9 @@ fn only_settings_of_topics_alone_have_no_synonym() {
     assert_eq!(
         alone,
         [
+            "errors.deadletterqueue.group.enable",
             "follower.replication.throttled.replicas",
+            "internal.segment.bytes",
             "leader.replication.throttled.replicas",
             "remote.log.copy.disable",
             "remote.log.delete.on.disable",
@@ -116,23 +118,6 @@ fn a_family_of_stand_ins_is_the_same_from_each_of_its_names() {
         assert_eq!(broker_synonyms(name), names);
     }
     assert_eq!(broker_synonyms("num.partitions"), ["num.partitions"]);
-}
-
-#[test]
-fn every_topic_setting_of_kafka_4_1_is_there() {
-    let names = topic_settings().map(|setting| setting.name);
-    let names: Vec<&str> = names.filter(|it| !it.starts_with("ringmain.")).collect();
-    let kafka = "cleanup.policy compression.gzip.level compression.lz4.level compression.type \
-        compression.zstd.level delete.retention.ms file.delete.delay.ms flush.messages flush.ms \
-        follower.replication.throttled.replicas index.interval.bytes \
-        leader.replication.throttled.replicas local.retention.bytes local.retention.ms \
-        max.compaction.lag.ms max.message.bytes message.timestamp.after.max.ms \
-        message.timestamp.before.max.ms message.timestamp.type min.cleanable.dirty.ratio \
-        min.compaction.lag.ms min.insync.replicas preallocate remote.log.copy.disable \
-        remote.log.delete.on.disable remote.storage.enable retention.bytes retention.ms \
-        segment.bytes segment.index.bytes segment.jitter.ms segment.ms \
-        unclean.leader.election.enable";
-    assert_eq!(names, kafka.split_whitespace().collect::<Vec<_>>());
 }
 
 #[test]

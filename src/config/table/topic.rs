@@ -1,4 +1,4 @@
-//! Settings of a topic (Kafka 4.1, `LogConfig`).
+//! Settings of a topic (Kafka 4.4, `LogConfig`).
 
 use super::reasons::*;
 use super::{Setting, settings};
@@ -20,6 +20,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The Zstandard level used when the broker compresses."],
     ["delete.retention.ms", Long, "86400000", AtLeast(0), Medium, ClusterWide, Effective,
       "How long a compacted topic keeps tombstones, in milliseconds."],
+    ["errors.deadletterqueue.group.enable", Boolean, "false", Any, Medium, ClusterWide, Inert(SHARE),
+      "Whether share groups may use the topic as their dead-letter topic."],
     ["file.delete.delay.ms", Long, "60000", AtLeast(0), Medium, ClusterWide, Effective,
       "Delay before the files of a deleted segment or topic are removed, in milliseconds. \
        Skipped when disk space is low."],
@@ -35,6 +37,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["index.interval.bytes", Int, "4096", AtLeast(0), Medium, ClusterWide, Effective,
       "Log bytes between offset index entries; smaller values speed up lookups and use more \
        memory."],
+    ["internal.segment.bytes", Int, null, Any, Medium, ClusterWide, Inert(INTERNAL),
+      "A segment size without a lower limit, in bytes."],
     ["leader.replication.throttled.replicas", List, "", ThrottledReplicas, Medium, ClusterWide,
       Effective,
       "Replicas whose fetching is throttled on the leader: `*` or a list of partition:broker."],
@@ -47,6 +51,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["max.compaction.lag.ms", Long, "9223372036854775807", AtLeast(1), Medium, ClusterWide,
       Effective,
       "The longest time that a record may stay uncompacted, in milliseconds."],
+    ["max.decompressed.message.bytes", Int, "2147483639", Between(1, 2147483639), Medium, ClusterWide,
+      Inert(DECOMPRESSED),
+      "The largest record accepted in a compressed batch, after decompression, in bytes."],
     ["max.message.bytes", Int, "1048588", AtLeast(0), Medium, ClusterWide, Effective,
       "The largest record batch accepted, after compression, in bytes."],
     ["message.timestamp.after.max.ms", Long, "3600000", AtLeast(0), Medium, ClusterWide, Effective,
@@ -69,6 +76,10 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How many replicas must be in sync for a produce with acks=all to succeed."],
     ["preallocate", Boolean, "false", Any, Medium, ClusterWide, Inert(PREALLOCATE),
       "Whether segment files are allocated at full size when created."],
+    ["remote.copy.lag.bytes", Long, "-1", AtLeast(-1), Medium, ClusterWide, Inert(TIERED),
+      "How much newer data makes a segment due for remote storage, in bytes."],
+    ["remote.copy.lag.ms", Long, "0", AtLeast(-1), Medium, ClusterWide, Inert(TIERED),
+      "The age at which a segment is due for remote storage, in milliseconds."],
     ["remote.log.copy.disable", Boolean, "false", Any, Medium, ClusterWide, Inert(TIERED),
       "Whether new segments stop being copied to remote storage."],
     ["remote.log.delete.on.disable", Boolean, "false", Any, Medium, ClusterWide, Inert(TIERED),

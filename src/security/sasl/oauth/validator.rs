@@ -34,11 +34,16 @@ impl Validator {
             rules.set_issuer(&[issuer]);
             rules.required_spec_claims.insert("iss".into());
         }
-        // Without an expected audience, a token that has one is refused, as in Kafka.
+        // Without an expected audience, a token that has one is refused unless that is allowed.
         let audiences = settings.list("sasl.oauthbearer.expected.audience");
         if !audiences.is_empty() {
             rules.set_audience(&audiences);
             rules.required_spec_claims.insert("aud".into());
+        } else if settings
+            .get("sasl.oauthbearer.allow.unverified.audience")
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        {
+            rules.validate_aud = false;
         }
         let subject_claim = settings.get("sasl.oauthbearer.sub.claim.name");
         Ok(Self {
