@@ -237,14 +237,17 @@ impl Node {
         serde_json::from_str::<Value>(&self.get("/v1/status").1).expect("JSON")["cluster"].take()
     }
 
-    /// The sum over all of a metric's labels.
+    /// The sum over all of a metric's labels. That is 0 for one that is declared and has no series yet.
     pub fn metric(&self, name: &str) -> f64 {
         let (body, name) = (self.get("/metrics").1, format!("ringmain_{name}"));
         let lines = body
             .lines()
             .filter(|line| line.split(['{', ' ']).next() == Some(&name));
         let values = lines.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap());
-        values.reduce(|sum, value| sum + value).expect(&name)
+        let declaration = format!("# TYPE {} ", name.trim_end_matches("_total"));
+        let sum = values.reduce(|sum, value| sum + value);
+        sum.or(body.contains(&declaration).then_some(0.0))
+            .expect(&name)
     }
 
     /// The segment files of a partition such as `orders-0`, oldest first.
