@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
+use super::partitions::Store;
 use crate::base::time::monotonic_now;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::coordinator::Text;
@@ -60,6 +61,9 @@ impl PartitionCall for Produce {
         }
         let count = items.len();
         let requires_all = items.iter().any(|item| item.requires_all);
+        // With several disks, a slow one delays only the requests that write to it.
+        let keys: Option<Vec<PartitionKey>> =
+            (shard.partitions().stores().len() > 1).then(|| items.iter().map(Self::key).collect());
         let appending = match self.transactional_id {
             None => shard.append_all(items.into_iter().map(Ok)),
             Some(id) => shard.place_transactional(id, items),
@@ -100,7 +104,11 @@ impl PartitionCall for Produce {
             replies.resize_with(count, Self::stopping);
             let replication_ns = flushed_ns.map(|flushed_ns| now_ns().saturating_sub(flushed_ns));
             // A producer that hears nothing sends no more than fits its share of the memory for requests.
-            shard.partitions().wait_for_room().await;
+            let is_used = |store: &Store| {
+                let has = |key: &PartitionKey| store.logs.get(*key).is_some();
+                keys.as_ref().is_none_or(|keys| keys.iter().any(has))
+            };
+            shard.partitions().wait_for_room(is_used).await;
             if let Some(last) = replies.last_mut().filter(|_| has_appended) {
                 last.times = Some(AppendTimes {
                     started_ns,

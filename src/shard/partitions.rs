@@ -444,8 +444,8 @@ impl Partitions {
     }
 
     /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;
-    /// beyond that, producers are faster than the device.
-    pub(super) async fn wait_for_room(&self) {
+    /// beyond that, producers are faster than the device. Only the stores for which `is_used` holds are waited for.
+    pub(super) async fn wait_for_room(&self, is_used: impl Fn(&Store) -> bool) {
         const PAUSE: Duration = Duration::from_millis(1);
         let bytes_max = || self.core_config().network_in_bytes + self.0.commit_log_bytes;
         let is_behind = |store: &Rc<Store>| {
@@ -453,6 +453,7 @@ impl Partitions {
             storage.unwritten_bytes() > bytes_max()
                 && !storage.refuses_appends()
                 && !store.has_failed()
+                && is_used(store)
         };
         while self.stores().iter().any(is_behind) {
             // A task of its own: who waits is not polled while a peer reads no replies, and a timer that is due

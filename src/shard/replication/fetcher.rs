@@ -276,7 +276,7 @@ impl Fetcher {
                 }
                 executor::yield_if_needed().await;
             }
-            self.shard.partitions().wait_for_room().await;
+            self.shard.partitions().wait_for_room(|_| true).await;
         }
     }
 
