@@ -1,4 +1,4 @@
-"""The machine, the broker and other programs, as `pools.py` and `peers/run` measure them."""
+"""The machine, the broker and other programs, as the scripts beside this file measure them."""
 
 import dataclasses
 import json
@@ -172,7 +172,9 @@ class Broker(Server):
         lines = [f"{key} = {value}\n" for key, value in (settings or {}).items()]
         config.write_text("".join(lines), encoding="ascii")
         address = "127.0.0.1:0"
-        command = [str(binary), "serve", "--config", str(config), "--data-dir", str(directory)]
+        command = [str(binary), "serve", "--config", str(config)]
+        if "log.dirs" not in (settings or {}):
+            command += ["--data-dir", str(directory)]
         command += ["--listen", address, "--admin", address, "--cores", cores]
         self.command = " ".join(command)
         self.log = directory.with_suffix(".log")
