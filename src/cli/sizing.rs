@@ -52,7 +52,7 @@ struct DiskFacts {
 impl DiskFacts {
     /// The directory may not exist yet.
     fn look(dir: &Path) -> Self {
-        let space = dir.ancestors().find_map(|it| rustix::fs::statvfs(it).ok());
+        let space = dir.ancestors().find_map(|it| Space::of(it).ok());
         let mount = dir.ancestors().find_map(|it| mounts::mount_id(it).ok());
         let log_bytes = |shard| {
             let last = file_path(&core_dir(dir, ShardId(shard)), FILE_COUNT - 1);
@@ -65,10 +65,7 @@ impl DiskFacts {
         };
         let why_not_durable = mount.and_then(mounts::why_not_durable);
         Self {
-            space: space.map(|it| Space {
-                total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
-                free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
-            }),
+            space,
             commit_logs: (0..u16::MAX).map_while(log_bytes).collect(),
             not_durable: why_not_durable.map(|it| (dir.to_owned(), it)),
         }

@@ -47,6 +47,17 @@ pub struct Space {
     pub free_bytes: u64,
 }
 
+impl Space {
+    /// Of the file system that has `path`. It blocks, so a shard uses [`Disk::space`].
+    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+        let found = rustix::fs::statvfs(path)?;
+        Ok(Self {
+            total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
+            free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
+        })
+    }
+}
+
 /// A directory tree on stable media. Cheap to clone; lives on one executor.
 #[allow(async_fn_in_trait)] // used on one thread only; the futures need not be Send
 pub trait Disk: Clone + 'static {

@@ -129,12 +129,7 @@ impl Disk for RealDisk {
     async fn space(&self, path: &Path) -> io::Result<Space> {
         let path = path.to_owned();
         self.blocking(Kind::Lookup, move || {
-            let found =
-                rustix::fs::statvfs(&path).map_err(|error| with_path(&path, error.into()))?;
-            Ok(Space {
-                total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
-                free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
-            })
+            Space::of(&path).map_err(|error| with_path(&path, error))
         })
         .await
     }

@@ -37,6 +37,7 @@ use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
+use crate::storage::error::is_full;
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -352,7 +353,7 @@ impl Bridge {
             let placed = placed.await;
             match placed.unwrap_or_else(|error| Err(io::Error::other(error))) {
                 Ok(()) => return,
-                Err(error) if is_out_of_space(&error) => {
+                Err(error) if is_full(&error) => {
                     warn!(%error, "cannot write metadata/replica-dirs, so changes of the metadata wait; free some space");
                     sleep(Duration::from_secs(1)).await;
                 }
@@ -381,13 +382,6 @@ impl Bridge {
             sleep(interval).await;
         }
     }
-}
-
-fn is_out_of_space(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
 }
 
 pub(super) struct Signals {

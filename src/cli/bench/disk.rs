@@ -27,6 +27,7 @@ use crate::io::bench_disk::{
     DEPTH_MAX, DiskFigures, DiskPlan, FILE_BYTES_MIN, FLUSHED_WRITE_BYTES, PIECE_BYTES_MAX, Pieces,
     Scratch, WHOLE_FILE, open_unnamed,
 };
+use crate::io::disk::Space;
 use crate::io::{mounts, probe};
 
 /// Of the scratch file, in bytes, unless the disk has too little space.
@@ -44,7 +45,7 @@ const FOREIGN_CPU_SHARE: f64 = 0.5;
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Sweeps I/O size, queue depth and number of writers for the best read, write and durable write rate,
-then writes without a pause to tell a burst from the sustained rate. It takes about 40 seconds for
+then writes without a pause to tell a burst from the sustained rate. It takes about 45 seconds for
 each directory. A cloud volume's burst credits or an SSD's write cache can last for minutes: raise
 --sustain-seconds to outlast them.
 
@@ -263,11 +264,11 @@ fn prepare(dir: &Path, plan: &Plan) -> Result<(Scratch, u64), Failure> {
         check_directory(dir).map_err(Failure::run)?;
     }
     let scratch = Scratch::create(dir).map_err(|error| failed(dir, &error))?;
-    let space = rustix::fs::statvfs(dir).map_err(|error| failed(dir, &error.into()))?;
-    let free_bytes = match space.f_blocks {
+    let space = Space::of(dir).map_err(|error| failed(dir, &error))?;
+    let free_bytes = match space.total_bytes {
         // The file system does not tell.
         0 => u64::MAX,
-        _ => space.f_bavail.saturating_mul(space.f_frsize),
+        _ => space.free_bytes,
     };
     let file_bytes = match plan.may_shrink {
         // A node may be writing there.

@@ -26,6 +26,7 @@ use crate::cli::units::show_bytes;
 use crate::cluster::identity::{
     is_one_of_several, lock_checked, lock_for_node, lower_format_without_backlog, read_identity,
 };
+use crate::io::disk::Space;
 use crate::io::executor::{self, ExecutorSettings};
 use crate::io::real_disk::RealDisk;
 use crate::storage::backlog::startup::BacklogReader;
@@ -104,9 +105,9 @@ fn lock(dir: &Path) -> Result<File, Failure> {
 
 /// No backlog file is removed before all segments are complete.
 fn refuse_without_space(dir: &Path, needed_bytes: u64) -> Result<(), Failure> {
-    let space = rustix::fs::statvfs(dir)
+    let space = Space::of(dir)
         .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
-    let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+    let free_bytes = space.free_bytes;
     if free_bytes >= needed_bytes {
         return Ok(());
     }

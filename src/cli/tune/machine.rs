@@ -10,6 +10,7 @@ use rustix::io::Errno;
 
 use super::finding::Unseen;
 use crate::base::compact::SortCompact;
+use crate::io::disk::Space;
 use crate::io::mounts;
 
 /// The files of a machine, below a root: tests lay out their own.
@@ -122,14 +123,14 @@ impl DataDir {
         let path = std::path::absolute(path).map_err(|error| Unseen(error.to_string()))?;
         let existing = path.ancestors().find(|it| it.is_dir()).unwrap_or(&path);
         let failed = |error: io::Error| Unseen(format!("{}: {error}", existing.display()));
-        let space = rustix::fs::statvfs(existing).map_err(|error| failed(error.into()))?;
+        let space = Space::of(existing).map_err(failed)?;
         let names = std::fs::read_dir(&path).into_iter().flatten().flatten();
         let commit_logs = names.filter(|it| it.path().join("commit-0.log").exists());
         Ok(Self {
             mount_id: mounts::mount_id(existing).map_err(failed)?,
             has_direct_io: has_direct_io(existing),
-            total_bytes: space.f_blocks.saturating_mul(space.f_frsize),
-            free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
+            total_bytes: space.total_bytes,
+            free_bytes: space.free_bytes,
             commit_logs: commit_logs.count(),
         })
     }

@@ -25,6 +25,7 @@ use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
 use crate::cluster::store::RealFiles;
 use crate::config::BrokerConfig;
 use crate::io::device::within;
+use crate::io::disk::Space;
 use crate::observability::logging;
 use crate::shard::{ShardsHandle, broker_config};
 use crate::storage::log_manager::PartitionKey;
@@ -251,6 +252,5 @@ fn free_bytes_if_empty(path: &Path) -> io::Result<u64> {
         }
     }
     check_further_directory(path).map_err(io::Error::other)?;
-    let space = rustix::fs::statvfs(path)?;
-    Ok(space.f_bavail.saturating_mul(space.f_frsize))
+    Ok(Space::of(path)?.free_bytes)
 }

@@ -20,6 +20,7 @@ use crate::cluster::log_dirs::survey::{Content, Role};
 use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, file};
 use crate::cluster::store::RealFiles;
 use crate::config::{BrokerConfig, format_cores};
+use crate::io::disk::Space;
 use crate::io::topology::Topology;
 use crate::shard::broker_config;
 use crate::shard::sweep::{mark_dropped, replica_folders, stray_name, sweep_data_dir};
@@ -159,11 +160,11 @@ impl HeldDirs {
             let dir = LogDir::new(id, path, has_metadata, bound.next().unwrap_or_default());
             let dir = dir.with_timeout(self.io_timeout);
             dir.set_space(
-                attempt(&dir, |path| Ok(rustix::fs::statvfs(path).ok()))
+                attempt(&dir, |path| Ok(Space::of(path).ok()))
                     .flatten()
                     .map(|it| DirSpace {
-                        total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
-                        free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
+                        total_bytes: it.total_bytes,
+                        free_bytes: it.free_bytes,
                         is_full: false,
                     }),
             );

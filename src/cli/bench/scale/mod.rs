@@ -22,6 +22,7 @@ use crate::cli::scratch::ScratchBroker;
 use crate::cli::units::parse_seconds;
 use crate::config::CoreSelection;
 use crate::io::cgroup::CgroupLimits;
+use crate::io::disk::Space;
 use crate::io::mounts;
 use plan::{Placement, Topology};
 use results::{Load, Sample, Scaling, Step};
@@ -143,16 +144,13 @@ fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
 
 fn sample(dir: &Path, placement: &Placement, load: &Load, seconds: f64) -> Result<Sample, Failure> {
     let broker = ScratchBroker::start(dir, &placement.broker, &load.settings)?;
-    let space = rustix::fs::statvfs(dir).map_err(Failure::run)?;
+    let space = Space::of(dir).map_err(Failure::run)?;
     let cores = placement.broker.len();
     let words = [
         "produce".to_owned(),
         format!("--seconds={seconds}"),
         format!("--warm-up-seconds={}", seconds / 3.0),
-        format!(
-            "--bytes={}",
-            space.f_bavail.saturating_mul(space.f_frsize) / 4
-        ),
+        format!("--bytes={}", space.free_bytes / 4),
         format!("--record-size={}", load.record_size_bytes),
         format!("--batch-bytes={}", load.batch_bytes),
         format!("--batches-per-request={}", load.batches_per_request),
