@@ -6,6 +6,7 @@
 #![allow(unsafe_code)]
 
 mod compat;
+mod memory;
 pub(crate) mod sweep;
 
 use std::fs::{self, File};
@@ -19,13 +20,11 @@ use core_affinity::CoreId;
 use hdrhistogram::Histogram;
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode, squeue};
-use rand::rngs::Xoshiro256PlusPlus;
-use rand::{Rng, SeedableRng};
-use rustix::mm::{Advice, madvise};
 
 use crate::base::limits::DISK_BLOCK_BYTES;
 #[allow(deprecated)]
 pub use compat::{DiskBenchError, measure};
+use memory::{Block, Memory};
 
 /// How the whole file is written and read: what devices do best.
 pub const WHOLE_FILE: Pieces = Pieces {
@@ -162,7 +161,8 @@ fn run_steps(
     }
     let all_pieces = plan.pieces.iter().chain([&WHOLE_FILE]);
     let memory_bytes = all_pieces.map(|it| it.piece_bytes * it.depth).max();
-    let mut memory = filled(memory_bytes.unwrap_or_default(), Advice::Normal);
+    let mut memory = Memory::new(memory_bytes.unwrap_or_default(), false)?;
+    let memory = memory.blocks();
     let pass = |access, file_bytes| Span {
         access,
         file_bytes,
@@ -171,7 +171,7 @@ fn run_steps(
         time: pass_time.unwrap_or(Duration::MAX),
         ends_with_flush: true,
     };
-    let write = device.transfer(WHOLE_FILE, &pass(Access::Write, file_bytes), &mut memory)?;
+    let write = device.transfer(WHOLE_FILE, &pass(Access::Write, file_bytes), memory)?;
     step_done();
     let file_bytes = write.bytes;
     let mut flushed = Vec::new();
@@ -180,7 +180,7 @@ fn run_steps(
         flushed.push(device.write_and_flush(buffer, file_bytes, plan.time_per_size)?);
         step_done();
     }
-    let read = device.transfer(WHOLE_FILE, &pass(Access::Read, file_bytes), &mut memory)?;
+    let read = device.transfer(WHOLE_FILE, &pass(Access::Read, file_bytes), memory)?;
     step_done();
     let mut by_pieces = Vec::new();
     for pieces in &plan.pieces {
@@ -190,7 +190,7 @@ fn run_steps(
                 time: plan.time_per_size,
                 ..pass(access, file_bytes)
             };
-            let transfer = device.transfer(*pieces, &span, &mut memory);
+            let transfer = device.transfer(*pieces, &span, memory);
             step_done();
             transfer
         };
@@ -225,11 +225,6 @@ struct Span {
     /// Whether plain writes end with an fsync, which counts towards their time.
     ends_with_flush: bool,
 }
-
-/// Aligned as direct I/O wants it.
-#[derive(Clone, Copy)]
-#[repr(C, align(4096))]
-struct Block([u8; DISK_BLOCK_BYTES]);
 
 /// A file open for direct I/O, and a ring.
 struct Device {
@@ -435,17 +430,4 @@ fn check(result: i32, wanted: usize) -> io::Result<()> {
 pub(crate) fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1_000, 600_000_000_000, 3)
         .unwrap_or_else(|_| unreachable!("the bounds are constants that hdrhistogram takes"))
-}
-
-/// Bytes that a device can neither compress nor recognise as zeros.
-fn filled(len: usize, advice: Advice) -> Vec<Block> {
-    let mut blocks = Vec::<Block>::with_capacity(len / DISK_BLOCK_BYTES);
-    // SAFETY: the range is the vector's allocation, which has no contents yet.
-    let _ = unsafe { madvise(blocks.as_mut_ptr().cast(), len, advice) };
-    blocks.resize(len / DISK_BLOCK_BYTES, Block([0; DISK_BLOCK_BYTES]));
-    let mut random = Xoshiro256PlusPlus::seed_from_u64(rand::random());
-    for block in &mut blocks {
-        random.fill_bytes(&mut block.0);
-    }
-    blocks
 }

@@ -366,15 +366,16 @@ fn an_interrupted_measurement_leaves_no_file() {
     assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
 }
 
-/// MB/s of fio's best shape.
+/// MB/s of fio's best shape. With a depth of 1, fio ends a write before its fsync, as `bench disk` does at any depth.
 fn fio(file: &Path, direction: &str, options: &str) -> f64 {
     let shapes = [
         ("128k", 32, 1),
-        ("1m", 4, 1),
         ("1m", 16, 1),
         ("4m", 8, 1),
         ("1m", 16, 4),
         ("4m", 4, 4),
+        ("4m", 1, 4),
+        ("16m", 1, 4),
     ];
     let rates = shapes.map(|(size, depth, jobs)| {
         let options = options.replace("DEPTH", &depth.to_string());

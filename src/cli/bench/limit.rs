@@ -68,12 +68,14 @@ impl DiskLimit {
         let thirds: Vec<f64> = thirds.collect();
         let (middle, sustained_write) = (thirds[1], thirds[2]);
         let swept = rate(&sweep.durable_write.transfer);
-        let durable_write = thirds.iter().copied().fold(swept, f64::max);
+        let durable_write = swept.max(thirds.iter().sum::<f64>() / 3.0);
         let write = rate(&sweep.write.transfer).max(durable_write);
         let short_writes = sweep.windows.iter().chain([&first_write]);
         let burst_write = short_writes.map(rate).fold(write, f64::max);
         let mut last = sweep.windows[WINDOWS * 2 / 3..].iter();
-        let has_burst = last.all(|it| rate(it) < burst_write * BURST_SHARE);
+        // Fsyncs alone may cost as much as the end of a burst, so plain writes must have slowed too.
+        let has_burst = last.all(|it| rate(it) < burst_write * BURST_SHARE)
+            && rate(&sweep.late_write.transfer) < burst_write * BURST_SHARE;
         let (low, high) = (middle.min(sustained_write), middle.max(sustained_write));
         let unsteady = (low < high * STEADY_SHARE).then(|| {
             format!(
@@ -196,21 +198,25 @@ mod tests {
         let credits_end = [900, 900, 900, 300, 300, 300, 300, 300, 300];
         let still_falling = [900, 900, 900, 900, 900, 900, 300, 300, 300];
         let one_stall = [900, 900, 900, 900, 900, 900, 900, 450, 900];
-        // The first write, the sweep and the long write; then best, burst, lasting, and unsure.
+        // The first write; the sweep's plain, durable and late writes; and the long write. Then best, burst, lasting,
+        // and unsure.
+        #[rustfmt::skip]
         let rows = [
-            (500, 850, [840; WINDOWS], (850.0, 850.0, 850.0, false)),
-            (900, 900, credits_end, (900.0, 900.0, 300.0, false)),
-            (900, 300, [300; WINDOWS], (300.0, 900.0, 300.0, false)),
-            (900, 900, still_falling, (900.0, 900.0, 300.0, true)),
-            (900, 900, one_stall, (900.0, 900.0, 900.0, false)),
+            (500, [850, 850, 850], [840; WINDOWS], (850.0, 850.0, 850.0, false)),
+            (900, [900, 900, 300], credits_end, (900.0, 900.0, 300.0, false)),
+            (900, [300, 300, 300], [300; WINDOWS], (300.0, 900.0, 300.0, false)),
+            (900, [900, 900, 300], still_falling, (900.0, 900.0, 300.0, true)),
+            (900, [900, 900, 900], one_stall, (900.0, 900.0, 900.0, false)),
+            (900, [900, 500, 900], [480; WINDOWS], (900.0, 900.0, 500.0, false)),
         ];
-        for (first, swept, windows, expected) in rows {
+        for (first, [plain, durable, late], windows, expected) in rows {
             let sweep = Sweep {
                 trials: Vec::new(),
                 read: trial(1000),
-                write: trial(swept),
-                durable_write: trial(swept),
-                huge_page_durable_write: trial(swept),
+                write: trial(plain),
+                late_write: trial(late),
+                durable_write: trial(durable),
+                huge_page_durable_write: trial(durable),
                 huge_page_read: trial(2000),
                 fsyncs: trial(4),
                 small_writes: trial(40),

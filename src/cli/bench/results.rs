@@ -77,6 +77,8 @@ pub(super) struct Disk {
     pub sustained_write_megabytes_per_second: Option<f64>,
     pub durable_write_megabytes_per_second: Option<f64>,
     pub read_megabytes_per_second: Option<f64>,
+    /// Into huge pages, as Ringmain reads large batches.
+    pub huge_page_read_megabytes_per_second: Option<f64>,
     pub fsyncs_per_second: Option<f64>,
     /// Of small writes.
     pub write_iops: Option<f64>,

@@ -1,8 +1,8 @@
 //! The search for a device's best rates, over I/O size, queue depth and number of writers.
 //!
 //! Each shape gets a short trial. The fastest of many short trials is partly luck, so the two fastest
-//! run again for longer, and the better of those counts. The best shape for durable writes then runs
-//! without a pause, which shows whether its rate was a burst.
+//! run again in turn, several times, and the better mean counts. The best shape for durable writes then runs
+//! without a pause, and the best for plain writes once more after it. They show whether the rate was a burst.
 //!
 //! The memory is of ordinary pages, as in other tools. On some virtual machines huge pages are much faster,
 //! and the broker has them for large batches, so the best shapes are also tried with those.
@@ -12,11 +12,9 @@ use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
 use core_affinity::CoreId;
-use rustix::mm::Advice;
 
-use super::{Access, Block, Device, Pieces, Scratch, Span, Transfer, filled, panicked};
+use super::{Access, Device, Memory, Pieces, Scratch, Span, Transfer, panicked};
 use crate::base::compact::SortCompact;
-use crate::base::limits::DISK_BLOCK_BYTES;
 
 /// How a trial loads the device. Each writer, or reader, is a thread with its own ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,14 +53,15 @@ const DURABLE: [Shape; 5] = [
 const FSYNCS: [Shape; 3] = [shape(4, 1, 1), shape(4, 1, 4), shape(4, 1, 16)];
 /// One at a time, so that the kernel merges none of them.
 const SMALL: [Shape; 1] = [shape(4, 1, 32)];
-/// The most that a shape has in flight, in bytes.
-const MEMORY_BYTES: usize = 64 << 20;
 
-/// So many shapes run again, for so many times the length of a trial.
+/// So many shapes run again, for so many trials each.
 const FINALISTS: usize = 2;
-const FINAL_TRIALS: u32 = 2;
+const FINAL_TRIALS: u32 = 5;
+/// The length of a trial that is not repeated, such as one with huge pages, in trials.
+const SINGLE_TRIALS: u32 = 2;
 /// The length of a sweep without its long write, in trials.
-pub(crate) const TRIALS: u32 = SHAPES as u32 + (3 * FINALISTS as u32 + 2) * FINAL_TRIALS;
+pub(crate) const TRIALS: u32 =
+    SHAPES as u32 + 3 * FINALISTS as u32 * FINAL_TRIALS + 3 * SINGLE_TRIALS;
 const SHAPES: usize = 2 * STREAMING.len() + DURABLE.len() + FSYNCS.len() + SMALL.len();
 /// The long write is timed in so many parts.
 pub(crate) const WINDOWS: usize = 9;
@@ -91,6 +90,8 @@ pub(crate) struct Sweep {
     pub read: Trial,
     /// Without any fsync, so a volatile cache may have taken it.
     pub write: Trial,
+    /// The same shape again, after the long write.
+    pub late_write: Trial,
     pub durable_write: Trial,
     /// Of 4 KiB writes with an fsync each.
     pub fsyncs: Trial,
@@ -126,21 +127,19 @@ impl Scratch {
             scratch: self,
             plan,
             on_progress,
-            memory: filled(MEMORY_BYTES, Advice::Normal),
-            huge_pages: filled(MEMORY_BYTES, Advice::LinuxHugepage),
             position: 0,
             began: Instant::now(),
             trials: Vec::new(),
         };
         let read = runner.best(Access::Read, &STREAMING, FINALISTS)?;
-        let huge_page_read = runner.with_huge_pages(read)?;
+        let huge_page_read = runner.again(read, true)?;
         let fsyncs = runner.best(Access::DurableWrite, &FSYNCS, 0)?;
         let small_writes = runner.best(Access::Write, &SMALL, 0)?;
         let write = runner.best(Access::Write, &STREAMING, FINALISTS)?;
         // Else the next trial would pay for what those left in the device's cache.
         self.file.sync_data()?;
         let durable_write = runner.best(Access::DurableWrite, &DURABLE, FINALISTS)?;
-        let huge_page_durable_write = runner.with_huge_pages(durable_write)?;
+        let huge_page_durable_write = runner.again(durable_write, true)?;
         let mut windows = [durable_write.transfer; WINDOWS];
         for window in &mut windows {
             let time = plan.sustain_time / WINDOWS as u32;
@@ -148,10 +147,12 @@ impl Scratch {
                 .run(Access::DurableWrite, durable_write.shape, time, false)?
                 .transfer;
         }
+        let late_write = runner.again(write, false)?;
         Ok(Sweep {
             trials: runner.trials,
             read,
             write,
+            late_write,
             durable_write,
             fsyncs,
             small_writes,
@@ -166,8 +167,6 @@ struct Runner<'a> {
     scratch: &'a Scratch,
     plan: SweepPlan,
     on_progress: &'a dyn Fn(f64),
-    memory: Vec<Block>,
-    huge_pages: Vec<Block>,
     /// Each trial continues where the last ended, so that a cache sees the whole file.
     position: u64,
     began: Instant,
@@ -190,16 +189,23 @@ impl Runner<'_> {
         if finalists > 0 {
             round.truncate(finalists);
             for trial in &mut round {
-                *trial = self.run(access, trial.shape, time * FINAL_TRIALS, false)?;
+                (trial.transfer.bytes, trial.transfer.took) = (0, Duration::ZERO);
+            }
+            for _ in 0..FINAL_TRIALS {
+                for trial in &mut round {
+                    let more = self.run(access, trial.shape, time, false)?.transfer;
+                    trial.transfer.bytes += more.bytes;
+                    trial.transfer.took += more.took;
+                }
             }
             self.rank(&mut round);
         }
         Ok(round[0])
     }
 
-    fn with_huge_pages(&mut self, best: Trial) -> io::Result<Trial> {
-        let time = self.plan.trial_time * FINAL_TRIALS;
-        let trial = self.run(best.access, best.shape, time, true)?;
+    fn again(&mut self, best: Trial, has_huge_pages: bool) -> io::Result<Trial> {
+        let time = self.plan.trial_time * SINGLE_TRIALS;
+        let trial = self.run(best.access, best.shape, time, has_huge_pages)?;
         self.trials.push(trial);
         Ok(trial)
     }
@@ -222,19 +228,16 @@ impl Runner<'_> {
             depth: shape.depth,
         };
         let (file_bytes, core) = (self.scratch.written_bytes, self.plan.core);
-        let devices = (0..shape.writers).map(|_| Device::new(&self.scratch.file));
-        let devices = devices.collect::<io::Result<Vec<_>>>()?;
-        let blocks = shape.block_bytes * shape.depth / DISK_BLOCK_BYTES;
-        let memory = match has_huge_pages {
-            true => &mut self.huge_pages,
-            false => &mut self.memory,
-        };
-        let writers = devices.into_iter().zip(memory.chunks_mut(blocks));
+        let writers = (0..shape.writers).map(|_| {
+            let memory = Memory::new(shape.block_bytes * shape.depth, has_huge_pages)?;
+            Ok((Device::new(&self.scratch.file)?, memory))
+        });
+        let writers = writers.collect::<io::Result<Vec<_>>>()?;
         let ready = Barrier::new(shape.writers);
         let (ready, position) = (&ready, self.position);
         let parts = std::thread::scope(|scope| {
             let mut threads = Vec::new();
-            for (writer, (mut device, memory)) in (0..).zip(writers) {
+            for (writer, (mut device, mut memory)) in (0..).zip(writers) {
                 let span = Span {
                     access,
                     file_bytes,
@@ -249,7 +252,7 @@ impl Runner<'_> {
                     }
                     ready.wait();
                     let began = Instant::now();
-                    let transfer = device.transfer(pieces, &span, memory)?;
+                    let transfer = device.transfer(pieces, &span, memory.blocks())?;
                     Ok::<_, io::Error>((began, transfer))
                 }));
             }
@@ -281,9 +284,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_shape_fits_the_memory_and_the_ring() {
+    fn every_shape_fits_64_mebibytes_and_the_ring() {
         for shape in STREAMING.iter().chain(&DURABLE).chain(&FSYNCS) {
-            assert!(shape.bytes_in_flight() <= MEMORY_BYTES, "{shape:?}");
+            assert!(shape.bytes_in_flight() <= 64 << 20, "{shape:?}");
             assert!(shape.depth <= super::super::DEPTH_MAX, "{shape:?}");
         }
     }

@@ -150,6 +150,7 @@ pub(super) fn measure(
             sustained_write_megabytes_per_second: limit.has_burst.then_some(limit.sustained_write),
             durable_write_megabytes_per_second: Some(limit.durable_write),
             read_megabytes_per_second: Some(limit.read),
+            huge_page_read_megabytes_per_second: Some(limit.huge_page_read),
             fsyncs_per_second: Some(limit.fsyncs_per_second),
             write_iops: Some(limit.write_iops),
             fsync_ms: report.number("/write_and_flush_4096_ms/p50"),

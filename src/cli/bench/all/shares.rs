@@ -27,11 +27,20 @@ pub(super) struct Finding {
     pub verdict: Verdict,
 }
 
-pub(super) fn findings(setup: &Setup, kind: Kind, usage: &Usage) -> Vec<Finding> {
+/// Where a disk has several limits, the load's `best` step chooses, so that all steps name the same one.
+pub(super) fn findings(setup: &Setup, kind: Kind, usage: &Usage, best: &Usage) -> Vec<Finding> {
     let step = Step { setup, kind, usage };
     let mut found = Vec::new();
-    for (disk, used) in setup.disks.iter().zip(&usage.disks) {
-        found.extend(step.disk(disk, used));
+    let best_step = Step {
+        usage: best,
+        ..step
+    };
+    for ((disk, used), best) in setup.disks.iter().zip(&usage.disks).zip(&best.disks) {
+        let limit = match kind {
+            Kind::CatchUp => read_limit(disk, best),
+            _ => best_step.write_limit(disk, best),
+        };
+        found.extend(step.disk(disk, used, limit));
     }
     found.extend(step.link());
     for (node, used) in step.nodes() {
@@ -41,6 +50,17 @@ pub(super) fn findings(setup: &Setup, kind: Kind, usage: &Usage) -> Vec<Finding>
     found.extend(step.generator_cores());
     found.extend(step.generator_quota());
     found
+}
+
+/// That of ordinary pages, unless the broker has exceeded it and huge pages are faster.
+fn read_limit(disk: &Disk, used: &DiskUse) -> Option<f64> {
+    let ordinary = disk.read_megabytes_per_second?;
+    let is_exceeded = (used.read_megabytes).is_some_and(|it| it > ordinary * SHARE_MAX);
+    let huge = disk.huge_page_read_megabytes_per_second;
+    Some(
+        huge.filter(|_| is_exceeded)
+            .map_or(ordinary, |it| it.max(ordinary)),
+    )
 }
 
 pub(super) fn verdict(bound: Bound, label: &str, text: String, next_step: &str) -> Verdict {
@@ -159,7 +179,8 @@ impl Step<'_> {
         }
     }
 
-    fn disk(&self, disk: &Disk, used: &DiskUse) -> Vec<Finding> {
+    /// `limit` is in MB/s.
+    fn disk(&self, disk: &Disk, used: &DiskUse, limit: Option<f64>) -> Vec<Finding> {
         let name = disk.device.as_ref().unwrap_or(&disk.path);
         let finding = |what: &str, used: Option<f64>, limit: Option<f64>, unit: &str| {
             let label = format!("disk {what} ({name})");
@@ -184,20 +205,10 @@ impl Step<'_> {
         };
         let found = match self.kind {
             Kind::Tail => vec![],
-            Kind::CatchUp => {
-                let limit = disk.read_megabytes_per_second;
-                vec![finding("reads", used.read_megabytes, limit, "MB/s")]
-            }
+            Kind::CatchUp => vec![finding("reads", used.read_megabytes, limit, "MB/s")],
             _ => {
-                let batches = self.usage.megabytes * self.setup.copies_on(disk);
-                let written = used.write_megabytes.unwrap_or(batches);
                 vec![
-                    finding(
-                        "writes",
-                        Some(written),
-                        self.write_limit(disk, written),
-                        "MB/s",
-                    ),
+                    finding("writes", Some(self.written(disk, used)), limit, "MB/s"),
                     finding("fsyncs", used.fsyncs, disk.fsyncs_per_second, "fsyncs/s"),
                     finding("IOPS", used.write_operations, disk.write_iops, "IOPS"),
                 ]
@@ -206,9 +217,15 @@ impl Step<'_> {
         found.into_iter().flatten().collect()
     }
 
+    fn written(&self, disk: &Disk, used: &DiskUse) -> f64 {
+        let batches = self.usage.megabytes * self.setup.copies_on(disk);
+        used.write_megabytes.unwrap_or(batches)
+    }
+
     /// The lowest limit that held. Ringmain fsyncs before it acknowledges, but writes back without, and
     /// other brokers need not fsync at all. A disk's burst may or may not be over.
-    fn write_limit(&self, disk: &Disk, written: f64) -> Option<f64> {
+    fn write_limit(&self, disk: &Disk, used: &DiskUse) -> Option<f64> {
+        let written = self.written(disk, used);
         let is_durable = self.setup.nodes.iter().all(|it| it.is_ringmain);
         let durable = disk
             .durable_write_megabytes_per_second

@@ -50,8 +50,8 @@ pub(super) struct Judgement {
 }
 
 pub(super) fn judge(case: &Case<'_>) -> Judgement {
-    let found = findings(case.setup, case.kind, case.best);
-    let heavier = findings(case.setup, case.kind, case.heaviest);
+    let found = findings(case.setup, case.kind, case.best, case.best);
+    let heavier = findings(case.setup, case.kind, case.heaviest, case.best);
     let at_heaviest = |finding: &Finding| Verdict {
         text: format!(
             "{} That was at the heaviest load, which gave no more throughput.",

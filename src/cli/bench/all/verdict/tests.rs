@@ -210,6 +210,11 @@ fn a_disk_is_full_in_bytes_fsyncs_iops_or_time() {
                 it.kind = Kind::CatchUp;
                 it.disk().read_megabytes = Some(1900.0);
             }),
+            ("95 % of its limit of 4,000 MB/s", |it| {
+                it.kind = Kind::CatchUp;
+                it.setup.disks[0].huge_page_read_megabytes_per_second = Some(4000.0);
+                it.disk().read_megabytes = Some(3800.0);
+            }),
             ("Also near its limit: core 0", |it| {
                 it.disk().write_megabytes = Some(760.0);
                 it.shards([(0.97, 0.0), (0.9, 0.0)]);
