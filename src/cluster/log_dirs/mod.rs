@@ -225,7 +225,7 @@ impl LogDirs {
     /// Changes the map durably, and only then for [`Self::homes`]. Blocks.
     ///
     /// # Errors
-    /// The file could not be written; it may have either version then.
+    /// As [`file::write`].
     pub fn update<T>(&self, change: impl FnOnce(&mut ReplicaDirs) -> T) -> io::Result<T> {
         let _turn = lock(&self.updating);
         let mut replicas = ReplicaDirs::clone(&lock(&self.replicas));

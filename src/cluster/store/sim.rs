@@ -25,6 +25,8 @@ pub struct Faults {
     pub loses_data_syncs: bool,
     /// The same for directories.
     pub loses_dir_syncs: bool,
+    /// Flushing a directory finds the disk full.
+    pub fails_dir_syncs: bool,
     /// The operations whose write takes half of its bytes and then finds the disk full.
     pub full_at: Option<u64>,
     /// No file can grow.
@@ -320,6 +322,9 @@ impl MetadataFiles for SimFiles {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.0.borrow_mut().change(|state| {
+            if state.faults.fails_dir_syncs {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
             if state.faults.loses_dir_syncs {
                 return Ok(());
             }

@@ -15,6 +15,7 @@ use tracing::warn;
 use super::{Job, POLL_INTERVAL, STEP_BYTES_MAX, Stop};
 use crate::base::{ShardId, TimestampMs};
 use crate::cluster::log_dirs::DirIndex;
+use crate::cluster::log_dirs::file::is_in_doubt;
 use crate::io::executor;
 use crate::io::local::{Permit, oneshot};
 use crate::io::ring::across_threads;
@@ -22,7 +23,6 @@ use crate::observability::logging;
 use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 use crate::shard::moves::Departed;
-use crate::storage::error::is_full;
 use crate::storage::log::copy::CopyError;
 use crate::storage::log_manager::{FormerLog, moves_of};
 
@@ -180,8 +180,8 @@ impl Job<'_> {
         };
         match executor::run_blocking(remap).await {
             Ok(remapped) => remapped.ok_or_else(|| "a data directory has failed".to_owned()),
-            Err(error) if is_full(&error) => Err(format!(
-                "cannot write metadata/replica-dirs: {error}; free some space"
+            Err(error) if !is_in_doubt(&error) => Err(format!(
+                "cannot write metadata/replica-dirs: {error}; check that disk"
             )),
             Err(error) => logging::exit(
                 1,
