@@ -297,3 +297,23 @@ fn a_drained_disk_can_be_removed_and_offsets_and_open_transactions_stay() {
         assert_eq!(groups::committed(wire, id, TOPIC, 0), (0, 7));
     }
 }
+
+#[test]
+fn a_committed_move_is_finished_by_a_start_without_its_source() {
+    let Some((mut broker, [a, b])) = start("") else {
+        return;
+    };
+    create_in(&broker, &b, &[]);
+    fill(&broker, 1);
+    let id = calls::describe_topic(&mut broker.wire(), TOPIC).topic_id;
+    assert_eq!(move_to(&mut broker.wire(), TOPIC, 0, &a), 0);
+    wait_until("the original is gone", || !b.join("orders-0").exists());
+    broker.kill();
+    // As after a crash just behind the commit point.
+    let future = a.join(format!("orders.{}.0-future", id.simple()));
+    fs::rename(a.join("orders-0"), future).unwrap();
+    broker.set_disks(&["a"]);
+    broker.start_again();
+    assert_eq!(calls::fetch_all(&mut broker.wire(), TOPIC, 0, 0).len(), 2);
+    assert!(!has_entry(&a, "-future"));
+}

@@ -66,6 +66,13 @@ impl HeldDirs {
     fn prepare_single(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let (path, identity) = (&self.metadata_dir, &joined.identity);
         if self.stored.is_some() {
+            // The last move off the other directories may be committed, and its folder not renamed yet.
+            let dir = [LogDir::new(String::new(), path.clone(), true, Vec::new())];
+            let dir = dir.map(|it| it.with_timeout(self.io_timeout));
+            unfinished_moves::settle(&dir, &self.known_replicas(joined), joined.image);
+            if let Some(reason) = dir[0].failure() {
+                return Err(cannot("use", path, io::Error::other(reason)));
+            }
             write_identity(&RealFiles, path, identity, BACKLOG_FORMAT_VERSION)
                 .map_err(|error| error.to_string())?;
             // Without format 4 nothing reads it.
