@@ -107,6 +107,7 @@ impl Job<'_> {
         if let Err(stop) = committed {
             drop(frozen);
             shard.release_calls(key, shard.id()).await;
+            self.tell_shards(None);
             return Err(stop);
         }
 
@@ -124,16 +125,18 @@ impl Job<'_> {
         shard.release_calls(key, owner).await;
         let pause = begun.elapsed();
         drop(turn);
-        for other in shard.all() {
-            let remember = move |it: &Rc<Shard>| it.partitions().remember_vacated(key, former);
-            // One that is stopping opens no replica any more.
-            let _ = shard.run_on(other, remember);
-        }
-        // Otherwise it may be the last copy, which the next start puts aside.
-        if mover.dirs.get(self.target).failure().is_none() {
-            self.delete_original(image_turn).await;
-        }
+        self.tell_shards(Some(former));
+        self.drop_original(image_turn).await;
         Ok(Ok(pause))
+    }
+
+    /// A disk that failed during the commit may have been charged with the replica. `former` is the log that has moved.
+    fn tell_shards(&self, former: Option<FormerLog>) {
+        let (shard, key) = (&self.mover.shard, self.claim.key);
+        for other in shard.all() {
+            // One that is stopping opens no replica any more.
+            let _ = shard.run_on(other, move |it| it.partitions().end_disk_move(key, former));
+        }
     }
 
     /// The shard, if it has its store in the target. On a disk that has just replaced another, that takes a while.
@@ -193,13 +196,19 @@ impl Job<'_> {
     }
 
     /// Images wait for a while, because a new topic may need the folder's name.
-    async fn delete_original(&self, image_turn: Permit) {
+    async fn drop_original(&self, image_turn: Permit) {
         let (partition, source) = (Rc::clone(&self.partition), Rc::clone(&self.source));
         let (paths, (done, mut deleted)) = (self.paths.clone(), oneshot());
+        let may_be_last_copy = self.mover.dirs.get(self.target).failure().is_some();
         executor::spawn_local(async move {
             let retired = async {
-                let folder = partition.log().retire().await?;
-                (source.doomed).add_folder(folder, partition.file_delete_delay_ms());
+                if may_be_last_copy {
+                    partition.log().abandon().await;
+                    source.logs.keep_as_stray(partition.log().dir()).await?;
+                } else {
+                    let folder = partition.log().retire().await?;
+                    (source.doomed).add_folder(folder, partition.file_delete_delay_ms());
+                }
                 paths.unmark_source(source.disk()).await
             };
             let _ = done.send(retired.await);

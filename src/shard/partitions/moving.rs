@@ -56,12 +56,13 @@ impl Partitions {
         self.wake_all(key);
     }
 
-    /// Its old disk still has entries of such a partition. Should its new disk fail, the replica that is created in
-    /// its place may be put on the old one, or move there.
-    pub(in crate::shard) fn remember_vacated(&self, key: PartitionKey, former: FormerLog) {
-        if self.exists(key) {
+    /// `former` is the log that has moved, if it has. Its old disk still has its entries. Should its new disk fail, the
+    /// replica that is created in its place may be put on the old one, or move there.
+    pub(in crate::shard) fn end_disk_move(&self, key: PartitionKey, former: Option<FormerLog>) {
+        if let Some(former) = former.filter(|_| self.exists(key)) {
             (self.stores().iter()).for_each(|store| store.logs.remember_former(key, former));
         }
+        self.find_failed_replicas();
     }
 
     /// Opens a partition that another shard has taken out; calls of this shard go to it from now on. One that
