@@ -134,6 +134,7 @@ impl Lifecycle {
                 dirs: Arc::clone(&log_dirs),
                 state: self.state.clone(),
                 shards: handle.clone(),
+                control: self.quorum.control.clone(),
                 locks: Arc::clone(&held.locks),
                 publishing,
                 identity: own_identity,

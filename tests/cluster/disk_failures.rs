@@ -280,6 +280,12 @@ fn the_last_copies_on_an_unmounted_disk_are_given_up_only_by_force() {
 
     start_without_disk(&mut cluster, "lost");
     cluster[1].second_disk_mut().replace();
+    let in_the_way = cluster[1].data_dir.join("metadata/replica-dirs.tmp");
+    fs::create_dir(&in_the_way).unwrap();
+    let refusal = cluster.forget_disk(1, "--force").unwrap_err();
+    assert!(refusal.contains("Nothing was changed"), "{refusal}");
+    assert_eq!(cluster[3].eligible_leaders(&pair), [1]);
+    fs::remove_dir(&in_the_way).unwrap();
     cluster.forget_disk(1, "--force").unwrap();
     assert_eq!(cluster.write(&single, "again"), 0);
     assert_eq!(cluster[3].eligible_leaders(&pair), [0; 0]);

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The node waits for the controller, and then prepares the new disk.
-const CHANGE_TIMEOUT_MIN: Duration = Duration::from_secs(65);
+const CHANGE_TIMEOUT_MIN: Duration = Duration::from_secs(75);
 /// Per list in the text; JSON has all.
 const NAMED_MAX: usize = 20;
 

@@ -18,9 +18,11 @@ use crate::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use crate::base::sync::lock;
 use crate::base::{ShardId, TopicId};
 use crate::cluster::MetadataImage;
+use crate::cluster::control::ControlHandle;
 use crate::cluster::directory_check::check_further_directory;
 use crate::cluster::identity::{Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity};
 use crate::cluster::log_dirs::failure::{is_last_copy, is_released, name_of};
+use crate::cluster::log_dirs::file::is_in_doubt;
 use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
 use crate::cluster::store::RealFiles;
 use crate::config::BrokerConfig;
@@ -32,6 +34,8 @@ use crate::storage::log_manager::PartitionKey;
 
 /// For the controller to take the replicas out of ISR and ELR.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(15);
+const CONTACT_WAIT_MAX: Duration = Duration::from_secs(10);
+const NO_CONTROLLER: &str = "this node cannot reach a controller; see `ringmain cluster status`";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// For each look at the path, where the failed disk may still hang.
 const PATH_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -40,6 +44,7 @@ pub(in crate::node) struct Forgetter {
     pub dirs: Arc<LogDirs>,
     pub state: AdminState,
     pub shards: ShardsHandle,
+    pub control: ControlHandle,
     pub locks: Locks,
     /// Held by whoever gives the shards an image.
     pub publishing: Arc<Mutex<()>>,
@@ -67,33 +72,46 @@ impl Forgetter {
             return Ok(plan);
         }
         plan.check(request.force)?;
-        dir.set_lost(request.force);
-        let released = timeout(RELEASE_WAIT_MAX, self.wait_for_release(index)).await;
-        dir.set_lost(false);
-        let (_publishing, replicas) = released.map_err(|_| {
-            ForgetError::Unavailable(
-                "the controller has not taken the disk's replicas out of service, so the disk is not forgotten; see \
-                 `ringmain cluster status`, and try again"
-                    .to_owned(),
-            )
-        })?;
-        // The other copies may have gone meanwhile.
-        let mut plan = self.plan(index, free_bytes);
-        plan.check(request.force)?;
+        // What can be refused comes first, because the controller cannot take `--force` back.
         let replacement = match plan.is_replaced {
             true => Some(self.lock_replacement(dir).await?),
             false => None,
         };
-        self.change_map(move |dirs| dirs.forget_dir(index))
-            .await
-            .map_err(|error| {
-                ForgetError::Unavailable(format!(
-                    "cannot write metadata/replica-dirs: {error}; check that disk, and try again"
-                ))
-            })?;
+        let unwritable =
+            |error| format!("cannot write metadata/replica-dirs: {error}; check that disk");
+        let probed = self.change_map(|dirs| dirs.update(|_| ())).await;
+        probed.map_err(|error| unchanged(&unwritable(error)))?;
+        if !matches!(
+            timeout(CONTACT_WAIT_MAX, self.control.await_current_image()).await,
+            Ok(Ok(()))
+        ) {
+            return Err(unchanged(NO_CONTROLLER));
+        }
+        let failed = |reason: &str| match request.force {
+            true => ForgetError::Unavailable(format!(
+                "{reason}. The disk is not forgotten yet, but its last copies may no longer be eligible as leaders; \
+                 run the command again to finish"
+            )),
+            false => unchanged(reason),
+        };
+        dir.set_lost(request.force);
+        let released = timeout(RELEASE_WAIT_MAX, self.wait_for_release(index)).await;
+        dir.set_lost(false);
+        let (_publishing, replicas) = released.map_err(|_| {
+            failed("the controller has not taken the disk's replicas out of service; see `ringmain cluster status`")
+        })?;
+        // The other copies may have gone meanwhile.
+        let mut plan = self.plan(index, free_bytes);
+        plan.check(request.force)?;
+        match self.change_map(move |dirs| dirs.forget_dir(index)).await {
+            Ok(()) => {}
+            Err(error) if is_in_doubt(&error) => exit_without_map(&error),
+            Err(error) => return Err(failed(&unwritable(error))),
+        }
         warn!(dir = %dir.path.display(), id = dir.id, rebuilt = plan.rebuilt.len(), lost = plan.last_copies.len(),
             "a failed data directory is forgotten; its replicas begin anew");
-        if let Some(replacement) = replacement {
+        if let Some((replacement, held)) = replacement {
+            lock(&self.locks).insert(replacement.path.clone(), held);
             plan.is_replaced = self.start_replacement(index, replacement).await;
         }
         self.reopen(replicas, plan.is_replaced.then_some(index))
@@ -167,7 +185,7 @@ impl Forgetter {
         }
     }
 
-    async fn lock_replacement(&self, former: &LogDir) -> Result<LogDir, ForgetError> {
+    async fn lock_replacement(&self, former: &LogDir) -> Result<(LogDir, fs::File), ForgetError> {
         let path = former.path.clone();
         let locking = move || lock_direct(&path).map_err(io::Error::other);
         let held = run(PATH_WAIT_MAX, locking).await.map_err(|error| {
@@ -176,7 +194,6 @@ impl Forgetter {
                  to have the replicas rebuilt on the other disks"
             ))
         })?;
-        lock(&self.locks).insert(former.path.clone(), held);
         // One that had failed at startup has no cores. It shares its part of them until the next one.
         let (count, all) = (self.dirs.iter().count(), (0..self.dirs.shard_count()).rev());
         let mut shards = former.shards.clone();
@@ -185,8 +202,8 @@ impl Forgetter {
             shards.reverse();
         }
         let id = TopicId::random().to_string();
-        Ok(LogDir::new(id, former.path.clone(), false, shards)
-            .with_timeout(self.config.log_dir_io_timeout()))
+        let dir = LogDir::new(id, former.path.clone(), false, shards);
+        Ok((dir.with_timeout(self.config.log_dir_io_timeout()), held))
     }
 
     /// False if it has failed too.
@@ -219,10 +236,7 @@ impl Forgetter {
             None => dirs.place_new(&MetadataImage::empty(""), &current, &config),
         });
         if let Err(error) = placed.await {
-            let message = format!(
-                "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
-            );
-            logging::exit(1, &message);
+            exit_without_map(&error);
         }
         self.dirs.count_rebuild();
         self.shards.publish(image).await;
@@ -235,6 +249,17 @@ impl Forgetter {
         let dirs = Arc::clone(&self.dirs);
         spawn_blocking(move || change(&dirs)).await?
     }
+}
+
+fn unchanged(reason: &str) -> ForgetError {
+    ForgetError::Unavailable(format!("{reason}, and try again. Nothing was changed"))
+}
+
+fn exit_without_map(error: &io::Error) -> ! {
+    let message = format!(
+        "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
+    );
+    logging::exit(1, &message)
 }
 
 async fn run<T: Send + 'static>(
