@@ -205,7 +205,7 @@ impl AdminState {
     }
 
     /// Resolves when, after this call, there is another image or clients are served.
-    pub(super) fn changed(&self) -> impl Future<Output = ()> {
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> {
         self.0.changed.notified()
     }
 

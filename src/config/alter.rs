@@ -491,6 +491,9 @@ fn accepted_broker(
     // A bad value that is already in force must not block unrelated changes.
     if changed.cordoned_dirs() != broker.cordoned_dirs() {
         (changed.check_cordoned_dirs()).map_err(AlterError::InvalidRequest)?;
+        let cordoned = changed.cordoned_dirs();
+        let are_all = changed.log_dirs().iter().all(|dir| cordoned.contains(dir));
+        super::dir_moves::set_all_dirs_cordoned(&mut entries, are_all);
     }
     let before = ConnectionLimits::from_settings(&broker.settings).ignored;
     let after = ConnectionLimits::from_settings(&changed.settings).ignored;

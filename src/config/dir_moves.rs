@@ -2,10 +2,12 @@
 
 use std::path::{Path, absolute};
 
-use super::BrokerConfig;
 use super::layers::Reader;
+use super::{BrokerConfig, Entries};
 
 pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
+/// A broker's own dynamic setting, by which the controller knows that it has no directory for new replicas.
+pub(crate) const ALL_DIRS_CORDONED: &str = "ringmain.log.dirs.cordoned";
 pub(crate) const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The value of `cordoned.log.dirs` (KIP-1066): paths, or `*` for all directories.
@@ -18,7 +20,7 @@ impl CordonedDirs {
         Self(entries.map(str::to_owned).collect())
     }
 
-    pub fn is_all(&self) -> bool {
+    fn is_all(&self) -> bool {
         self.0 == ["*"]
     }
 
@@ -29,6 +31,13 @@ impl CordonedDirs {
 
 fn is_same(entry: &str, dir: &Path) -> bool {
     absolute(entry).is_ok_and(|entry| absolute(dir).is_ok_and(|dir| dir == entry))
+}
+
+pub(crate) fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
+    match are_cordoned {
+        true => entries.insert(ALL_DIRS_CORDONED.to_owned(), "true".to_owned()),
+        false => entries.remove(ALL_DIRS_CORDONED),
+    };
 }
 
 impl BrokerConfig {

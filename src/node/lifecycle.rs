@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::listeners::Listeners;
-use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, watch};
+use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, security};
@@ -252,6 +252,12 @@ impl Lifecycle {
             );
         }
         tokio::spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
+        tokio::spawn(report_cordons(
+            Arc::clone(log_dirs),
+            self.config.cordoned_dirs(),
+            self.state.clone(),
+            self.quorum.control.clone(),
+        ));
         let balancer = Balancer {
             shards: shards.handle(),
             state: self.state.clone(),

@@ -29,7 +29,7 @@ pub struct Node {
     pub rack: Option<String>,
     pub is_up: bool,
     pub is_cordoned: bool,
-    /// Its disk is, so the controller would refuse a move to it.
+    /// All its disks are full or cordoned, so the controller would refuse a move to it.
     pub is_full: bool,
 }
 

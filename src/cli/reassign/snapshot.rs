@@ -2,9 +2,11 @@
 
 use super::planner::{Layout, Node, Partition};
 use crate::cli::Failure;
+use crate::client::configs::Resource;
 use crate::client::reassignments::Reassignments;
 use crate::client::topics::PartitionSizes;
 use crate::client::{ClientError, Cluster};
+use crate::config::dir_moves::ALL_DIRS_CORDONED;
 
 pub struct Snapshot {
     /// As it will be after the running moves.
@@ -58,9 +60,11 @@ impl Snapshot {
         }
         let mut sizes = PartitionSizes::new();
         for broker in &info.brokers {
-            let described = cluster.broker(&broker.address)?.log_dirs_and_fullness()?;
-            let (dirs, is_full) = described.unwrap_or_default();
-            layout.nodes.entry(broker.id).or_default().is_full = is_full;
+            let client = cluster.broker(&broker.address)?;
+            let (dirs, is_full) = client.log_dirs_and_fullness()?.unwrap_or_default();
+            let cordoned = client.config_value(Resource::Broker(broker.id), ALL_DIRS_CORDONED)?;
+            layout.nodes.entry(broker.id).or_default().is_full =
+                is_full || cordoned.as_deref() == Some("true");
             for (name, size) in dirs.sizes {
                 let largest = sizes.entry(name).or_default();
                 *largest = size.max(*largest);

@@ -235,6 +235,19 @@ pub fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Result<(), 
     Ok(())
 }
 
+/// For a broker that is to get a replica which it does not have.
+pub(super) fn check_uncordoned(
+    image: &MetadataImage,
+    broker: NodeId,
+) -> Result<(), ControllerError> {
+    match image.has_all_dirs_cordoned(broker) {
+        true => Err(ControllerErrorKind::InvalidReplicaAssignment.with(format!(
+            "All log directories of broker {broker} are cordoned. Change its `cordoned.log.dirs`, or choose another broker."
+        ))),
+        false => Ok(()),
+    }
+}
+
 /// A partition whose replicas the client chose. `replication_factor` is what the partitions
 /// before it have, or the topic's; `None` accepts any.
 pub(super) fn place_as_told(
@@ -244,6 +257,7 @@ pub(super) fn place_as_told(
     replication_factor: Option<usize>,
 ) -> Result<PartitionImage, ControllerError> {
     check_replicas(image, replicas)?;
+    (replicas.iter()).try_for_each(|it| check_uncordoned(image, *it))?;
     let refuse = |message: String| Err(ControllerErrorKind::InvalidReplicaAssignment.with(message));
     if let Some(expected) = replication_factor.filter(|expected| *expected != replicas.len()) {
         return refuse(format!(

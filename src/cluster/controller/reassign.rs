@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::assign::check_uncordoned;
 use super::draft::{Drafts, PartitionDraft};
 use super::{ControllerError, ControllerErrorKind, check_replicas};
 use crate::base::NodeId;
@@ -58,6 +59,8 @@ fn reassign(
     let target = match target {
         Some(target) => {
             check_replicas(image, target)?;
+            let mut added = target.iter().filter(|it| !partition.replicas.contains(it));
+            added.try_for_each(|it| check_uncordoned(image, *it))?;
             if let Some(node) = target
                 .iter()
                 .find(|it| image.is_disk_full(**it) && !partition.replicas.contains(it))

@@ -12,7 +12,7 @@ use crate::cluster::entries::MetadataEntry;
 use crate::cluster::reports::{BrokerEpoch, Incarnation};
 use crate::config::Endpoint;
 use crate::config::cluster::CORDONED;
-use crate::config::dir_moves::{CORDONED_DIRS, CordonedDirs};
+use crate::config::dir_moves::ALL_DIRS_CORDONED;
 use crate::storage::log_manager::PartitionKey;
 
 pub(crate) const NO_LEADER: NodeId = NodeId(-1);
@@ -116,9 +116,17 @@ impl MetadataImage {
 
     /// Whether placement must give the broker no new replicas.
     pub(crate) fn is_cordoned(&self, node: NodeId) -> bool {
-        let setting = |name| self.broker_overrides(node).get(name);
-        setting(CORDONED).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
-            || setting(CORDONED_DIRS).is_some_and(|text| CordonedDirs::parse(text).is_all())
+        self.is_set_for(node, CORDONED) || self.has_all_dirs_cordoned(node)
+    }
+
+    /// Then it gets no new replicas from an explicit assignment either.
+    pub(crate) fn has_all_dirs_cordoned(&self, node: NodeId) -> bool {
+        self.is_set_for(node, ALL_DIRS_CORDONED)
+    }
+
+    fn is_set_for(&self, node: NodeId, name: &str) -> bool {
+        let text = self.broker_overrides(node).get(name);
+        text.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     }
 
     pub(crate) fn uncordoned_broker_count(&self) -> usize {

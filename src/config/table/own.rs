@@ -34,6 +34,9 @@ pub(super) const ROWS: &[Setting] = settings! {
        its segment, in bytes. It is four times as much while the partition writes to the backlog. `ringmain tune profile` recommends a value."],
     ["ringmain.log.dir.io.timeout.ms", Int, "30000", AtLeast(1000), Low, ReadOnly, Effective,
       "One of several data directories fails when an operation on it takes longer than this, in milliseconds."],
+    ["ringmain.log.dirs.cordoned", Boolean, "false", Any, Low, PerBroker, Effective,
+      "Whether all working directories are in `cordoned.log.dirs`. The broker sets it, so that the \
+       controller gives it no new replicas."],
     ["ringmain.log.format", String, "text", OneOfIgnoringCase(&["text", "json"]), Medium, ReadOnly, Effective,
       "The format of the log on stderr: text, or one JSON object per line."],
     ["ringmain.log.slow.request.ms", Long, "1000", AtLeast(0), Low, ReadOnly, Effective,

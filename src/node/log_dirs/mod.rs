@@ -4,9 +4,11 @@
 //! 2. [`HeldDirs::prepare`] needs the cluster's id and metadata. It brings identities, the map of replicas and the
 //!    folders up to date, before the shards start.
 //!
-//! While the node runs, [`watching`] follows their failures, and [`forgetting`] gives one up.
+//! While the node runs, [`watching`] follows their failures, [`forgetting`] gives one up, and [`cordons`] tells the
+//! controller when none takes new replicas.
 
 mod checks;
+mod cordons;
 mod forgetting;
 mod preparing;
 mod unfinished_moves;
@@ -28,6 +30,7 @@ use crate::io::device::within;
 use crate::io::real_disk::check_direct_io;
 
 pub(crate) use checks::check_apart;
+pub(super) use cordons::report_cordons;
 pub(super) use forgetting::Forgetter;
 pub(super) use preparing::Joined;
 pub(super) use watching::{exit_if_fatal, watch};
