@@ -251,6 +251,7 @@ impl Lifecycle {
                     .report_liveness(self.cluster.heartbeat_interval),
             );
         }
+        tokio::spawn(bridge.clone().forget_earlier_deletions());
         tokio::spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
         tokio::spawn(report_cordons(
             Arc::clone(log_dirs),
@@ -342,9 +343,29 @@ impl Bridge {
             let former = self.state.image();
             self.place_new_replicas(&former, &image).await;
             self.shards.publish(Arc::clone(&image)).await;
-            (self.log_dirs).forget(former.topics_gone_in(&image).map(|it| it.id));
+            let deleted = former.topics_gone_in(&image).map(|it| it.id);
+            self.forget_topics(deleted.collect()).await;
             self.state.set_image(image);
             self.quorum.send(Event::Published).await;
+        }
+    }
+
+    /// A crash may have left them in the map. The stored image cannot tell them from topics that it has yet to learn.
+    async fn forget_earlier_deletions(self) {
+        self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
+        let _publishing = self.publishing.lock().await;
+        let (image, homes) = (self.state.image(), self.log_dirs.homes());
+        let topics = homes.replicas.topics();
+        let deleted = topics.filter(|id| image.topic_by_id(*id).is_none());
+        self.forget_topics(deleted.collect()).await;
+    }
+
+    async fn forget_topics(&self, deleted: Vec<TopicId>) {
+        if self.log_dirs.has_map() && !deleted.is_empty() {
+            let dirs = Arc::clone(&self.log_dirs);
+            if let Ok(Err(error)) = spawn_blocking(move || dirs.forget(&deleted)).await {
+                warn!(%error, "cannot take deleted topics out of metadata/replica-dirs; check that disk");
+            }
         }
     }
 

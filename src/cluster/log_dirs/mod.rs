@@ -319,16 +319,18 @@ impl LogDirs {
         due.collect()
     }
 
-    /// For deleted topics, once all shards have dropped them. The file has them until its next write. Blocks.
-    pub fn forget(&self, topics: impl IntoIterator<Item = TopicId>) {
-        let mut topics = topics.into_iter().peekable();
-        if self.has_map() && topics.peek().is_some() {
-            let _turn = lock(&self.updating);
-            for topic in topics {
-                Arc::make_mut(&mut lock(&self.replicas)).remove_topic(topic);
-                self.moves.forget_topic(topic);
-            }
+    /// For deleted topics, once all shards have dropped them. Blocks.
+    ///
+    /// # Errors
+    /// The file may have them until its next write.
+    pub fn forget(&self, topics: &[TopicId]) -> io::Result<()> {
+        let turn = lock(&self.updating);
+        for topic in topics {
+            Arc::make_mut(&mut lock(&self.replicas)).remove_topic(*topic);
+            self.moves.forget_topic(*topic);
         }
+        drop(turn);
+        self.update(|_| ())
     }
 
     fn candidates(&self) -> Vec<Candidate> {

@@ -50,6 +50,10 @@ impl ReplicaDirs {
         self.0.remove(&topic);
     }
 
+    pub fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.0.keys().copied()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (PartitionKey, DirIndex)> {
         self.0.keys().flat_map(|topic| self.of_topic(*topic))
     }
