@@ -209,9 +209,11 @@ impl Drain<'_> {
         if let Some(rate) = former_rate {
             self.set(MOVE_RATE, rate.as_deref())?;
         }
+        self.mention_throttle()?;
         let failed = left.dir.details.iter().flat_map(|it| &it.failed_moves);
         match (left.replica_count(), failed.into_iter().next()) {
             (0, _) => Ok(()),
+            _ if !left.is_cordoned => Err(Failure::run("the drain was cancelled")),
             (count, example) => Err(Failure::run(format!(
                 "{} still holds {} and stays cordoned; {}",
                 self.path,
@@ -228,7 +230,27 @@ impl Drain<'_> {
         self.set_cordoned(false)?;
         self.set_throttle()?;
         let path = self.path;
-        self.submit(running.keys().map(|name| (name, path)))
+        self.submit(running.keys().map(|name| (name, path)))?;
+        self.mention_throttle()
+    }
+
+    /// One that an interrupted drain has left cannot be told from the operator's own.
+    fn mention_throttle(&mut self) -> Result<(), Failure> {
+        if let Some(rate) = self.own_throttle()?.and_then(|it| it.parse().ok()) {
+            tell(&format!(
+                "the node's moves between disks stay throttled to {}/s; add `--throttle off` to end that",
+                show_bytes(rate)
+            ));
+        }
+        Ok(())
+    }
+
+    fn own_throttle(&mut self) -> Result<Option<String>, Failure> {
+        let broker = &self.node.broker;
+        let client = self.cluster.broker(&broker.address)?;
+        let mut found = client.describe_configs(Resource::Broker(broker.id), Some(&[MOVE_RATE]))?;
+        let own = found.pop().filter(|it| it.source == ConfigSource::Broker);
+        Ok(own.and_then(|it| it.value))
     }
 
     /// Returns the disk when nothing moves off it any more.
@@ -342,15 +364,10 @@ impl Drain<'_> {
         let Some(rate) = self.args.throttle else {
             return Ok(None);
         };
-        let broker = &self.node.broker;
-        let client = self.cluster.broker(&broker.address)?;
-        let mut former =
-            client.describe_configs(Resource::Broker(broker.id), Some(&[MOVE_RATE]))?;
-        let former = former.pop().filter(|it| it.source == ConfigSource::Broker);
+        let former = self.own_throttle()?;
         let value = rate.bytes_per_second().map(|it| it.to_string());
         self.set(MOVE_RATE, value.as_deref())?;
         // `off` is for good, and the same rate is that of an earlier, interrupted drain.
-        let former = former.and_then(|it| it.value);
         Ok(Some(
             former.filter(|it| value.as_ref().is_some_and(|new| new != it)),
         ))
