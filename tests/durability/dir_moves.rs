@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -316,4 +316,60 @@ fn a_committed_move_is_finished_by_a_start_without_its_source() {
     broker.start_again();
     assert_eq!(calls::fetch_all(&mut broker.wire(), TOPIC, 0, 0).len(), 2);
     assert!(!has_entry(&a, "-future"));
+}
+
+#[test]
+fn a_cancelled_drain_leaves_the_replicas_and_lifts_the_cordon() {
+    let Some((broker, [a, b])) = start("") else {
+        return;
+    };
+    let (wire, path) = (&mut broker.wire(), b.to_str().unwrap());
+    create_in(&broker, &b, &[]);
+    fill(&broker, 2);
+    let mut command = Command::new(RINGMAIN);
+    command.args(["disk", "drain", path, "--throttle", "2kB"]);
+    command.args(["--bootstrap", &broker.bootstrap()]);
+    let draining = command.stderr(Stdio::piped()).spawn().unwrap();
+    wait_until("the listing shows progress", || {
+        disk_json(&broker, &["list"])[1]["moves"][0]["copied_bytes"].as_u64() > Some(0)
+    });
+
+    let planned = disk_json(&broker, &["drain", path, "--cancel", "--dry-run"]);
+    assert_eq!(planned["moves"][0]["topic"], TOPIC);
+    assert_eq!(places(wire, TOPIC, 0), [Some(b.clone()), Some(a.clone())]);
+    disk_json(&broker, &["drain", path, "--cancel"]);
+    assert_eq!(places(wire, TOPIC, 0), [Some(b.clone()), None]);
+    assert_eq!(disk_json(&broker, &["list"])[1]["is_cordoned"], false);
+    let ended = draining.wait_with_output().unwrap();
+    assert_eq!(ended.status.code(), Some(1), "{ended:?}");
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("was cancelled"));
+    wait_until("nothing is left of the move", || {
+        !has_entry(&a, "-future") && !has_entry(&b, "-moving")
+    });
+
+    // The throttle has gone with the first command.
+    disk_json(&broker, &["drain", path]);
+    assert_eq!(places(wire, TOPIC, 0), [Some(a), None]);
+}
+
+#[test]
+fn deleted_topics_leave_the_stored_map() {
+    let Some((mut broker, [a, b])) = start("") else {
+        return;
+    };
+    let path = a.join("metadata/replica-dirs");
+    let stored = || serde_json::from_slice::<Value>(&fs::read(&path).unwrap()).unwrap();
+    let is_empty = || stored()["replicas"].as_object().unwrap().is_empty();
+    create_in(&broker, &b, &[]);
+    assert!(!is_empty());
+    calls::delete_topic(&mut broker.wire(), TOPIC);
+    wait_until("the map is empty", is_empty);
+
+    // One whose deletion the metadata log no longer has.
+    broker.stop();
+    let mut map = stored();
+    map["replicas"]["J8aAPcfLQt2bqs1JT_rMgQ"] = [0, 1].into();
+    fs::write(&path, map.to_string()).unwrap();
+    broker.start_again();
+    wait_until("the map is empty again", is_empty);
 }

@@ -77,7 +77,7 @@ async fn records(
 }
 
 /// Returns how many records are left.
-async fn check(log: &Log<SimDisk, Trace>) -> Result<usize, String> {
+pub(super) async fn check(log: &Log<SimDisk, Trace>) -> Result<usize, String> {
     let end = log.durable_offset();
     let found = records(log, end).await?;
     let mut newest = BTreeMap::new();
@@ -98,7 +98,7 @@ async fn check(log: &Log<SimDisk, Trace>) -> Result<usize, String> {
     Ok(found.len())
 }
 
-fn rules(keys_max: usize) -> CompactionRules {
+pub(super) fn rules(keys_max: usize) -> CompactionRules {
     CompactionRules {
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,

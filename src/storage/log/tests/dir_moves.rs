@@ -1,9 +1,10 @@
 //! A partition moves back and forth between two simulated disks, and the power fails at each of their operations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
-use futures_lite::future::{poll_once, yield_now};
+use futures_lite::future::{poll_once, yield_now, zip};
 
+use super::compaction::{self, keyed_batch};
 use super::node::{Held, Node, Promise, folder, key};
 use super::simulated::DATA_DIR;
 use super::*;
@@ -27,6 +28,10 @@ const MAP: &str = "map";
 struct Promised {
     promises: RefCell<Vec<Rc<Promise>>>,
     log_start: Cell<Offset>,
+    /// Then only the newest record of each key is promised.
+    is_compacted: bool,
+    /// Compactions that ended during a copy.
+    compactions: Cell<usize>,
 }
 
 impl Promised {
@@ -34,6 +39,14 @@ impl Promised {
         let promises = self.promises.borrow();
         let ends = promises.iter().map(|it| it.flushed.get());
         ends.max().unwrap_or_default()
+    }
+
+    async fn check(&self, moved: &Held) -> Result<(), String> {
+        if self.is_compacted {
+            return compaction::check(&moved.log()).await.map(drop);
+        }
+        moved.check().await?;
+        moved.check_trace()
     }
 }
 
@@ -120,8 +133,7 @@ impl<'a> Machine<'a> {
                 promised.log_start.get()
             ));
         }
-        moved.check().await?;
-        moved.check_trace()?;
+        promised.check(&moved).await?;
         Ok(Self {
             disks,
             nodes,
@@ -151,7 +163,14 @@ impl<'a> Machine<'a> {
     async fn work(&self, random: &mut SimRandom, promised: &Promised) {
         let (node, log) = (&self.nodes[self.home.get()], self.moved.log());
         for _ in 0..=random.below(4) {
-            self.moved.append().unwrap();
+            if promised.is_compacted {
+                for _ in 0..3 {
+                    let batch = keyed_batch(log.log_end_offset());
+                    log.append(batch, TimestampMs(1_000)).unwrap();
+                }
+            } else {
+                self.moved.append().unwrap();
+            }
         }
         for node in &self.nodes {
             node.partitions[0].append().unwrap();
@@ -176,6 +195,33 @@ impl<'a> Machine<'a> {
         }
     }
 
+    /// A compaction that has begun goes on, and replaces segments that are being copied.
+    async fn begin_copy(
+        &self,
+        target: &SimDisk,
+        paths: &MovePaths,
+        promised: &Promised,
+    ) -> LogCopy<SimDisk, Trace> {
+        let log = self.moved.log();
+        let new_copy = || LogCopy::new(&log, target.clone(), paths.future.clone());
+        if !promised.is_compacted {
+            return new_copy();
+        }
+        let (rules, kept_ends) = (compaction::rules(1_000), HashSet::new());
+        let compacting = log.compact(&rules, log.durable_offset(), &kept_ends, TimestampMs(2_000));
+        let copying = async {
+            let mut copy = new_copy();
+            for _ in 0..8 {
+                copy.step(5_000).await.unwrap();
+            }
+            copy
+        };
+        let (compacted, copy) = self.patiently(zip(compacting, copying)).await;
+        let count = usize::from(compacted.unwrap().is_some());
+        promised.compactions.update(|it| it + count);
+        copy
+    }
+
     /// As a shard does it, without its messages. Returns whether the original had runs in the backlog.
     async fn move_over(&self, random: &mut SimRandom, promised: &Promised) -> bool {
         let (from, to) = (self.home.get(), 1 - self.home.get());
@@ -192,7 +238,7 @@ impl<'a> Machine<'a> {
         paths.prepare_target(target).await.unwrap();
         paths.mark_source(source).await.unwrap();
         let log = self.moved.log();
-        let mut copy = LogCopy::new(&log, target.clone(), paths.future.clone());
+        let mut copy = self.begin_copy(target, &paths, promised).await;
         let mut is_abandoned_once = random.percent(40);
         let (frozen, seal) = loop {
             for _ in 0..3 {
@@ -234,13 +280,18 @@ struct Reached {
     /// Of each disk, after the startup.
     operations: [u64; 2],
     had_runs: bool,
+    compactions: usize,
 }
 
 /// The first life crashes at an operation of one disk. The second one moves once more, and crashes somewhere.
 fn run(seed: u64, crash: Option<(usize, u64)>) -> Result<Reached, String> {
     let mut disks = [SimDisk::new(seed), SimDisk::new(!seed)];
     let mut ends = SimRandom::new(seed ^ crash.map_or(0, |it| it.1 << 8));
-    let (promised, mut reached) = (Promised::default(), Reached::default());
+    let promised = Promised {
+        is_compacted: seed % 3 == 2,
+        ..Promised::default()
+    };
+    let mut reached = Reached::default();
     for life in 0..3 {
         let executor = SimExecutor::new(seed + life);
         let mut random = SimRandom::new(seed + life);
@@ -255,7 +306,7 @@ fn run(seed: u64, crash: Option<(usize, u64)>) -> Result<Reached, String> {
             }
             for _ in 0..MOVES - life as usize {
                 reached.had_runs |= machine.move_over(&mut random, &promised).await;
-                machine.moved.check().await?;
+                promised.check(&machine.moved).await?;
             }
             if life == 0 {
                 reached.operations = [0, 1].map(|it| disks[it].operations() - before[it]);
@@ -273,11 +324,11 @@ fn run(seed: u64, crash: Option<(usize, u64)>) -> Result<Reached, String> {
             false => disk.crash(ends.next_u64()),
         });
     }
+    reached.compactions = promised.compactions.get();
     Ok(reached)
 }
 
-/// Returns whether a move met runs in the backlog.
-fn crash_at_operations(seed: u64, step: usize) -> bool {
+fn crash_at_operations(seed: u64, step: usize) -> Reached {
     let whole = run(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     for disk in 0..2 {
         for operation in (1 + seed % step as u64..=whole.operations[disk]).step_by(step) {
@@ -286,7 +337,7 @@ fn crash_at_operations(seed: u64, step: usize) -> bool {
             }
         }
     }
-    whole.had_runs
+    whole
 }
 
 #[test]
@@ -297,6 +348,14 @@ fn a_move_there_and_back_survives_a_crash_at_each_operation() {
 #[test]
 fn crash_seeds_of_moves_between_disks_lose_nothing_acknowledged() {
     let seeds = std::env::var("RINGMAIN_CRASH_SEEDS").map_or(300, |it| it.parse().unwrap());
-    let with_runs = (1..=seeds / 20 + 1).filter(|seed| crash_at_operations(*seed, 23));
-    assert!(with_runs.count() > 0, "no move met the backlog");
+    let reached = (1..=(seeds / 20).max(15)).map(|seed| crash_at_operations(seed, 23));
+    let reached: Vec<_> = reached.collect();
+    assert!(
+        reached.iter().any(|it| it.had_runs),
+        "no move met the backlog"
+    );
+    assert!(
+        reached.iter().any(|it| it.compactions > 0),
+        "no move met a compaction"
+    );
 }
