@@ -138,14 +138,23 @@ fn a_node_gains_a_directory_and_its_mount_points_may_be_swapped() {
     broker.start_again();
     check(&broker, "old", 2);
     check(&broker, "new", 1);
+}
 
-    // Without replicas a directory may be left out, and the last one is of the former format again.
+#[test]
+fn a_directory_without_replicas_may_go_and_the_last_one_has_the_former_format() {
+    let Some(mut broker) = start(&["a"], "") else {
+        return;
+    };
+    calls::create_topic(&mut broker.wire(), "old", PARTITIONS);
+    write(&broker, "old", 0);
+    broker.set_disks(&["a", "b"]);
+    broker.restart();
+    calls::create_topic(&mut broker.wire(), "new", PARTITIONS);
     calls::delete_topic(&mut broker.wire(), "new");
-    broker.stop();
-    broker.set_disks(&["b"]);
-    broker.start_again();
-    check(&broker, "old", 2);
-    assert_eq!(format(&home.join("b")), 3);
+    broker.set_disks(&["a"]);
+    broker.restart();
+    check(&broker, "old", 1);
+    assert_eq!(format(&broker.data_dir().join("a")), 3);
 }
 
 #[test]
