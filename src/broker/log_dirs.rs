@@ -200,6 +200,9 @@ fn request_move(
     partition: PartitionIndex,
     (target, is_cordoned): (DirIndex, bool),
 ) -> Result<(), ResponseError> {
+    if name.len() > TOPIC_NAME_CHARS_MAX {
+        return Err(ResponseError::InvalidTopicException);
+    }
     let (image, node) = (broker.image(), broker.config().node_id);
     let topic = image.topic(name);
     let assigned = topic.and_then(|it| it.partition(partition));
@@ -218,7 +221,7 @@ fn request_move(
         return Ok(());
     }
     // kafka-reassign-partitions asks until the replica is here, and by then it is created.
-    if dirs.has_map() && name.len() <= TOPIC_NAME_CHARS_MAX {
+    if dirs.has_map() {
         dirs.moves.prefer(name, partition, target);
     }
     Err(match assigned {
