@@ -1,12 +1,12 @@
 //! Whether each node can be stopped now without losing the quorum, a leader or `min.insync.replicas`.
 //!
 //! This node's image may be stale, and even a current one shows a hung node as in sync until it is fenced. So every
-//! check probes the brokers and then has the quorum confirm the image.
+//! check probes the nodes and then has the quorum confirm the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,6 +26,7 @@ use crate::net::peer_login::PeerLoginError;
 use crate::security::node::NodeSecurity;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions that a reason names.
 const EXAMPLES_MAX: usize = 3;
@@ -52,8 +53,8 @@ pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
     let refuse_all = |reason: &str| {
         state
             .image()
-            .brokers()
-            .map(|it| StopCheck::new(it.id, vec![reason.to_owned()]))
+            .nodes()
+            .map(|node| StopCheck::new(node, vec![reason.to_owned()]))
             .collect()
     };
     if state.quorum().is_none() {
@@ -61,7 +62,17 @@ pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
     }
     // In this order, a node that restarts in between has left its ISRs in the image.
     let security = state.security().cloned().unwrap_or_default();
-    let responsive = responsive_brokers(&state.image(), security).await;
+    let image = state.image();
+    // A dedicated controller has no inter-broker listener, and no credentials for those of others.
+    let is_probed = |node: &NodeId| state.has_broker_role() && image.broker(*node).is_some();
+    let (probed, others) = (image.nodes())
+        .filter(|it| image.is_in_service(*it))
+        .partition(is_probed);
+    let (mut responsive, members) = tokio::join!(
+        responsive_brokers(&image, probed, security),
+        responsive_members(state, others)
+    );
+    responsive.extend(members);
     match timeout(CONFIRMATION_TIMEOUT, state.confirmed_quorum()).await {
         Ok(Some(quorum)) => evaluate(&state.image(), &quorum, &responsive),
         _ => refuse_all(&format!(
@@ -71,16 +82,38 @@ pub(super) async fn check(state: &AdminState) -> Vec<StopCheck> {
     }
 }
 
+/// Those of `nodes` that respond to the quorum's leader after this call.
+async fn responsive_members(state: &AdminState, nodes: Vec<NodeId>) -> Vec<NodeId> {
+    let mut silent = nodes.clone();
+    let election_timeout = state.config().map(|it| it.cluster().election_timeout);
+    let limit = election_timeout.unwrap_or_default().max(PROBE_TIMEOUT);
+    let started = Instant::now();
+    let _ = timeout(limit, async {
+        while !silent.is_empty() {
+            sleep(QUORUM_POLL_INTERVAL).await;
+            let elapsed = started.elapsed();
+            let quorum = state.describe_quorum().await;
+            for member in quorum.iter().flat_map(|it| &it.members) {
+                if member.since_response.is_some_and(|it| it < elapsed) {
+                    silent.retain(|node| *node != member.node);
+                }
+            }
+        }
+    })
+    .await;
+    nodes
+        .into_iter()
+        .filter(|it| !silent.contains(it))
+        .collect()
+}
+
 async fn responsive_brokers(
     image: &MetadataImage,
+    nodes: Vec<NodeId>,
     security: Arc<NodeSecurity>,
 ) -> BTreeSet<NodeId> {
     let mut probes = JoinSet::new();
-    for node in image
-        .brokers()
-        .map(|it| it.id)
-        .filter(|it| image.is_active(*it))
-    {
+    for node in nodes {
         if let Some(registration) = image.registration(node) {
             let probe = timeout(
                 PROBE_TIMEOUT,
@@ -129,7 +162,7 @@ fn evaluate(
     quorum: &QuorumSummary,
     responsive: &BTreeSet<NodeId>,
 ) -> Vec<StopCheck> {
-    let is_up = |node: NodeId| responsive.contains(&node) && image.is_active(node);
+    let is_up = |node: NodeId| responsive.contains(&node) && image.is_in_service(node);
     let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
     for topic in image.topics() {
         for (index, partition) in (0..).zip(&topic.partitions) {
@@ -176,7 +209,7 @@ fn evaluate(
         reasons.extend(risks.map(|(risk, partitions)| format!("{risk} {}", examples(partitions))));
         StopCheck::new(node, reasons)
     };
-    image.brokers().map(|it| check(it.id)).collect()
+    image.nodes().map(check).collect()
 }
 
 fn examples(partitions: &[(&str, i32)]) -> String {

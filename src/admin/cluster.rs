@@ -22,6 +22,9 @@ use crate::shard::ReplicaLag;
 pub(crate) struct ClusterStatus {
     pub quorum: QuorumSummary,
     pub brokers: Vec<BrokerStatus>,
+    /// With their controller listeners. One that is down, starting or stopping counts as fenced.
+    #[serde(default)]
+    pub dedicated_controllers: Vec<BrokerStatus>,
     pub under_replicated_partitions: Vec<String>,
     pub under_min_isr_partitions: Vec<String>,
     pub leaderless_partitions: Vec<String>,
@@ -67,6 +70,37 @@ pub(crate) struct FollowerLag {
     pub partition: String,
     pub follower: i32,
     pub records: u64,
+}
+
+/// A line of `ringmain cluster status`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct BrokerRow {
+    pub id: i32,
+    pub address: String,
+    pub rack: Option<String>,
+    /// Partitions that it leads, and those of which it has a replica.
+    pub leads: usize,
+    pub holds: usize,
+}
+
+impl BrokerRow {
+    /// Of the brokers that are not fenced, as in Metadata.
+    pub(super) fn all(image: &MetadataImage) -> Vec<Self> {
+        let partitions = || image.topics().flat_map(|it| &it.partitions);
+        let brokers = image.brokers().filter(|it| !it.fenced);
+        let rows = brokers.map(|broker| Self {
+            id: broker.id.0,
+            address: Endpoint {
+                host: broker.host.clone(),
+                port: broker.port,
+            }
+            .to_string(),
+            rack: broker.rack.clone(),
+            leads: partitions().filter(|it| it.leader == broker.id).count(),
+            holds: image.replica_count(broker.id),
+        });
+        rows.collect()
+    }
 }
 
 /// Of what this node leads, so that the metrics of all nodes add up.
@@ -135,9 +169,18 @@ impl ClusterStatus {
                 _ => BrokerState::Active,
             },
         });
+        let controllers = image.dedicated_controllers().map(|(id, it)| BrokerStatus {
+            id: id.0,
+            address: it.inter_broker.to_string(),
+            state: match image.is_in_service(id) {
+                true => BrokerState::Active,
+                false => BrokerState::Fenced,
+            },
+        });
         let mut status = Self {
             quorum,
             brokers: brokers.collect(),
+            dedicated_controllers: controllers.collect(),
             cordoned_brokers: image
                 .brokers()
                 .filter(|it| image.is_cordoned(it.id))
@@ -204,6 +247,11 @@ impl ClusterStatus {
         self.brokers.iter().filter(move |it| it.state == state)
     }
 
+    pub(crate) fn fenced_controllers(&self) -> impl Iterator<Item = &BrokerStatus> {
+        let controllers = self.dedicated_controllers.iter();
+        controllers.filter(|it| it.state == BrokerState::Fenced)
+    }
+
     pub(super) fn append_metrics(self, text: &mut String) {
         let mut registry = Registry::with_prefix("ringmain");
         registry.register_collector(Box::new(self));
@@ -246,6 +294,11 @@ impl Collector for ClusterStatus {
                 "fenced_brokers",
                 "Brokers that the controller takes to be down",
                 self.brokers_in(BrokerState::Fenced).count() as i64,
+            ),
+            (
+                "fenced_controllers",
+                "Dedicated controllers that are down, starting or stopping",
+                self.fenced_controllers().count() as i64,
             ),
             (
                 "under_replicated_partitions",

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
 use super::can_stop::{self, StopCheck};
-use super::cluster::ClusterStatus;
+use super::cluster::{BrokerRow, ClusterStatus};
 use super::disk_problems::{self, DiskProblem};
 use super::disks::{self, DiskStatus};
 use super::guard::{self, Guard};
@@ -148,6 +148,10 @@ async fn metrics(State(state): State<AdminState>) -> Response {
 struct StatusBody {
     #[serde(flatten)]
     node: Status,
+    is_dedicated_controller: bool,
+    /// On a dedicated controller, which serves no Metadata request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    brokers: Option<Vec<BrokerRow>>,
     disk_problems: Vec<DiskProblem>,
     disks: Vec<DiskStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -167,7 +171,10 @@ async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> J
         _ => None,
     };
     let (pools, warnings) = placement::pools(&state, None);
+    let is_dedicated_controller = !state.has_broker_role();
     Json(StatusBody {
+        is_dedicated_controller,
+        brokers: is_dedicated_controller.then(|| BrokerRow::all(&state.image())),
         pools,
         placement_warnings: warnings.into_iter().map(|it| it.text).collect(),
         node: Status::of(&state),

@@ -13,6 +13,7 @@ use super::stats::History;
 use crate::base::sync::lock;
 use crate::base::{NodeId, ShardId, TimestampMs};
 use crate::cluster::log_dirs::LogDirs;
+use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
 use crate::cluster::{ControlHandle, MetadataImage, shard_of};
 use crate::config::BrokerConfig;
 use crate::observability::{Health, MetricsRegistry};
@@ -189,6 +190,11 @@ impl AdminState {
         self.quorum()
     }
 
+    pub(super) async fn describe_quorum(&self) -> Option<QuorumDescription> {
+        let control = self.0.control.get()?;
+        control.ask_quorum(QuorumRequest::Describe).await.ok()
+    }
+
     pub(crate) fn set_replica_lag(&self, lag: Vec<ReplicaLag>) {
         *lock(&self.0.replica_lag) = lag;
     }
@@ -283,6 +289,12 @@ impl AdminState {
 
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&lock(&self.0.image))
+    }
+
+    /// False on a dedicated controller.
+    pub(super) fn has_broker_role(&self) -> bool {
+        let config = self.0.config.get();
+        config.is_none_or(BrokerConfig::has_broker_role)
     }
 
     /// The settings in force by the image that the shards act on.

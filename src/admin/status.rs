@@ -108,6 +108,9 @@ impl Status {
 /// How many partitions each shard owns.
 fn partition_counts(state: &AdminState, image: &MetadataImage, shard_count: usize) -> Vec<usize> {
     let mut counts = vec![0; shard_count];
+    if counts.is_empty() {
+        return counts;
+    }
     for topic in image.topics() {
         for (index, partition) in topic.partitions.iter().enumerate() {
             if !partition.replicas.contains(&state.node_id()) {

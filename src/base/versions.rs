@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Of both controller connections and inter-broker connections. Version 2 adds the request for high watermarks.
 /// In version 3, a controller listener says which node it is, quorum messages carry their sender's history, and a follower
 /// that returns compares its log with the leader's. Heartbeats name the replicas that are on a full or forgotten disk.
-/// A core names its pool.
+/// A core names its pool. Dedicated controllers register, and hear the brokers' defaults.
 pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
 pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 1 };
 /// The level of metadata that names none.

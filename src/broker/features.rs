@@ -8,16 +8,26 @@ use tracing::debug;
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
 use crate::base::compact::CollectCompact;
-use crate::cluster::{FeatureChange, FeatureUpdate};
+use crate::cluster::{FeatureChange, FeatureUpdate, MetadataImage};
 use crate::protocol::api_versions::{self, ClientSoftware, Features};
 use crate::protocol::frame::RequestHeader;
-use crate::protocol::versions::{APIS, FEATURES};
+use crate::protocol::versions::{APIS, ApiRange, FEATURES};
 
 /// ApiVersions, which has rules of its own (KIP-511).
 pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
+    handshake_for(&broker.image(), APIS, header, frame)
+}
+
+/// For a listener that serves `apis`.
+pub(crate) fn handshake_for(
+    image: &MetadataImage,
+    apis: &[ApiRange],
+    header: &RequestHeader,
+    frame: &[u8],
+) -> Result<Bytes, String> {
     if !(0..=api_versions::VERSION_MAX).contains(&header.api_version) {
         let code = ResponseError::UnsupportedVersion.code();
-        return Ok(api_versions::encode_response(header, code, APIS, None));
+        return Ok(api_versions::encode_response(header, code, apis, None));
     }
     let body = frame.get(header.body_start..).unwrap_or_default();
     let software = ClientSoftware::decode(body, header.api_version)
@@ -31,7 +41,6 @@ pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Resul
         version = software.version,
         "a client introduces itself"
     );
-    let image = broker.image();
     let levels = image.feature_levels().filter(|(_, level)| *level > 0);
     let features = Features {
         supported: FEATURES,
@@ -41,7 +50,7 @@ pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Resul
     Ok(api_versions::encode_response(
         header,
         0,
-        APIS,
+        apis,
         Some(&features),
     ))
 }

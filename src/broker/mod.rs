@@ -30,7 +30,7 @@ mod mutation_quota;
 pub mod offsets;
 pub mod produce;
 pub mod producer_ids;
-mod quorum;
+pub(crate) mod quorum;
 pub mod quotas;
 mod reassignments;
 mod redirects;

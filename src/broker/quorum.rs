@@ -1,14 +1,18 @@
-//! DescribeQuorum, AddRaftVoter and RemoveRaftVoter. Any node passes them to the quorum's leader.
+//! DescribeQuorum, AddRaftVoter and RemoveRaftVoter. Any node passes them to the quorum's leader, from a client listener
+//! or from its controller listener.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use kafka_protocol::messages::{
-    AddRaftVoterRequest, AddRaftVoterResponse, BrokerId, DescribeQuorumRequest,
-    DescribeQuorumResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+    AddRaftVoterRequest, AddRaftVoterResponse, BrokerId, DescribeClusterRequest,
+    DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse, RemoveRaftVoterRequest,
+    RemoveRaftVoterResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -16,14 +20,75 @@ use uuid::Uuid;
 use super::Broker;
 use super::errors::controller_code;
 use crate::base::{NodeId, TimestampMs, TopicId};
-use crate::cluster::ControllerErrorKind;
 use crate::cluster::quorum::{MemberDescription, QuorumDescription, QuorumRequest};
+use crate::cluster::{ControlHandle, ControllerErrorKind};
 use crate::protocol::METADATA_TOPIC;
+
+const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 type Refusal = (ResponseError, String);
 
-pub(super) async fn describe_quorum(
-    broker: &Broker,
+/// What the handlers need of their node.
+pub(crate) struct QuorumAccess {
+    pub control: ControlHandle,
+    pub cluster_id: Arc<str>,
+    /// Of the controller listener.
+    pub listener_name: String,
+}
+
+impl QuorumAccess {
+    pub(super) fn of(broker: &Broker) -> Self {
+        Self {
+            control: broker.control.clone(),
+            cluster_id: Arc::clone(broker.image().cluster_id()),
+            listener_name: broker
+                .config()
+                .controller_listener_name()
+                .unwrap_or_default(),
+        }
+    }
+}
+
+/// DescribeCluster on the controller listener (KIP-919): the voters, and which of them leads.
+pub(crate) async fn describe_controllers(
+    access: &QuorumAccess,
+    request: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let quorum = match request.endpoint_type {
+        CONTROLLER_ENDPOINT_TYPE => ask(access, QuorumRequest::Describe).await,
+        _ => Err((
+            ResponseError::MismatchedEndpointType,
+            "This is a controller listener; use a broker's client listener.".to_owned(),
+        )),
+    };
+    let response = DescribeClusterResponse::default();
+    let quorum = match quorum {
+        Ok(quorum) => quorum,
+        Err((code, message)) => {
+            return response
+                .with_error_code(code.code())
+                .with_error_message(Some(message.into()));
+        }
+    };
+    let voters = quorum.members.iter().filter(|it| it.is_voter);
+    let voters = voters.filter_map(|voter| {
+        let address = voter.address.as_ref()?;
+        Some(
+            DescribeClusterBroker::default()
+                .with_broker_id(BrokerId(voter.node.0))
+                .with_host(address.host.clone().into())
+                .with_port(address.port.into()),
+        )
+    });
+    response
+        .with_endpoint_type(CONTROLLER_ENDPOINT_TYPE)
+        .with_cluster_id(access.cluster_id.to_string().into())
+        .with_controller_id(BrokerId(quorum.leader.0))
+        .with_brokers(voters.collect())
+}
+
+pub(crate) async fn describe_quorum(
+    access: &QuorumAccess,
     version: i16,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
@@ -31,10 +96,10 @@ pub(super) async fn describe_quorum(
         if topic.topic_name.as_str() == METADATA_TOPIC && topic.partitions.iter().map(|it| it.partition_index).eq([0]));
     let mut response = DescribeQuorumResponse::default();
     let partition = if is_metadata_log {
-        match ask(broker, QuorumRequest::Describe).await {
+        match ask(access, QuorumRequest::Describe).await {
             Ok(quorum) => {
                 if version >= 2 {
-                    response.nodes = voter_addresses(broker, &quorum);
+                    response.nodes = voter_addresses(access, &quorum);
                 }
                 metadata_partition(&quorum, version)
             }
@@ -62,13 +127,13 @@ pub(super) async fn describe_quorum(
 }
 
 /// The request's listeners are not used: the node has given its address when it joined.
-pub(super) async fn add_voter(
-    broker: &Broker,
+pub(crate) async fn add_voter(
+    access: &QuorumAccess,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
     let response = AddRaftVoterResponse::default();
     match set_voter(
-        broker,
+        access,
         request.cluster_id,
         NodeId(request.voter_id),
         request.voter_directory_id,
@@ -83,13 +148,13 @@ pub(super) async fn add_voter(
     }
 }
 
-pub(super) async fn remove_voter(
-    broker: &Broker,
+pub(crate) async fn remove_voter(
+    access: &QuorumAccess,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
     let response = RemoveRaftVoterResponse::default();
     match set_voter(
-        broker,
+        access,
         request.cluster_id,
         NodeId(request.voter_id),
         request.voter_directory_id,
@@ -106,13 +171,13 @@ pub(super) async fn remove_voter(
 
 /// A directory id of zero stands for whichever the node has.
 async fn set_voter(
-    broker: &Broker,
+    access: &QuorumAccess,
     cluster_id: Option<StrBytes>,
     node: NodeId,
     directory: Uuid,
     is_voter: bool,
 ) -> Result<(), Refusal> {
-    let own_id = broker.image().cluster_id().to_string();
+    let own_id = &*access.cluster_id;
     if cluster_id.is_some_and(|it| it.as_str() != own_id) {
         return Err((
             ResponseError::InconsistentClusterId,
@@ -125,7 +190,7 @@ async fn set_voter(
             "a node id cannot be negative".to_owned(),
         ));
     }
-    let quorum = ask(broker, QuorumRequest::Describe).await?;
+    let quorum = ask(access, QuorumRequest::Describe).await?;
     let member = quorum.members.iter().find(|it| it.node == node);
     match (member.is_some_and(|it| it.is_voter), is_voter) {
         (true, true) => {
@@ -156,13 +221,13 @@ async fn set_voter(
             format!("the directory id of node {node} is {}", TopicId(actual)),
         ));
     }
-    ask(broker, QuorumRequest::SetVoter { node, is_voter })
+    ask(access, QuorumRequest::SetVoter { node, is_voter })
         .await
         .map(drop)
 }
 
-async fn ask(broker: &Broker, request: QuorumRequest) -> Result<QuorumDescription, Refusal> {
-    broker
+async fn ask(access: &QuorumAccess, request: QuorumRequest) -> Result<QuorumDescription, Refusal> {
+    access
         .control
         .ask_quorum(request)
         .await
@@ -205,13 +270,8 @@ fn metadata_partition(quorum: &QuorumDescription, version: i16) -> PartitionData
         .with_observers(states(false))
 }
 
-fn voter_addresses(broker: &Broker, quorum: &QuorumDescription) -> Vec<Node> {
-    let name = StrBytes::from(
-        broker
-            .config()
-            .controller_listener_name()
-            .unwrap_or_default(),
-    );
+fn voter_addresses(access: &QuorumAccess, quorum: &QuorumDescription) -> Vec<Node> {
+    let name = StrBytes::from(access.listener_name.clone());
     let voters = quorum.members.iter().filter(|it| it.is_voter);
     voters
         .map(|voter| {

@@ -10,7 +10,7 @@ use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_lines, printable, tell};
 use super::reassign::report::running_text;
-use crate::admin::cluster::why_leaderless;
+use crate::admin::cluster::{BrokerRow, why_leaderless};
 use crate::admin::disk_problems::DiskProblem;
 use crate::base::compact::CollectCompact;
 use crate::client::reassignment_progress::{Move, progress};
@@ -24,6 +24,7 @@ use replication::Replication;
 pub(super) mod admin_client;
 mod can_stop;
 mod cores;
+mod dedicated;
 mod dev;
 mod disks;
 mod placement;
@@ -60,7 +61,7 @@ enum ClusterCommand {
     Dev(dev::DevArgs),
     /// Make a running node a voter of the metadata quorum.
     AddVoter(voters::VoterArgs),
-    /// Remove a voter from the metadata quorum. It keeps running as a broker.
+    /// Remove a voter from the metadata quorum. It keeps running.
     RemoveVoter(voters::VoterArgs),
     Recover(recover::RecoverArgs),
 }
@@ -113,7 +114,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
 }
 
 /// The whole report, as JSON has it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Report {
     cluster_id: Option<String>,
     /// Every partition is served and has all its replicas. None where only the admin HTTP would tell.
@@ -136,16 +137,6 @@ struct Report {
     replication: Option<Replication>,
 }
 
-#[derive(Debug, Serialize)]
-struct BrokerRow {
-    id: i32,
-    address: String,
-    rack: Option<String>,
-    /// Partitions that it leads, and those of which it has a replica.
-    leads: usize,
-    holds: usize,
-}
-
 /// A partition with what is wrong.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Trouble {
@@ -156,6 +147,9 @@ struct Trouble {
 fn status(args: &StatusArgs) -> Result<(), Failure> {
     if let Some(node) = args.can_stop {
         return can_stop::run(args, node);
+    }
+    if let Some(report) = dedicated::report(args)? {
+        return report.print(args);
     }
     let mut cluster = args.connect.connect()?;
     let info = cluster.info()?;
@@ -206,10 +200,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     if !disk_problems.is_empty() {
         (report.is_healthy, report.disk_problems) = (Some(false), disk_problems);
     }
-    match args.json {
-        true => print_json(&report),
-        false => print_lines(&report.text(args.cores)),
-    }
+    report.print(args)
 }
 
 /// The admin HTTP server on the bootstrap broker's host.
@@ -298,6 +289,13 @@ fn report(
 }
 
 impl Report {
+    fn print(&self, args: &StatusArgs) -> Result<(), Failure> {
+        match args.json {
+            true => print_json(self),
+            false => print_lines(&self.text(args.cores)),
+        }
+    }
+
     fn add_replication(&mut self, replication: Replication) {
         self.controller = replication.quorum.controller;
         if replication.has_trouble() {
@@ -362,7 +360,11 @@ impl Report {
         if self.is_healthy == Some(true) {
             text.push_str("\n\nall partitions are served");
         }
-        if self.node.is_none() {
+        if self.node.is_none() && self.replication.is_some() {
+            text.push_str(
+                "\n\nthis is the view of a dedicated controller; for cores, disks, lag and damaged partitions, give --admin of a broker",
+            );
+        } else if self.node.is_none() {
             text.push_str(
                 "\n\nwhether partitions are damaged is not known: no admin HTTP of a Ringmain broker was found; give --admin HOST:PORT",
             );

@@ -103,6 +103,9 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
 
 fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
     let host = Host::look(config)?;
+    if !config.has_broker_role() {
+        return run_controller(config, &host);
+    }
     let fitted = host.fit(config)?;
     if fitted.config.unpinned_shards().is_some() {
         confine_to(&host.cores)?;
@@ -117,10 +120,28 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
         log_sizing(&host, &fitted);
         node.run(open_files)
     });
-    ended.map_err(|error| match error {
+    ended.map_err(node_failure)
+}
+
+/// It has no shards, so it needs neither io_uring nor their memory.
+fn run_controller(config: &BrokerConfig, host: &Host) -> Result<(), Failure> {
+    confine_to(&host.cores)?;
+    logging::start_thread().map_err(Failure::run)?;
+    let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), 1);
+    let Some(node) = Node::open(config.clone(), Vec::new()).map_err(node_failure)? else {
+        return Ok(());
+    };
+    if config.metadata_log_dir().is_none() {
+        warn_of_volatile_dirs(host);
+    }
+    node.run(open_files).map_err(node_failure)
+}
+
+fn node_failure(error: NodeError) -> Failure {
+    match error {
         NodeError::Config(message) => Failure::usage(message),
         NodeError::Run(message) => Failure::run(message),
-    })
+    }
 }
 
 fn log_sizing(host: &Host, fitted: &Fitted) {
@@ -133,6 +154,10 @@ fn log_sizing(host: &Host, fitted: &Fitted) {
     if let Some(warning) = &fitted.warning {
         warn!("{warning}");
     }
+    warn_of_volatile_dirs(host);
+}
+
+fn warn_of_volatile_dirs(host: &Host) {
     for (dir, reason) in &host.not_durable {
         warn!(
             "the file system of {} is {reason}: a power cut or reboot can lose acknowledged records; use a directory \

@@ -7,7 +7,8 @@
 use std::net::IpAddr;
 
 use super::cluster::{
-    ControllerListener, VOTERS, has_controller_role, inter_broker_listener, parse_voter,
+    ControllerListener, VOTERS, has_broker_role, has_controller_role, inter_broker_listener,
+    parse_voter,
 };
 use super::endpoint::Endpoint;
 use super::error::Problem;
@@ -62,11 +63,28 @@ pub(super) fn listener(
     let listener = controller_listener(settings, own_entry.filter(|_| !is_advertised));
     listener.map_err(|problem| match problem {
         // The list may be left over from Kafka's sample file.
-        Problem::Unusable { key, sentence } if list(settings, SERVERS).len() == 1 => {
+        Problem::Unusable { key, sentence }
+            if list(settings, SERVERS).len() == 1 && has_broker_role(settings) =>
+        {
             Problem::unusable(key, format!("{sentence}; to run alone, remove `{SERVERS}`"))
         }
         other => other,
     })
+}
+
+/// Of a dedicated controller whose lists name no other node. Unlike a single broker, it must let others join.
+pub(super) fn listener_of_only_voter(
+    settings: &BrokerSettings,
+) -> Result<ControllerListener, Problem> {
+    let entry = own_voter_entry(settings);
+    if entry.is_none() && list(settings, SERVERS).is_empty() {
+        let sentence = format!(
+            "is `controller`, which needs the quorum's nodes; set `{VOTERS}` to ID@HOST:PORT of each \
+             controller, or `{SERVERS}` to HOST:PORT"
+        );
+        return Err(Problem::unusable("process.roles", sentence));
+    }
+    controller_listener(settings, entry.as_ref())
 }
 
 /// Whether the list has one entry, and that is not this node's or this node is no controller.

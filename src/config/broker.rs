@@ -11,7 +11,7 @@ use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::groups::GroupsConfig;
 use super::layers::{BrokerSettings, Entries, Reader};
-use super::listeners::{ClientListener, client_listeners};
+use super::listeners::{ClientListener, client_listeners, controller_addresses};
 use super::pinned::PinnedPartition;
 use super::topic::{TopicConfig, TopicDefaults};
 use super::transactions::TransactionsConfig;
@@ -27,7 +27,7 @@ pub struct BrokerConfig {
     pub node_id: NodeId,
     pub rack: Option<String>,
     pub data_dir: PathBuf,
-    /// The first listener for Kafka clients; port 0 picks one.
+    /// The first listener for Kafka clients; port 0 picks one. On a dedicated controller, the controller listener.
     pub listen: Endpoint,
     /// What clients are told instead of the address bound; port 0 stands for the port bound.
     pub advertised: Option<Endpoint>,
@@ -93,7 +93,7 @@ impl BrokerConfig {
             problems.collect(ClusterConfig::from_settings(&settings, node_id));
             problems.collect(super::security_rules::check(&settings));
         }
-        check_roles_and_replicas(&settings, &mut problems);
+        check_replicas(&settings, &mut problems);
         check_log(&settings, &topic_defaults, &mut problems);
         check_budget(&settings, &mut problems);
         let (Some(node_id), Some(data_dir), Some((listen, advertised)), Some(admin), Some(cores)) =
@@ -220,7 +220,16 @@ impl BrokerConfig {
             .map(PathBuf::from)
     }
 
-    /// In the order of `listeners`; never empty.
+    /// False on a dedicated controller.
+    pub(crate) fn has_broker_role(&self) -> bool {
+        super::cluster::has_broker_role(&self.settings)
+    }
+
+    pub(crate) fn has_controller_role(&self) -> bool {
+        super::cluster::has_controller_role(&self.settings)
+    }
+
+    /// In the order of `listeners`; empty only on a dedicated controller.
     pub(crate) fn client_listeners(&self) -> Vec<ClientListener> {
         client_listeners(&self.settings).expect("`from_settings` checked the listeners")
     }
@@ -375,20 +384,18 @@ fn cores(settings: &BrokerSettings) -> Result<CoreSelection, Problem> {
 
 /// The address to bind and the one to advertise, of the first client listener.
 fn listeners(settings: &BrokerSettings) -> Result<(Endpoint, Option<Endpoint>), Problem> {
-    let first = client_listeners(settings)?.swap_remove(0);
-    Ok((first.bind, first.advertised))
+    if let Some(first) = client_listeners(settings)?.into_iter().next() {
+        return Ok((first.bind, first.advertised));
+    }
+    let sentence = "has no listener of `controller.listener.names`; add one";
+    match controller_addresses(settings) {
+        (Some(bind), advertised) => Ok((bind, advertised)),
+        (None, _) => Err(Problem::unusable("listeners", sentence)),
+    }
 }
 
-fn check_roles_and_replicas(settings: &BrokerSettings, problems: &mut Problems) {
+fn check_replicas(settings: &BrokerSettings, problems: &mut Problems) {
     let reader = Reader(|name: &str| settings.value(name));
-    let roles = reader.list("process.roles");
-    if !roles.is_empty() && !roles.iter().any(|role| role == "broker") {
-        let sentence =
-            "has no `broker`; a controller alone is not supported yet, so use `broker,controller`";
-        problems
-            .0
-            .push(Problem::unusable("process.roles", sentence));
-    }
     let replicas = reader.integer("default.replication.factor");
     if replicas < 1 {
         let sentence = "has to be 1 or more";

@@ -1,10 +1,12 @@
 //! The settings of the metadata quorum and of replication.
 //!
 //! A node is clustered if `controller.quorum.voters` names another node, or if it has
-//! [bootstrap servers](super::bootstrap). Otherwise it opens no controller listener and is not held to the rules for
+//! [bootstrap servers](super::bootstrap), or is a dedicated controller. Otherwise it opens no controller listener and is not held to the rules for
 //! peers, so Kafka's single-node files work as they are.
 
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use super::bootstrap;
 use super::endpoint::Endpoint;
@@ -48,7 +50,9 @@ pub(crate) struct ClusterConfig {
     pub bootstrap_servers: Vec<Endpoint>,
     /// `None` on a single node.
     pub controller_listener: Option<ControllerListener>,
-    /// An index into `BrokerConfig::client_listeners`.
+    /// False on a dedicated controller, which has no shards and no client listeners.
+    pub has_broker_role: bool,
+    /// An index into `BrokerConfig::client_listeners`; 0 if there are none.
     pub inter_broker_listener: usize,
     /// This release's. It is not a setting.
     pub metadata_levels: VersionRange,
@@ -70,7 +74,7 @@ pub(crate) struct ClusterConfig {
 }
 
 /// What the coordinators' topics should have, given enough brokers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct InternalTopics {
     pub offsets_replicas: usize,
     pub transactions_replicas: usize,
@@ -139,6 +143,7 @@ impl ClusterConfig {
                 false => bootstrap::servers(settings)?,
             },
             controller_listener: None,
+            has_broker_role: has_broker_role(settings),
             inter_broker_listener: 0,
             metadata_levels: METADATA_LEVELS,
             heartbeat_interval: millis(HEARTBEAT),
@@ -173,6 +178,7 @@ impl ClusterConfig {
             Err(_)
                 if bootstrap::lists_only_itself(settings)
                     && config.voters.is_empty()
+                    && config.has_broker_role
                     && has_controller_role(settings) =>
             {
                 Ok(Self {
@@ -188,21 +194,25 @@ impl ClusterConfig {
         let listener = if !self.voters.is_empty() {
             let own = self.voters.iter().find(|(id, _)| *id == node);
             check_role(settings, VOTERS, node, own.is_some())?;
-            match implicit_controller_listener(settings).filter(|_| !has_controller_role(settings))
-            {
-                Some(listener) => listener,
-                None => controller_listener(settings, own.map(|(_, address)| address)),
-            }
+            implicit_controller_listener(settings)
+                .unwrap_or_else(|| controller_listener(settings, own.map(|(_, address)| address)))
         } else if !self.bootstrap_servers.is_empty() {
             let own = bootstrap::own_entry(settings, &self.bootstrap_servers);
             check_role(settings, bootstrap::SERVERS, node, own.is_some())?;
-            bootstrap::listener(settings, own)
+            implicit_controller_listener(settings)
+                .unwrap_or_else(|| bootstrap::listener(settings, own))
+        } else if !self.has_broker_role {
+            let listener = bootstrap::listener_of_only_voter(settings)?;
+            self.bootstrap_servers = vec![listener.advertised.clone()];
+            Ok(listener)
         } else {
             return Ok(self);
         };
         check_timers(settings)?;
         self.controller_listener = Some(listener?);
-        self.inter_broker_listener = inter_broker_listener(settings)?;
+        if self.has_broker_role {
+            self.inter_broker_listener = inter_broker_listener(settings)?;
+        }
         Ok(self)
     }
 }
@@ -269,6 +279,11 @@ pub(super) fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
 pub(super) fn has_controller_role(settings: &BrokerSettings) -> bool {
     let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
     roles.is_empty() || roles.iter().any(|role| role == "controller")
+}
+
+pub(super) fn has_broker_role(settings: &BrokerSettings) -> bool {
+    let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
+    roles.is_empty() || roles.iter().any(|role| role == "broker")
 }
 
 fn check_role(

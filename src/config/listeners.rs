@@ -1,6 +1,8 @@
 //! Named listeners: `listeners`, matched with `advertised.listeners` and `listener.security.protocol.map`.
 
-use super::cluster::{ControllerListener, inter_broker_listener};
+use super::cluster::{
+    ControllerListener, has_broker_role, has_controller_role, inter_broker_listener,
+};
 use super::endpoint::{Endpoint, Listener, parse_listeners};
 use super::error::Problem;
 use super::families::setting_of;
@@ -28,8 +30,11 @@ impl ClientListener {
     }
 }
 
-/// At least one, in the order of `listeners`.
+/// In the order of `listeners`. A broker has at least one, and a dedicated controller none.
 pub(super) fn client_listeners(settings: &BrokerSettings) -> Result<Vec<ClientListener>, Problem> {
+    if !has_broker_role(settings) {
+        return check_no_client_listener(settings).map(|()| Vec::new());
+    }
     let bound = client_entries(settings, LISTENERS)?;
     if bound.is_empty() {
         return Err(Problem::unusable(
@@ -76,6 +81,24 @@ pub(super) fn client_listeners(settings: &BrokerSettings) -> Result<Vec<ClientLi
         })
     };
     bound.into_iter().map(with_advertised).collect()
+}
+
+fn check_no_client_listener(settings: &BrokerSettings) -> Result<(), Problem> {
+    let Some(controller) = controller_listener_name(settings) else {
+        let sentence = "is required on a controller; set it to CONTROLLER, and `listeners` to CONTROLLER://HOST:PORT";
+        return Err(Problem::unusable("controller.listener.names", sentence));
+    };
+    let listeners = entries(settings, LISTENERS)?;
+    match listeners.iter().find(|it| !is_controller(settings, it)) {
+        None => Ok(()),
+        Some(Listener { name, .. }) => Err(Problem::unusable(
+            LISTENERS,
+            format!(
+                "has the client listener {name}, but a node with `process.roles=controller` serves no clients; \
+                 set it to {controller}://HOST:PORT, or add the role `broker`"
+            ),
+        )),
+    }
 }
 
 impl super::BrokerConfig {
@@ -151,7 +174,7 @@ pub(super) fn controller_listener(
     Ok(ControllerListener { bind, advertised })
 }
 
-/// For a file that names the controller listener but does not bind it, as those of Kafka's brokers do: the host of the
+/// For a broker-only file that names the controller listener but does not bind it, as Kafka's do: the host of the
 /// inter-broker listener, with port 0. A node receives its metadata there.
 pub(super) fn implicit_controller_listener(
     settings: &BrokerSettings,
@@ -166,7 +189,8 @@ pub(super) fn implicit_controller_listener(
             bind: on_any_port(peers.bind.host),
         })
     };
-    (controller_addresses(settings) == (None, None)).then(listener)
+    (!has_controller_role(settings) && controller_addresses(settings) == (None, None))
+        .then(listener)
 }
 
 /// The value of `listeners` under `--listen`, which moves the first client listener to `endpoint`. A list that

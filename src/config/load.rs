@@ -272,6 +272,10 @@ impl Loading {
 
     fn apply_listen(&mut self, endpoint: &super::endpoint::Endpoint) {
         let settings = BrokerSettings::from_static(self.entries.clone());
+        if !cluster::has_broker_role(&settings) {
+            let sentence = "moves a client listener, and a node with `process.roles=controller` has none; set `listeners` instead";
+            return self.problem(None, Problem::unusable("--listen", sentence));
+        }
         let (listeners, problem) = super::listeners::with_listen_option(&settings, endpoint);
         if let (Some(problem), Some(place)) = (problem, self.places.get("listeners")) {
             let warning =

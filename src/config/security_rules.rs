@@ -21,6 +21,16 @@ pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {
     }
     match &*text(settings, ADMIN_LISTENER) {
         "" => Ok(()),
+        name if !super::cluster::has_broker_role(settings) => {
+            let own = listeners::all_names(settings).into_iter().next();
+            match own.filter(|it| !it.eq_ignore_ascii_case(name)) {
+                None => Ok(()),
+                Some(own) => Err(Problem::unusable(
+                    ADMIN_LISTENER,
+                    format!("can only be {own} on a dedicated controller"),
+                )),
+            }
+        }
         name => listeners::client_listener_index(settings, ADMIN_LISTENER, name).map(drop),
     }
 }

@@ -217,7 +217,7 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
         ),
         (
             "process.roles = \"controller\"",
-            "ringmain.toml:1: `process.roles` has no `broker`; a controller alone is not supported yet, so use `broker,controller`",
+            "`controller.listener.names` is required on a controller; set it to CONTROLLER, and `listeners` to CONTROLLER://HOST:PORT",
         ),
         (
             "log.retention.ms = 0",

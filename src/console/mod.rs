@@ -48,6 +48,15 @@ pub(crate) struct Console {
     nodes: Arc<Nodes>,
 }
 
+/// For a dedicated controller. It has neither the client listeners by which users log in, nor credentials for brokers.
+pub(crate) fn routes_without_broker() -> Router {
+    const MESSAGE: &str = "This node is a dedicated controller, and serves only /healthz, /readyz, /metrics and /v1/status. \
+                           The console and its API are on the admin address of every broker.";
+    Router::new()
+        .route("/", axum::routing::get(async || MESSAGE))
+        .route("/v1/{*path}", any(async || ApiError::not_found(MESSAGE)))
+}
+
 impl Console {
     /// Spawns its tasks on the current runtime. `advertised` has the address of each client listener. The shards need the
     /// link.

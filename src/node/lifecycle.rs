@@ -143,7 +143,13 @@ impl Lifecycle {
             let (calls, received) = flume::bounded(1);
             self.state.set_forget_calls(calls);
             tokio::spawn(forgetter.serve(received));
-            epoch = self.serve(&mut signals).await;
+            let service = Service {
+                incarnation: self.incarnation,
+                state: &self.state,
+                quorum: &self.quorum,
+                security: &self.security,
+            };
+            epoch = service.run(|| self.ready_line(), &mut signals).await;
             info!("stopping: flushing and closing all partitions");
         }
         // A partition between two cores would not be closed.
@@ -161,35 +167,6 @@ impl Lifecycle {
             warn!(%error, "cannot record the clean stop; the controller will take it for a crash");
         }
         Ok(())
-    }
-
-    /// Returns after a signal and the controlled shutdown, with this process's broker epoch if it has registered.
-    async fn serve(&self, signals: &mut Signals) -> Option<BrokerEpoch> {
-        let ready = async {
-            self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
-            security::store_initial_users(&self.security, &self.quorum.control).await;
-        };
-        tokio::select! {
-            () = ready => {
-                self.state.set_ready();
-                self.announce();
-                signals.next().await;
-            }
-            () = signals.next() => {}
-        }
-        self.state.set_stopping();
-        let handover = async {
-            self.quorum.send(Event::ShutDown).await;
-            self.quorum.wait_for(|it| it.may_stop).await
-        };
-        tokio::select! {
-            epoch = handover => return epoch,
-            () = signals.next() => {}
-            () = sleep(HANDOVER_WAIT_MAX) => warn!("the controlled shutdown has timed out"),
-        }
-        let image = self.state.image();
-        let own = image.registration(self.config.node_id)?;
-        (own.incarnation == self.incarnation).then_some(own.epoch)
     }
 
     fn spawn_shards(
@@ -290,29 +267,75 @@ impl Lifecycle {
         }
     }
 
-    /// The one line on stdout.
-    fn announce(&self) {
+    fn ready_line(&self) -> String {
         let dirs = self.state.log_dirs();
         let paths = dirs.iter().flat_map(|dirs| dirs.iter());
         let paths: Vec<_> = paths.map(|(_, dir)| dir.path.to_string_lossy()).collect();
-        let line = format!(
+        format!(
             "ringmain ready kafka={} admin={} node={} cores={} data={}",
             self.listeners.bound[0],
             self.admin_address,
             self.config.node_id,
             format_cores(&self.cores()),
             paths.join(",")
-        );
-        // Whoever waits for this line finds the whole startup in the log.
-        logging::flush();
-        let mut stdout = io::stdout().lock();
-        // Nobody may be listening: that is no reason to stop.
-        let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
+        )
     }
 
     fn cores(&self) -> Vec<usize> {
         self.metrics.iter().map(|shard| shard.core()).collect()
     }
+}
+
+/// A node of any role from its registration to the end of its controlled shutdown.
+pub(super) struct Service<'a> {
+    pub incarnation: Incarnation,
+    pub state: &'a AdminState,
+    pub quorum: &'a QuorumLink,
+    pub security: &'a NodeSecurity,
+}
+
+impl Service<'_> {
+    /// Returns after a signal and the controlled shutdown, with this process's broker epoch if it has registered.
+    pub async fn run(
+        &self,
+        ready_line: impl Fn() -> String,
+        signals: &mut Signals,
+    ) -> Option<BrokerEpoch> {
+        let ready = async {
+            self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
+            security::store_initial_users(self.security, &self.quorum.control).await;
+        };
+        tokio::select! {
+            () = ready => {
+                self.state.set_ready();
+                announce(&ready_line());
+                signals.next().await;
+            }
+            () = signals.next() => {}
+        }
+        self.state.set_stopping();
+        let handover = async {
+            self.quorum.send(Event::ShutDown).await;
+            self.quorum.wait_for(|it| it.may_stop).await
+        };
+        tokio::select! {
+            epoch = handover => return epoch,
+            () = signals.next() => {}
+            () = sleep(HANDOVER_WAIT_MAX) => warn!("the controlled shutdown has timed out"),
+        }
+        let image = self.state.image();
+        let own = image.registration(self.state.node_id())?;
+        (own.incarnation == self.incarnation).then_some(own.epoch)
+    }
+}
+
+/// The one line on stdout.
+fn announce(line: &str) {
+    // Whoever waits for this line finds the whole startup in the log.
+    logging::flush();
+    let mut stdout = io::stdout().lock();
+    // Nobody may be listening: that is no reason to stop.
+    let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
 }
 
 /// Waits for the shards on behalf of the quorum thread.

@@ -1,17 +1,22 @@
-//! Binds the client listeners.
+//! Binds the client listeners and the admin address.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
-use tracing::info;
+use tracing::{info, warn};
 
 use super::NodeError;
+use crate::config::broker::ADMIN_LISTENER;
 use crate::config::network::NetworkLimits;
 use crate::config::{BrokerConfig, Endpoint};
 use crate::io::socket::{BoundListener, probe_address};
 
-/// All in the order of `listeners`, which has at least one.
+/// How many ports after the default one [`bind_admin`] tries.
+const SPARE_ADMIN_PORTS: u16 = 9;
+
+/// All in the order of `listeners`. A broker has at least one.
 #[derive(Default)]
 pub(super) struct Listeners {
     /// For each listener, one socket for each shard.
@@ -66,6 +71,25 @@ impl Listeners {
             info!(listener = name, %bound, %advertised, "listening");
         }
     }
+}
+
+/// Kafka's files for a broker and a controller run on one host, and name no admin address. So a node with one role
+/// moves on to the next free port, unless the address was set.
+pub(super) fn bind_admin(
+    config: &BrokerConfig,
+    address: SocketAddr,
+) -> Result<TcpListener, NodeError> {
+    let may_move = config.has_broker_role() != config.has_controller_role()
+        && !config.settings.is_explicit(ADMIN_LISTENER);
+    TcpListener::bind(address).or_else(|error| {
+        let spare = (1..=SPARE_ADMIN_PORTS)
+            .filter(|_| may_move && error.kind() == ErrorKind::AddrInUse)
+            .filter_map(|step| address.port().checked_add(step))
+            .find_map(|port| Some((port, TcpListener::bind((address.ip(), port)).ok()?)));
+        let (port, listener) = spare.ok_or_else(|| cannot_listen(address, "--admin", error))?;
+        warn!("the default admin address {address} is in use, so this node takes port {port}; set `{ADMIN_LISTENER}` to fix it");
+        Ok(listener)
+    })
 }
 
 pub(super) fn cannot_listen(address: SocketAddr, option: &str, error: std::io::Error) -> NodeError {

@@ -7,14 +7,16 @@
 //!                                                        (signals, admin HTTP, balancer)
 //! ```
 //!
-//! Reading order: this file, [`waiting`], [`lifecycle`], [`quorum_thread`], [`transport`].
+//! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_thread`], [`transport`], [`quorum_clients`].
 //!
 //! Deliberately absent: decisions about the cluster. They are in `cluster`, where the simulation reaches them.
 
 mod clean_stop;
+mod dedicated;
 mod lifecycle;
 mod listeners;
 mod log_dirs;
+mod quorum_clients;
 mod quorum_thread;
 mod security;
 mod settings;
@@ -26,25 +28,28 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::task::LocalSet;
 use tracing::info;
 
 use crate::admin::{self, AdminState};
 use crate::cluster::identity::read_identity;
-use crate::cluster::plane::{ControlPlane, PlaneSettings};
+use crate::cluster::plane::{ControlPlane, PlaneSettings, check_controller_role};
 use crate::cluster::quorum::{Quorum, QuorumSettings};
 use crate::cluster::reports::Incarnation;
 use crate::cluster::store::{RealFiles, SnapshotPolicy, read_image};
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
-use crate::console::Console;
+use crate::console::{self, Console};
 use crate::io::open_files::OpenFiles;
 use crate::observability::MetricsRegistry;
 use crate::security::node::NodeSecurity;
 use crate::shard::broker_config;
+use dedicated::DedicatedController;
 use lifecycle::{Lifecycle, Signals};
-use listeners::{Listeners, cannot_listen};
+use listeners::{Listeners, bind_admin, cannot_listen};
 use log_dirs::HeldDirs;
 pub(crate) use log_dirs::check_apart;
+use quorum_clients::QuorumClients;
 use quorum_thread::QuorumThread;
 use settings::{InForce, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};
@@ -65,7 +70,7 @@ impl NodeError {
 /// A broker whose directories are held and whose ports are bound, not yet running.
 pub(crate) struct Node {
     config: Arc<BrokerConfig>,
-    /// Ascending.
+    /// Ascending; empty on a dedicated controller.
     cores: Vec<usize>,
     /// With the port that the controller listener has got.
     cluster: ClusterConfig,
@@ -112,7 +117,7 @@ impl Node {
             TcpListener::bind(address).map_err(|error| cannot_listen(address, option, error))
         };
         let listeners = Listeners::bind(&config, clients, cores.len())?;
-        let admin = admin_socket.map_or_else(|| bind(admin, "--admin"), Ok)?;
+        let admin = admin_socket.map_or_else(|| bind_admin(&config, admin), Ok)?;
         let config = config.with_admin_port(admin.local_addr().map_err(NodeError::run)?.port());
         let controller = controller
             .map(|address| bind(address, "`listeners`"))
@@ -140,11 +145,13 @@ impl Node {
 
     /// Blocks until a signal has stopped the node.
     pub fn run(self, open_files: OpenFiles) -> Result<(), NodeError> {
-        info!(
-            connections_max = open_files.connections_max,
-            segments_max = open_files.segments_max,
-            "sharing out the files that may be open (ulimit -n)"
-        );
+        if self.cluster.has_broker_role {
+            info!(
+                connections_max = open_files.connections_max,
+                segments_max = open_files.segments_max,
+                "sharing out the files that may be open (ulimit -n)"
+            );
+        }
         let (config, cluster) = (Arc::clone(&self.config), self.cluster);
         let admin_address = self.admin.local_addr().map_err(NodeError::run)?;
         self.listeners.log();
@@ -178,10 +185,41 @@ impl Node {
             security: Arc::clone(&self.security),
         };
         let runtime = self.runtime;
+        let (clients, accepted) = quorum_clients::channel();
         let (quorum, quorum_thread) = quorum_thread
-            .spawn(self.controller)
+            .spawn(self.controller, clients)
             .map_err(NodeError::run)?;
         state.set_control(quorum.control.clone());
+        let local = LocalSet::new();
+        let clients = QuorumClients {
+            state: state.clone(),
+            security: Arc::clone(&self.security),
+            control: quorum.control.clone(),
+        };
+        local.spawn_local(clients.serve(accepted));
+        let finish = |local: LocalSet, runtime: tokio::runtime::Runtime| {
+            // Drops the tasks, and with them the last links to the quorum thread.
+            drop(local);
+            runtime.shutdown_background();
+            let _ = quorum_thread.join();
+        };
+        if !cluster.has_broker_role {
+            let routes = console::routes_without_broker();
+            runtime.spawn(admin::serve_with(self.admin, state.clone(), routes));
+            let controller = DedicatedController {
+                config,
+                cluster,
+                incarnation,
+                admin_address,
+                state,
+                defaults,
+                quorum,
+                security: self.security,
+            };
+            let result = local.block_on(&runtime, controller.run(self.signals));
+            finish(local, runtime);
+            return result;
+        }
         let (console, console_link) = {
             let (_on_runtime, security) = (runtime.enter(), Arc::clone(&self.security));
             Console::start(state.clone(), security, &config, &self.listeners.advertised)
@@ -206,10 +244,11 @@ impl Node {
             console: console_link,
             deleted_topics,
         };
-        let result = runtime.block_on(lifecycle.run(&self.dirs, open_files, self.signals));
-        // Drops the tasks, and with them the last links to the quorum thread.
-        runtime.shutdown_background();
-        let _ = quorum_thread.join();
+        let result = local.block_on(
+            &runtime,
+            lifecycle.run(&self.dirs, open_files, self.signals),
+        );
+        finish(local, runtime);
         drop(self.dirs);
         result
     }
@@ -233,13 +272,16 @@ fn open_quorum(
     Quorum::open(RealFiles, settings, Duration::ZERO).map_err(NodeError::run)
 }
 
-/// The configuration under what was set while the broker ran. Opening the quorum reports whatever cannot be read.
+/// The configuration under what was set while the broker ran, unless the stored metadata rules out its role. Opening the quorum reports whatever cannot be read.
 fn stored_config(config: &BrokerConfig) -> Result<BrokerConfig, NodeError> {
     let identity = read_identity(&config.data_dir).ok().flatten();
     let Some(image) = identity.and_then(|it| read_image(&config.data_dir, &it.cluster_id).ok())
     else {
         return Ok(config.clone());
     };
+    if !config.has_broker_role() {
+        check_controller_role(&image, config.node_id).map_err(NodeError::Config)?;
+    }
     broker_config(&image, config).map_err(|problems| {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
         NodeError::Config(format!(

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::transport::{self, Outbound, PeerEvent};
+use super::transport::{self, KafkaClient, Outbound, PeerEvent};
 use crate::admin::AdminState;
 use crate::admin::cluster::QuorumSummary;
 use crate::base::compact::CollectCompact;
@@ -72,6 +72,7 @@ struct Inputs {
     contact: Arc<SharedQuorumContact>,
     listener: Option<TcpListener>,
     handshakes: Option<HandshakeThread>,
+    clients: mpsc::Sender<KafkaClient>,
 }
 
 impl QuorumLink {
@@ -98,6 +99,7 @@ impl QuorumThread {
     pub fn spawn(
         self,
         listener: Option<std::net::TcpListener>,
+        clients: mpsc::Sender<KafkaClient>,
     ) -> io::Result<(QuorumLink, JoinHandle<()>)> {
         let runtime = super::runtime()?;
         let listener = listener
@@ -123,6 +125,7 @@ impl QuorumThread {
             contact: Arc::clone(&contact),
             listener,
             handshakes: has_tls.then(HandshakeThread::spawn).transpose()?,
+            clients,
         };
         let thread = thread::Builder::new()
             .name("quorum".to_owned())
@@ -154,6 +157,7 @@ impl QuorumThread {
                 own.clone(),
                 Arc::clone(&self.security),
                 inputs.handshakes,
+                inputs.clients,
                 move || state.count_failed_authentication(),
             ));
         }

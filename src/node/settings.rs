@@ -65,6 +65,9 @@ impl InForce {
 
     /// Dynamic settings were checked against a host that may have changed since, or against another node.
     fn warn_of_misfits(&self, config: &BrokerConfig) {
+        if !config.has_broker_role() {
+            return;
+        }
         let settings = &config.settings;
         let layers = settings.layers();
         let missing = layers.iter().flat_map(|it| settings.missing_cores(it.1));

@@ -105,10 +105,9 @@ impl NodeSecurity {
             this.controller = load(&name, Some("sasl.mechanism.controller.protocol"))?;
         }
         if let Some(name) = unprefixed.get(ADMIN_LISTENER) {
-            let found = this
-                .listeners
-                .iter()
-                .find(|it| it.name().eq_ignore_ascii_case(name));
+            let controller = (!cluster.has_broker_role).then_some(&this.controller);
+            let mut candidates = this.listeners.iter().chain(controller);
+            let found = candidates.find(|it| it.name().eq_ignore_ascii_case(name));
             let unknown = || {
                 SecurityError(format!(
                     "set `{ADMIN_LISTENER}` to the name of a client listener"
@@ -164,12 +163,19 @@ impl NodeSecurity {
 
     /// Names the ways around the authentication that the operator has set up.
     pub fn warn_of_open_listeners(&self, config: &BrokerConfig, is_admin_local: bool) {
-        if !self.authenticates_clients() {
+        let cluster = config.cluster();
+        let has_authentication = match cluster.has_broker_role {
+            true => self.authenticates_clients(),
+            false => self.controller.authenticates(),
+        };
+        if !has_authentication {
             return;
         }
-        let cluster = config.cluster();
         let for_peers = [
-            (&self.inter_broker, cluster.is_clustered()),
+            (
+                &self.inter_broker,
+                cluster.is_clustered() && cluster.has_broker_role,
+            ),
             (&self.controller, cluster.controller_listener.is_some()),
         ];
         for (listener, is_open) in for_peers {
@@ -232,6 +238,10 @@ impl NodeSecurity {
 
     pub fn controller(&self) -> &ListenerSecurity {
         &self.controller
+    }
+
+    pub fn shared_controller(&self) -> Arc<ListenerSecurity> {
+        Arc::clone(&self.controller)
     }
 
     /// The listener whose certificates and users admin HTTP uses.

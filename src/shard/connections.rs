@@ -34,6 +34,7 @@ pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
 pub(crate) use console::{ConsoleLink, StatsQuery};
 pub(super) use moving::Acceptors;
+pub(crate) use sasl::{SaslSession, Verdict};
 pub(super) use session::Established;
 
 /// The connections that the process may have, on all shards together. Clones are the same.

@@ -197,7 +197,7 @@ impl Rule for DescribeQuorumRequest {
         if !call.context.authorize(Describe, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        quorum::describe_quorum(call.broker, call.version(), self).await
+        quorum::describe_quorum(&quorum::QuorumAccess::of(call.broker), call.version(), self).await
     }
 }
 
@@ -207,7 +207,7 @@ impl Rule for AddRaftVoterRequest {
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        let response = quorum::add_voter(call.broker, self).await;
+        let response = quorum::add_voter(&quorum::QuorumAccess::of(call.broker), self).await;
         if response.error_code == 0 {
             context.audit_change(format_args!("added voter {node}"));
         }
@@ -221,7 +221,7 @@ impl Rule for RemoveRaftVoterRequest {
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        let response = quorum::remove_voter(call.broker, self).await;
+        let response = quorum::remove_voter(&quorum::QuorumAccess::of(call.broker), self).await;
         if response.error_code == 0 {
             context.audit_change(format_args!("removed voter {node}"));
         }

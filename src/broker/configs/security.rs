@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::{BROKER, Refusal, Wish, alter_broker};
+use crate::base::NodeId;
 use crate::broker::Broker;
 use crate::broker::errors::ResponseError;
-use crate::cluster::image::Registration;
+use crate::cluster::image::{MetadataImage, Registration};
 use crate::config::alter::BrokerScope;
 use crate::config::{BrokerSettings, Endpoint, Entries};
 use crate::io::workers::{self, Lane};
@@ -54,10 +55,11 @@ pub(super) async fn check(broker: &Broker, settings: BrokerSettings) -> Result<(
 /// Of the controller listener and of the inter-broker listener; `None` on a single node.
 fn peer_addresses(broker: &Broker) -> Option<[ListenerAddresses; 2]> {
     let (image, own) = (broker.image(), broker.node_id());
-    let addresses = |select: fn(&Registration) -> Option<Endpoint>| {
+    let addresses = |select: fn(&Registration) -> Option<Endpoint>,
+                     is_peer: fn(&MetadataImage, NodeId) -> bool| {
         let address_of = |node| select(image.registration(node)?);
-        let others = image.brokers().map(|it| it.id);
-        let others = others.filter(|it| *it != own && image.is_active(*it));
+        let others = image.nodes();
+        let others = others.filter(|it| *it != own && is_peer(&image, *it));
         Some(ListenerAddresses {
             own: address_of(own)?,
             others: others
@@ -66,8 +68,8 @@ fn peer_addresses(broker: &Broker) -> Option<[ListenerAddresses; 2]> {
         })
     };
     Some([
-        addresses(|it| it.controller.clone())?,
-        addresses(|it| Some(it.inter_broker.clone()))?,
+        addresses(|it| it.controller.clone(), MetadataImage::is_in_service)?,
+        addresses(|it| Some(it.inter_broker.clone()), MetadataImage::is_active)?,
     ])
 }
 

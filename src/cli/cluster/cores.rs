@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::placement::{CoresPage, PageNode, settings_text, topics_text};
 use crate::admin::MovedPartition;
 use crate::admin::can_stop::StopCheck;
-use crate::admin::cluster::ClusterStatus;
+use crate::admin::cluster::{BrokerRow, ClusterStatus};
 use crate::admin::disk_problems::DiskProblem;
 use crate::admin::placement::{PoolStatus, TopicOnCore, pool_of};
 use crate::admin::stats::query::CoreStats;
@@ -90,6 +90,15 @@ pub struct AdminStatus {
     pub offline_partitions: Vec<AdminOffline>,
     /// Absent on a single node.
     pub cluster: Option<ClusterStatus>,
+    #[serde(default)]
+    pub is_dedicated_controller: bool,
+    /// Only from a dedicated controller.
+    #[serde(default)]
+    pub brokers: Vec<BrokerRow>,
+    #[serde(default)]
+    pub topic_count: usize,
+    #[serde(default)]
+    pub partition_count: usize,
     #[serde(default)]
     pub stop_checks: Vec<StopCheck>,
     #[serde(default)]

@@ -153,7 +153,7 @@ fn lost_nodes(
         return Ok(voters);
     }
     let check = |node: NodeId| {
-        let is_known = voters.contains(&node) || survivor.image().broker(node).is_some();
+        let is_known = voters.contains(&node) || survivor.image().nodes().any(|it| it == node);
         (node != own && is_known).then_some(node).ok_or_else(|| {
             Failure::usage(format!(
                 "--lost names node {node}, which is not another node of this cluster"
@@ -197,7 +197,6 @@ impl Report {
             })
             .collect()
         };
-        let brokers = image.brokers().map(|it| it.id);
         let (term, index) = survivor.last_entry();
         Self {
             cluster_id: identity.cluster_id,
@@ -205,7 +204,8 @@ impl Report {
             term,
             index,
             voters: survivor.voters(),
-            other_nodes: brokers
+            other_nodes: image
+                .nodes()
                 .filter(|it| *it != identity.node_id && !lost_nodes.contains(it))
                 .collect_compact(),
             lost_nodes,

@@ -13,6 +13,7 @@ const LINES_MAX: usize = 20;
 #[derive(Debug, Serialize)]
 pub(super) struct Replication {
     pub quorum: QuorumSummary,
+    dedicated_controllers: Vec<BrokerStatus>,
     fenced_brokers: Vec<BrokerStatus>,
     cordoned_brokers: Vec<i32>,
     under_min_isr_partitions: Vec<String>,
@@ -25,6 +26,7 @@ impl Replication {
     pub fn new(status: ClusterStatus, stop_checks: Vec<StopCheck>) -> Self {
         Self {
             fenced_brokers: status.brokers_in(BrokerState::Fenced).cloned().collect(),
+            dedicated_controllers: status.dedicated_controllers,
             quorum: status.quorum,
             cordoned_brokers: status.cordoned_brokers,
             under_min_isr_partitions: status.under_min_isr_partitions,
@@ -36,7 +38,9 @@ impl Replication {
 
     pub fn has_trouble(&self) -> bool {
         let is_voter = |broker: &BrokerStatus| self.quorum.voters.contains(&broker.id);
-        self.quorum.controller.is_none() || self.fenced_brokers.iter().any(is_voter)
+        let controllers = self.dedicated_controllers.iter();
+        let fenced = controllers.filter(|it| it.state == BrokerState::Fenced);
+        self.quorum.controller.is_none() || fenced.chain(&self.fenced_brokers).any(is_voter)
     }
 
     pub fn text(&self) -> String {
@@ -60,6 +64,14 @@ impl Replication {
         if controller.is_none() {
             text +=
                 "\n  this report may be out of date; start or reconnect a majority of the voters";
+        }
+        for node in &self.dedicated_controllers {
+            let state = match node.state {
+                BrokerState::Active => "up",
+                _ => "down, unreachable or starting",
+            };
+            let address = printable(&node.address);
+            text += &format!("\ndedicated controller {} at {address}: {state}", node.id);
         }
         if !self.cordoned_brokers.is_empty() {
             text += &format!(

@@ -112,7 +112,12 @@ pub(super) fn unregister(args: &NodeArgs) -> Result<(), Failure> {
             counted(held as u64, "replica")
         )));
     }
-    if snapshot.node(id)?.is_up {
+    // A dedicated controller is a member of the quorum and no broker. The cluster refuses one that runs.
+    let is_controller = !snapshot.layout.nodes.contains_key(&id) && {
+        let quorum = cluster.with_failover(|it| it.home().describe_quorum())?;
+        quorum.voters.contains(&id) || quorum.learners.contains(&id)
+    };
+    if !is_controller && snapshot.node(id)?.is_up {
         return Err(Failure::run(format!("node {id} is running; stop it first")));
     }
     cluster.with_failover(|it| it.home().unregister_broker(id))?;

@@ -11,13 +11,15 @@ use tracing::error;
 use super::draft::Drafts;
 use super::elect_leaders::{self, ElectionType};
 use super::failover::{Deadlines, Failover};
-use super::registration::{RegistrationReply, RegistrationRequest, Restart};
+use super::registration::{BrokerDefaults, RegistrationReply, RegistrationRequest, Restart};
 use super::sessions::{Heartbeat, Session, Sessions};
 use super::{features, internal_topics, isr};
 use crate::base::NodeId;
 use crate::base::compact::CollectCompact;
 use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{BrokerImage, MetadataImage, Overrides, Registration};
+use crate::cluster::image::{
+    BrokerImage, ELECTION_SETTINGS, MetadataImage, Overrides, Registration,
+};
 use crate::cluster::records::MetadataRecord;
 use crate::cluster::reports::{DamagedReplicas, IsrChange};
 use crate::config::Endpoint;
@@ -40,11 +42,15 @@ pub(crate) struct ControllerSettings {
     pub election_defaults: Overrides,
     pub internal_topics: InternalTopics,
     pub features: &'static [FeatureRange],
+    /// Whether this node is no broker. It then goes by the [`BrokerDefaults`] that it hears.
+    pub is_dedicated: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Controller {
     settings: ControllerSettings,
+    /// On a dedicated controller, those that were heard last.
+    broker_defaults: Option<BrokerDefaults>,
     /// Time since it became active, without its own pauses.
     clock: Duration,
     sessions: Sessions,
@@ -65,6 +71,7 @@ pub(crate) struct Controller {
 #[derive(Debug)]
 struct PendingRegistration {
     request: RegistrationRequest,
+    is_broker: bool,
     first_heard_at: Duration,
     last_heard_at: Duration,
 }
@@ -80,6 +87,7 @@ impl Controller {
     pub fn new(settings: ControllerSettings) -> Self {
         Self {
             settings,
+            broker_defaults: None,
             clock: Duration::ZERO,
             sessions: Sessions::new(),
             pending: Vec::new(),
@@ -125,10 +133,11 @@ impl Controller {
 
     pub fn handle_heartbeat(&mut self, image: &MetadataImage, heartbeat: Heartbeat) {
         self.open_sessions(image);
-        let fenced_in = image
-            .broker(heartbeat.node)
-            .is_some_and(|it| it.fenced)
-            .then(|| image.version());
+        let is_fenced = match image.broker(heartbeat.node) {
+            Some(broker) => broker.fenced,
+            None => !image.is_in_service(heartbeat.node),
+        };
+        let fenced_in = is_fenced.then(|| image.version());
         if let Some(session) = self.sessions.get_mut(&heartbeat.node)
             && session.renew(heartbeat, fenced_in, self.clock)
         {
@@ -155,11 +164,37 @@ impl Controller {
         self.isr_changes.extend(current.map(|it| (it.key, it)));
     }
 
+    pub fn handle_broker_defaults(&mut self, mut defaults: BrokerDefaults) {
+        if self.settings.is_dedicated {
+            let elections = &mut defaults.elections;
+            elections.retain(|name, _| ELECTION_SETTINGS.contains(&name.as_str()));
+            self.broker_defaults = Some(defaults);
+        }
+    }
+
     /// Returns a reply, and where to send it, if the node id may still be in use.
     pub fn handle_registration(
         &mut self,
         image: &MetadataImage,
         request: RegistrationRequest,
+    ) -> Option<(Endpoint, RegistrationReply)> {
+        self.enqueue_registration(image, request, true)
+    }
+
+    /// The same for a dedicated controller.
+    pub fn handle_controller_registration(
+        &mut self,
+        image: &MetadataImage,
+        request: RegistrationRequest,
+    ) -> Option<(Endpoint, RegistrationReply)> {
+        self.enqueue_registration(image, request, false)
+    }
+
+    fn enqueue_registration(
+        &mut self,
+        image: &MetadataImage,
+        request: RegistrationRequest,
+        is_broker: bool,
     ) -> Option<(Endpoint, RegistrationReply)> {
         self.open_sessions(image);
         let (node, incarnation) = (request.node, request.incarnation);
@@ -198,6 +233,7 @@ impl Controller {
         if self.pending.len() < PENDING_REGISTRATIONS_MAX {
             self.pending.push(PendingRegistration {
                 request,
+                is_broker,
                 first_heard_at,
                 last_heard_at: self.clock,
             });
@@ -209,15 +245,11 @@ impl Controller {
     fn open_sessions(&mut self, image: &MetadataImage) {
         self.sessions
             .retain(|node, _| image.registration(*node).is_some());
-        for broker in image.brokers() {
-            if let Some(registration) = image.registration(broker.id)
-                && self
-                    .sessions
-                    .get(&broker.id)
-                    .is_none_or(|it| it.epoch != registration.epoch)
-            {
+        for (node, registration) in image.registrations() {
+            let session = self.sessions.get(&node);
+            if session.is_none_or(|it| it.epoch != registration.epoch) {
                 self.sessions
-                    .insert(broker.id, Session::new(registration.epoch, self.clock));
+                    .insert(node, Session::new(registration.epoch, self.clock));
             }
         }
     }
@@ -254,8 +286,7 @@ impl Controller {
         }
         entries.extend(changes.partitions.entries());
         if entries.is_empty() && needs_failover {
-            (entries, changes.partitions) =
-                internal_topics::grow(image, self.settings.internal_topics);
+            (entries, changes.partitions) = internal_topics::grow(image, self.internal_topics());
         }
         if !entries.is_empty() {
             return Some((entries, changes));
@@ -308,6 +339,23 @@ impl Controller {
         .decide()
     }
 
+    fn internal_topics(&self) -> InternalTopics {
+        match &self.broker_defaults {
+            Some(defaults) => defaults.internal_topics,
+            None if self.settings.is_dedicated => InternalTopics::default(),
+            None => self.settings.internal_topics,
+        }
+    }
+
+    /// What a broker's file sets overrides a dedicated controller's.
+    fn election_defaults(&self) -> Overrides {
+        let mut defaults = self.settings.election_defaults.clone();
+        if let Some(of_broker) = &self.broker_defaults {
+            defaults.extend(of_broker.elections.clone());
+        }
+        defaults
+    }
+
     fn is_single_node(&self) -> bool {
         self.settings.session_timeout.is_none()
     }
@@ -348,11 +396,11 @@ impl Controller {
                 .registration(it.request.node)
                 .is_none_or(|holder| holder.incarnation != it.request.incarnation)
         });
-        let accepted: BTreeMap<NodeId, &RegistrationRequest> = self
+        let accepted: BTreeMap<NodeId, &PendingRegistration> = self
             .pending
             .iter()
-            .filter(|it| self.may_register(image, &it.request))
-            .map(|it| (it.request.node, &it.request))
+            .filter(|it| self.may_register(image, &it.request) && self.may_have_role(image, it))
+            .map(|it| (it.request.node, it))
             .collect_compact();
         let mut restarts = BTreeMap::new();
         // After all nodes have crashed, those that leave an ISR one by one would make a node that may never return its
@@ -363,7 +411,20 @@ impl Controller {
         if !accepted.is_empty() && !self.is_single_node() && self.sessions.iter().any(is_unknown) {
             return restarts;
         }
-        for (node, request) in accepted {
+        for (
+            &node,
+            PendingRegistration {
+                request, is_broker, ..
+            },
+        ) in &accepted
+        {
+            if !is_broker {
+                entries.extend(request.accept_as_controller(image));
+                changes
+                    .brokers
+                    .push((node, "controller registered".to_owned()));
+                continue;
+            }
             let (registered, restart) = request.accept(image, self.is_single_node());
             entries.extend(registered);
             match request.has_older_copy() {
@@ -393,19 +454,57 @@ impl Controller {
                 .keys()
                 .filter(|node| image.broker(**node).is_none())
                 .count();
-            if image.election_defaults().is_none() && image.brokers().len() + new_brokers > 1 {
-                entries.push(MetadataEntry::ElectionDefaultsSet(
-                    self.settings.election_defaults.clone(),
-                ));
+            if image.election_defaults().is_none()
+                && (self.settings.is_dedicated || image.brokers().len() + new_brokers > 1)
+            {
+                entries.push(MetadataEntry::ElectionDefaultsSet(self.election_defaults()));
             }
         }
-        for broker in image.brokers().filter(|it| !restarts.contains_key(&it.id)) {
-            if let Some((entry, change)) = self.next_state(image, broker) {
+        let registrations = image.registrations();
+        for (node, registration) in registrations.filter(|(it, _)| !accepted.contains_key(it)) {
+            let next = match image.broker(node) {
+                Some(broker) => self.next_state(image, broker),
+                None => self.next_controller_state(node, registration),
+            };
+            if let Some((entry, change)) = next {
                 entries.push(entry);
-                changes.brokers.push((broker.id, change));
+                changes.brokers.push((node, change));
             }
         }
         restarts
+    }
+
+    fn may_have_role(&self, image: &MetadataImage, pending: &PendingRegistration) -> bool {
+        if !pending.is_broker {
+            return image.replica_count(pending.request.node) == 0;
+        }
+        !self.settings.is_dedicated
+            || self.broker_defaults.is_some()
+            || image.election_defaults().is_some()
+    }
+
+    fn next_controller_state(
+        &self,
+        node: NodeId,
+        registration: &Registration,
+    ) -> Option<(MetadataEntry, String)> {
+        let session = self.sessions.get(&node)?;
+        let (is_shutting_down, change) = match session.expiry {
+            Some(reason) => (true, format!("controller is down: {reason}")),
+            None if session.wants_shutdown => (true, "controller is stopping".to_owned()),
+            None if session.has_caught_up() => (false, "controller is up".to_owned()),
+            None => return None,
+        };
+        (is_shutting_down != registration.is_shutting_down).then(|| {
+            let registration = Box::new(Registration {
+                is_shutting_down,
+                ..registration.clone()
+            });
+            (
+                MetadataEntry::RegistrationReplaced { node, registration },
+                change,
+            )
+        })
     }
 
     fn may_register(&self, image: &MetadataImage, request: &RegistrationRequest) -> bool {

@@ -1,4 +1,4 @@
-//! A process's request to be the broker with its node id, and what accepting it records.
+//! A process's request to be the broker or dedicated controller with its node id, and what accepting it records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,11 @@ use crate::base::NodeId;
 use crate::base::compact::CollectCompact;
 use crate::base::versions::VersionRange;
 use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{BrokerImage, MetadataImage, Registration};
+use crate::cluster::image::{BrokerImage, MetadataImage, Overrides, Registration};
 use crate::cluster::records::MetadataRecord;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use crate::config::Endpoint;
+use crate::config::cluster::InternalTopics;
 use crate::storage::log_manager::PartitionKey;
 
 /// What a broker registers with.
@@ -25,6 +26,13 @@ pub(crate) struct BrokerIdentity {
     pub advertised: Endpoint,
     pub listeners: BTreeMap<String, Endpoint>,
     pub inter_broker: Endpoint,
+}
+
+/// The settings in a broker's file that decisions depend on. A dedicated controller's own file seldom has them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BrokerDefaults {
+    pub elections: Overrides,
+    pub internal_topics: InternalTopics,
 }
 
 /// Repeated until the sender's image has its incarnation.
@@ -95,15 +103,8 @@ impl RegistrationRequest {
             fenced: !is_single_node,
         };
         let registration = Box::new(Registration {
-            epoch: BrokerEpoch(image.version()),
-            incarnation: self.incarnation,
-            directory_id: identity.directory_id,
-            is_shutting_down: false,
             is_disk_full: self.report.is_disk_full && !is_single_node,
-            listeners: identity.listeners,
-            inter_broker: identity.inter_broker,
-            controller: self.controller.clone(),
-            metadata_levels: self.metadata_levels,
+            ..self.registration(image)
         });
         let entries = [
             MetadataEntry::Record(MetadataRecord::BrokerRegistered(broker)),
@@ -113,5 +114,33 @@ impl RegistrationRequest {
             },
         ];
         (entries, restart)
+    }
+
+    /// Like a broker, it is out of service until its heartbeats show that it has caught up.
+    pub(super) fn accept_as_controller(&self, image: &MetadataImage) -> Vec<MetadataEntry> {
+        let former_broker = image.broker(self.node);
+        let unregistered = former_broker.map(|it| MetadataEntry::BrokerUnregistered(it.id));
+        let registered = MetadataEntry::RegistrationReplaced {
+            node: self.node,
+            registration: Box::new(Registration {
+                is_shutting_down: true,
+                ..self.registration(image)
+            }),
+        };
+        unregistered.into_iter().chain([registered]).collect()
+    }
+
+    fn registration(&self, image: &MetadataImage) -> Registration {
+        Registration {
+            epoch: BrokerEpoch(image.version()),
+            incarnation: self.incarnation,
+            directory_id: self.identity.directory_id.clone(),
+            is_shutting_down: false,
+            is_disk_full: false,
+            listeners: self.identity.listeners.clone(),
+            inter_broker: self.identity.inter_broker.clone(),
+            controller: self.controller.clone(),
+            metadata_levels: self.metadata_levels,
+        }
     }
 }

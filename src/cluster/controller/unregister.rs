@@ -1,4 +1,4 @@
-//! UnregisterBroker: the cluster forgets a stopped broker.
+//! UnregisterBroker: the cluster forgets a stopped broker or dedicated controller.
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::{ControllerError, ControllerErrorKind};
@@ -11,6 +11,12 @@ pub(crate) fn decide(
     node: NodeId,
 ) -> Result<Vec<MetadataEntry>, ControllerError> {
     let refuse = |message| Err(ControllerErrorKind::InvalidRequest.with(message));
+    if image.dedicated_controller(node).is_some() {
+        return match image.is_in_service(node) {
+            true => refuse(format!("Controller {node} is running. Stop it first.")),
+            false => Ok(vec![MetadataEntry::BrokerUnregistered(node)]),
+        };
+    }
     let broker = image.broker(node).ok_or_else(|| {
         ControllerErrorKind::BrokerIdNotRegistered.with(format!("Broker {node} is not registered."))
     })?;

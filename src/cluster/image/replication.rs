@@ -25,12 +25,16 @@ const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
 pub(crate) const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UNCLEAN_ELECTION];
 
 /// The process that last registered under a node id.
+///
+/// A dedicated controller has a registration and no [`BrokerImage`](super::BrokerImage), so nothing that lists brokers
+/// sees it. It has no `listeners`, and its `inter_broker` is its controller listener.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Registration {
     pub epoch: BrokerEpoch,
     pub incarnation: Incarnation,
     pub directory_id: String,
+    /// On a dedicated controller, also set while a broker would be fenced.
     pub is_shutting_down: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_full: bool,
@@ -112,6 +116,39 @@ impl MetadataImage {
             && self
                 .registration(node)
                 .is_none_or(|it| !it.is_shutting_down)
+    }
+
+    /// Of brokers and dedicated controllers, by node id.
+    pub(crate) fn registrations(&self) -> impl Iterator<Item = (NodeId, &Registration)> {
+        self.registrations.iter().map(|(node, it)| (*node, it))
+    }
+
+    /// The brokers, then the dedicated controllers.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        let controllers = self.dedicated_controllers().map(|(node, _)| node);
+        self.brokers().map(|it| it.id).chain(controllers)
+    }
+
+    pub(crate) fn dedicated_controllers(&self) -> impl Iterator<Item = (NodeId, &Registration)> {
+        self.registrations()
+            .filter(|(node, _)| self.broker(*node).is_none())
+    }
+
+    pub(crate) fn dedicated_controller(&self, node: NodeId) -> Option<&Registration> {
+        self.registration(node)
+            .filter(|_| self.broker(node).is_none())
+    }
+
+    /// Whether the node is an active broker, or a dedicated controller that is neither down nor stopping.
+    pub(crate) fn is_in_service(&self, node: NodeId) -> bool {
+        let controller = self.dedicated_controller(node);
+        controller.map_or_else(|| self.is_active(node), |it| !it.is_shutting_down)
+    }
+
+    /// Scans all partitions.
+    pub(crate) fn replica_count(&self, node: NodeId) -> usize {
+        let partitions = self.topics().flat_map(|it| &it.partitions);
+        partitions.filter(|it| it.replicas.contains(&node)).count()
     }
 
     /// Whether placement must give the broker no new replicas.

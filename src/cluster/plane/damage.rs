@@ -1,6 +1,6 @@
 //! Which replicas are damaged. Any node decides requested elections and may become the controller, so all must know.
 //!
-//! A broker with damaged replicas sends its heartbeats to every broker. Releases that do not use them drop them.
+//! A broker with damaged replicas sends its heartbeats to every node. Releases that do not use them drop them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,14 +49,16 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
         self.record_damage(heartbeat);
         let (image, controller) = (self.quorum.image(), self.quorum.leader_node());
-        let others = image
-            .brokers()
-            .filter(|it| !it.fenced && it.id != heartbeat.node && Some(it.id) != controller);
+        let brokers = image.brokers().filter(|it| !it.fenced).map(|it| it.id);
+        let controllers = image.dedicated_controllers().map(|(node, _)| node);
+        let others = brokers
+            .chain(controllers.filter(|it| image.is_in_service(*it)))
+            .filter(|it| *it != heartbeat.node && Some(*it) != controller);
         let destination = |node| {
             let address = image.registration(node)?.controller.clone()?;
             Some(Destination::of(node, address))
         };
-        for to in others.filter_map(|it| destination(it.id)) {
+        for to in others.filter_map(destination) {
             let message = Message::ToController {
                 cluster_id: image.cluster_id().to_string(),
                 message: BrokerMessage::Heartbeat(heartbeat.clone()),

@@ -1,4 +1,5 @@
-//! This process as a broker: it registers, sends heartbeats while its shards are alive, and asks to shut down.
+//! This process as a broker: it registers, sends heartbeats while its shards are alive, and asks to shut down. A
+//! dedicated controller does the same without shards.
 
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Lifecycle {
     /// Its report is kept current, for the heartbeats too.
     request: RegistrationRequest,
+    has_broker_role: bool,
     /// `None` on a single node, which sends no heartbeats.
     heartbeat_interval: Option<Duration>,
     /// `None` until the image has this process's registration.
@@ -39,6 +41,18 @@ struct Situation {
     wants_shutdown: bool,
     /// The published version, while the broker waits to be unfenced.
     catching_up: Option<i64>,
+}
+
+/// Whether the node may run as a dedicated controller, which would never serve its replicas.
+pub(crate) fn check_controller_role(image: &MetadataImage, node: NodeId) -> Result<(), String> {
+    match image.replica_count(node) {
+        0 => Ok(()),
+        count => Err(format!(
+            "`process.roles` is `controller`, but node {node} has replicas ({count}), which a dedicated controller does not \
+             serve. Start it with the role `broker` and run `ringmain cluster decommission {node}` first, or give \
+             the controller another node.id and an empty directory"
+        )),
+    }
 }
 
 impl Lifecycle {
@@ -63,6 +77,7 @@ impl Lifecycle {
                 probed: None,
                 report,
             },
+            has_broker_role: cluster.has_broker_role,
             heartbeat_interval: cluster.is_clustered().then_some(cluster.heartbeat_interval),
             epoch: None,
             has_asked: false,
@@ -118,7 +133,12 @@ impl Lifecycle {
                     self.request.node
                 ));
             }
-            other => self.request.replaces = other.map(|it| it.epoch),
+            other => {
+                self.request.replaces = other.map(|it| it.epoch);
+                if !self.has_broker_role {
+                    check_controller_role(image, self.request.node)?;
+                }
+            }
         }
         Ok(())
     }
@@ -131,10 +151,10 @@ impl Lifecycle {
         )
     }
 
-    /// Whether `image` has this process as an active broker.
+    /// Whether `image` has this process as an active broker or controller.
     pub fn is_active_in(&self, image: &MetadataImage) -> bool {
         let node = self.request.node;
-        image.is_active(node)
+        image.is_in_service(node)
             && image
                 .registration(node)
                 .is_some_and(|it| it.incarnation == self.request.incarnation)
@@ -179,8 +199,11 @@ impl Lifecycle {
         self.sent = Some((now, situation));
         let Some(epoch) = self.epoch else {
             self.has_asked |= !wants_shutdown;
-            return (!wants_shutdown)
-                .then(|| BrokerMessage::Register(Box::new(self.request.clone())));
+            let register = match self.has_broker_role {
+                true => BrokerMessage::Register,
+                false => BrokerMessage::RegisterController,
+            };
+            return (!wants_shutdown).then(|| register(Box::new(self.request.clone())));
         };
         self.sequence += 1;
         Some(BrokerMessage::Heartbeat(Heartbeat {

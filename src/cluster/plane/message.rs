@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::controller::registration::{RegistrationReply, RegistrationRequest};
+use crate::cluster::controller::registration::{
+    BrokerDefaults, RegistrationReply, RegistrationRequest,
+};
 use crate::cluster::controller::sessions::Heartbeat;
 use crate::cluster::quorum;
 use crate::cluster::reports::{Incarnation, IsrChange};
@@ -26,4 +28,8 @@ pub(crate) enum BrokerMessage {
     Register(Box<RegistrationRequest>),
     Heartbeat(Heartbeat),
     IsrChanges(Vec<IsrChange>),
+    /// From a dedicated controller, and only to a node of peer protocol 3.
+    RegisterController(Box<RegistrationRequest>),
+    /// To a dedicated controller, before each registration request and heartbeat of a broker.
+    Defaults(BrokerDefaults),
 }

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 use super::addressing::{Destination, Greeting};
 use super::control::Request;
 use super::controller::active::{Changes, Controller, ControllerSettings};
+use super::controller::registration::{BrokerDefaults, RegistrationRequest};
 use super::controller::{ControllerContext, ControllerError, ControllerErrorKind};
 use super::entries::MetadataEntry;
 use super::events::Events;
@@ -39,6 +40,7 @@ use commands::Commands;
 use contact::Contact;
 use damage::DamageReports;
 use lifecycle::Lifecycle;
+pub(crate) use lifecycle::check_controller_role;
 use message::BrokerMessage;
 pub(crate) use message::Message;
 use publisher::Publisher;
@@ -72,7 +74,7 @@ pub(crate) enum Event {
     Reachability(Destination, Option<String>),
     /// Only while [`ControlPlane::accepts_requests`]. The answer goes to the request's own channel.
     Request(Request),
-    /// Once. Nothing is published or registered before it.
+    /// Once. Nothing is published or registered before it. A dedicated controller sends it too, and the events below.
     ShardsStarted {
         /// The image that they started with.
         image: Arc<MetadataImage>,
@@ -326,28 +328,38 @@ impl<F: MetadataFiles> ControlPlane<F> {
         match message {
             BrokerMessage::Heartbeat(heartbeat) => state.handle_heartbeat(image, heartbeat),
             BrokerMessage::IsrChanges(changes) => state.handle_isr_changes(image, changes),
-
-            BrokerMessage::Register(request) => {
-                let (node, incarnation) = (request.node, request.incarnation);
-                if let Some((to, reply)) = state.handle_registration(image, *request) {
-                    let message = Message::RegistrationReply {
-                        to: incarnation,
-                        reply,
-                    };
-                    if self
-                        .settings
-                        .cluster
-                        .controller_listener
-                        .as_ref()
-                        .is_some_and(|own| own.advertised == to)
-                    {
-                        return self.handle_message(message);
-                    }
-                    let to = Destination::of(node, to);
-                    self.actions.push(Action::Send { to, message });
-                }
+            BrokerMessage::Defaults(defaults) => state.handle_broker_defaults(defaults),
+            BrokerMessage::Register(request) => return self.handle_registration(*request, true),
+            BrokerMessage::RegisterController(request) => {
+                return self.handle_registration(*request, false);
             }
         }
+        Ok(())
+    }
+
+    fn handle_registration(
+        &mut self,
+        request: RegistrationRequest,
+        is_broker: bool,
+    ) -> Result<(), String> {
+        let (node, incarnation, image) = (request.node, request.incarnation, self.quorum.image());
+        let reply = self.controller.as_mut().and_then(|it| match is_broker {
+            true => it.state.handle_registration(image, request),
+            false => it.state.handle_controller_registration(image, request),
+        });
+        let Some((to, reply)) = reply else {
+            return Ok(());
+        };
+        let message = Message::RegistrationReply {
+            to: incarnation,
+            reply,
+        };
+        let own = self.settings.cluster.controller_listener.as_ref();
+        if own.is_some_and(|own| own.advertised == to) {
+            return self.handle_message(message);
+        }
+        let to = Destination::of(node, to);
+        self.actions.push(Action::Send { to, message });
         Ok(())
     }
 
@@ -432,15 +444,27 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn controller_settings(&self) -> ControllerSettings {
         let cluster = &self.settings.cluster;
-        let mut election_defaults = self.settings.static_entries.clone();
-        election_defaults.retain(|name, _| ELECTION_SETTINGS.contains(&name.as_str()));
         ControllerSettings {
             session_timeout: cluster.is_clustered().then_some(cluster.session_timeout),
             leader_rebalance_interval: cluster.leader_rebalance_interval,
-            election_defaults,
+            election_defaults: self.election_defaults(),
             internal_topics: cluster.internal_topics,
             features: self.context.features,
+            is_dedicated: !cluster.has_broker_role,
         }
+    }
+
+    fn election_defaults(&self) -> Entries {
+        let entries = ELECTION_SETTINGS.into_iter();
+        let entries = entries.filter_map(|name| self.settings.static_entries.get_key_value(name));
+        entries
+            .map(|(name, text)| (name.clone(), text.clone()))
+            .collect()
+    }
+
+    /// Whether this is a dedicated controller, and the leader would not understand its registration.
+    fn is_role_unknown_to_leader(&self) -> bool {
+        !self.settings.cluster.has_broker_role && self.quorum.has_leader_before_protocol_3()
     }
 
     fn handle_outcome(&mut self, outcome: Outcome) -> Result<(), String> {
@@ -467,6 +491,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
     /// Like the other `poll_` functions, true if it did something that another part must see.
     fn poll_broker(&mut self) -> Result<bool, String> {
         let wants_shutdown = self.shutdown.is_some() && self.hands_over();
+        let is_role_unknown = self.is_role_unknown_to_leader();
         let Some(LocalBroker {
             lifecycle,
             publisher,
@@ -477,18 +502,29 @@ impl<F: MetadataFiles> ControlPlane<F> {
         lifecycle.follow(self.quorum.image())?;
         self.commands.answer(publisher.published());
         // It would be given partitions that it never hears of.
-        if self.quorum.is_disk_full() {
+        if self.quorum.is_disk_full() || is_role_unknown {
             return Ok(false);
         }
         let message = self.quorum.leader_node().and_then(|leader| {
             lifecycle.poll(leader, publisher.published(), wants_shutdown, self.now)
         });
-        if let Some(BrokerMessage::Heartbeat(heartbeat)) = &message {
+        let Some(message) = message else {
+            return Ok(false);
+        };
+        if let BrokerMessage::Heartbeat(heartbeat) = &message {
             self.share_damage(heartbeat);
         }
-        message.map_or(Ok(false), |message| {
-            self.tell_controller(message).map(|()| true)
-        })
+        let leader = self.quorum.leader_node();
+        if self.settings.cluster.has_broker_role
+            && leader.is_some_and(|it| self.image().dedicated_controller(it).is_some())
+            && !self.quorum.has_leader_before_protocol_3()
+        {
+            self.tell_controller(BrokerMessage::Defaults(BrokerDefaults {
+                elections: self.election_defaults(),
+                internal_topics: self.settings.cluster.internal_topics,
+            }))?;
+        }
+        self.tell_controller(message).map(|()| true)
     }
 
     /// The quorum takes one proposal of this node at a time: the controller's, or a batch of commands.

@@ -38,7 +38,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
                 .image()
                 .registration(self.settings.node)
                 .is_some_and(|it| it.incarnation == self.settings.incarnation);
+            let is_broker = self.settings.cluster.has_broker_role;
             let reason = match &self.broker {
+                None if !is_broker => "the controller is starting",
                 None => "the shards are starting",
                 Some(it)
                     if it.lifecycle.is_active_in(it.publisher.published())
@@ -46,6 +48,10 @@ impl<F: MetadataFiles> ControlPlane<F> {
                 {
                     return None;
                 }
+                Some(_) if self.is_role_unknown_to_leader() => {
+                    "the active controller runs a release without dedicated controllers; upgrade all nodes"
+                }
+                Some(_) if !is_broker => "waiting for the active controller to register this one",
                 Some(_) if is_registered => "this broker is fenced",
                 Some(_) => "waiting for the controller to register this broker",
             };
@@ -110,7 +116,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     /// A single node has warned when it loaded its configuration.
     fn warn_of_too_few_brokers(&self) {
-        if !self.settings.cluster.is_clustered() {
+        if !self.settings.cluster.is_clustered() || !self.settings.cluster.has_broker_role {
             return;
         }
         let settings = BrokerSettings {
@@ -163,6 +169,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
         for name in ELECTION_SETTINGS {
             if let (Some(cluster), Some(own)) = (cluster.value(name), own.value(name))
                 && cluster != own
+                && (self.settings.cluster.has_broker_role
+                    || self.settings.static_entries.contains_key(name))
             {
                 warn!(
                     "`{name}` is {own} in this node's configuration, but the cluster's value {cluster} is in force; \

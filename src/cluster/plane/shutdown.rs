@@ -28,7 +28,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
     }
 
     pub(super) fn begin_shutdown(&mut self) {
-        if self.shutdown.is_none() && self.hands_over() {
+        if self.shutdown.is_none() && self.hands_over() && self.settings.cluster.has_broker_role {
             info!("controlled shutdown: handing over partitions");
         }
         self.shutdown.get_or_insert(Shutdown::HandingOver {
@@ -52,7 +52,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
                 }
                 let (image, mut until) = (Arc::clone(self.image()), self.now);
                 if self.quorum.is_leader()
-                    && self.quorum.transfer_leadership(|it| image.is_active(it))
+                    && self
+                        .quorum
+                        .transfer_leadership(|it| image.is_in_service(it))
                 {
                     until += TRANSFER_TIME_MAX;
                 }

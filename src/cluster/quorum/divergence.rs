@@ -242,6 +242,6 @@ impl<F: MetadataFiles> Quorum<F> {
 
 /// Each start of a node registers a random incarnation, and a restore starts nodes.
 fn fingerprint(image: &MetadataImage) -> u64 {
-    let registrations = image.brokers().filter_map(|it| image.registration(it.id));
+    let registrations = image.registrations().map(|(_, it)| it);
     registrations.fold(image.version() as u64, |sum, it| sum ^ it.incarnation.0)
 }

@@ -10,7 +10,7 @@ impl<F: MetadataFiles> Quorum<F> {
     pub fn next_metadata_level(&self) -> Option<u16> {
         let (image, membership) = (self.image(), &self.state().membership);
         let voters = membership.voters.iter().filter_map(|id| self.node_of(*id));
-        let mut nodes = voters.chain(image.brokers().map(|it| it.id));
+        let mut nodes = voters.chain(image.nodes());
         nodes.try_fold(self.settings.cluster.metadata_levels.max, |level, node| {
             Some(level.min(image.registration(node)?.metadata_levels.max))
                 .filter(|it| *it > image.metadata_level())

@@ -140,6 +140,8 @@ pub(crate) struct Quorum<F: MetadataFiles> {
     early_election: Option<early_election::EarlyElection>,
     /// The last entries from the leader could not be stored.
     is_disk_full: bool,
+    /// The leader, if its last message was of peer protocol 1 or 2.
+    outdated_leader: Option<RaftId>,
     /// The leader and term that were logged last, and when.
     announced: (RaftId, u64, Duration),
     peers: BTreeMap<RaftId, peers::Peer>,
@@ -188,6 +190,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             election_ticks: TICKS_PER_ELECTION,
             early_election: None,
             is_disk_full: false,
+            outdated_leader: None,
             announced: (0, 0, now),
             peers: BTreeMap::new(),
             reports: Default::default(),
@@ -271,7 +274,12 @@ impl<F: MetadataFiles> Quorum<F> {
         if !self.check_history(&message)? {
             return Ok(());
         }
-        let Message { from, body, .. } = message;
+        let Message {
+            from,
+            body,
+            position,
+        } = message;
+        let sender = from.id;
         match body {
             Body::Join { voters, to, levels } => self.handle_join(&from, &voters, to, levels)?,
             Body::JoinReply {
@@ -297,6 +305,9 @@ impl<F: MetadataFiles> Quorum<F> {
             Body::Refuse { proposal, reason } => {
                 self.proposals.settle(proposal, Outcome::Refused(reason))
             }
+        }
+        if sender == self.raft.raft.leader_id {
+            self.outdated_leader = position.is_none().then_some(sender);
         }
         Ok(())
     }
@@ -430,6 +441,10 @@ impl<F: MetadataFiles> Quorum<F> {
         self.node_of(self.leader()?)
     }
 
+    pub fn has_leader_before_protocol_3(&self) -> bool {
+        self.outdated_leader == Some(self.raft.raft.leader_id)
+    }
+
     /// Whether the image stands still for want of disk space.
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full && !self.is_leader()
@@ -472,9 +487,12 @@ impl<F: MetadataFiles> Quorum<F> {
         !self.is_clustered() || self.settings.cluster.is_standalone() || self.has_had_peers()
     }
 
-    /// The election defaults are stored with the second broker, and outlast a return to one voter.
+    /// The election defaults are stored with the second broker, and outlast a return to one voter. A dedicated
+    /// controller registers only with a formed quorum.
     fn has_had_peers(&self) -> bool {
-        self.state().membership.voters.len() > 1 || self.image().election_defaults().is_some()
+        self.state().membership.voters.len() > 1
+            || self.image().election_defaults().is_some()
+            || self.image().dedicated_controllers().next().is_some()
     }
 
     fn may_run_alone(&self) -> bool {

@@ -146,7 +146,8 @@ impl<F: MetadataFiles> Quorum<F> {
             ));
         };
         let problem = self.unavailability(id, change).or_else(|| {
-            (!self.image().is_active(node)).then(|| format!("node {node} is not an active broker"))
+            (!self.image().is_in_service(node))
+                .then(|| format!("node {node} is not an active broker or controller"))
         });
         problem.map_or(Ok(id), |it| {
             Err(format!("{it}; try again when it is running and ready"))

@@ -95,8 +95,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       "How many fetchers copy from each other broker."],
     ["process.roles", List, "broker,controller", EachOf(&["broker", "controller"]), High, ReadOnly,
       Effective,
-      "`broker,controller`; a node outside the voter list may also have `broker`. A controller \
-       alone is refused."],
+      "`broker,controller`, `controller` for a voter without partitions or clients, or `broker` for a \
+       node outside the voter list."],
     ["replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807", AtLeast(0),
       Medium, ClusterWide, Effective,
       "The most that this broker copies between its data directories, in bytes a second. Records \

@@ -34,9 +34,18 @@ pub(super) struct Overview {
     topics: usize,
     partitions: usize,
     nodes: Vec<NodeSummary>,
+    dedicated_controllers: Vec<ControllerSummary>,
     problems: Vec<Problem>,
     history: History,
     hot_topics: Vec<HotTopic>,
+}
+
+#[derive(Serialize)]
+struct ControllerSummary {
+    id: i32,
+    address: String,
+    state: BrokerState,
+    is_controller: bool,
 }
 
 #[derive(Serialize)]
@@ -102,12 +111,26 @@ pub(super) async fn get(
         topics: image.topic_count(),
         partitions: image.partition_count(),
         nodes: nodes(&image, &cluster, &reports),
+        dedicated_controllers: controllers(&cluster),
         problems,
         history: History::merge(steps, &latency_bounds_seconds(), answered()),
         hot_topics: hot_topics(answered(), |topic| {
             image.topic(topic).is_some() && may_see(ResourceType::Topic, topic)
         }),
     }))
+}
+
+fn controllers(cluster: &ClusterStatus) -> Vec<ControllerSummary> {
+    let summaries = cluster
+        .dedicated_controllers
+        .iter()
+        .map(|it| ControllerSummary {
+            id: it.id,
+            address: it.address.clone(),
+            state: it.state,
+            is_controller: cluster.quorum.controller == Some(it.id),
+        });
+    summaries.collect()
 }
 
 fn nodes(image: &MetadataImage, cluster: &ClusterStatus, reports: &Reports) -> Vec<NodeSummary> {

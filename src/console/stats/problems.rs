@@ -62,6 +62,10 @@ pub(super) fn find(
         found: Vec::new(),
     };
     finder.check_quorum(cluster);
+    for controller in cluster.fenced_controllers() {
+        finder.node_id = Some(controller.id);
+        finder.add_controller_down(cluster, controller);
+    }
     for broker in &cluster.brokers {
         finder.node_id = Some(broker.id);
         // The node that serves the page responds even if it is fenced.
@@ -223,6 +227,20 @@ impl Finder<'_> {
             false => "decommission",
         };
         let summary = format!("Node {id} at {address} is down, cut off or still starting");
+        let action = format!(
+            "Start it, for example with `systemctl start ringmain` on its host. If it is gone for good, run {}.",
+            self.command(&format!("cluster {step} {id}"))
+        );
+        self.add(Warning, "node_down", summary, action);
+    }
+
+    fn add_controller_down(&mut self, cluster: &ClusterStatus, controller: &BrokerStatus) {
+        let (id, address) = (controller.id, &controller.address);
+        let step = match cluster.quorum.voters.contains(&id) {
+            true => "remove-voter",
+            false => "unregister",
+        };
+        let summary = format!("Controller {id} at {address} is down, cut off or still starting");
         let action = format!(
             "Start it, for example with `systemctl start ringmain` on its host. If it is gone for good, run {}.",
             self.command(&format!("cluster {step} {id}"))

@@ -10,8 +10,8 @@ use tracing::warn;
 use super::{HeldDirs, Listed, Locks};
 use crate::cluster::directory_check::{check_further_directory, resolve};
 use crate::cluster::identity::{
-    DataDirectoryError, Identity, SEVERAL_DIRS_FORMAT_VERSION, is_one_of_several,
-    read_identity_file,
+    DataDirectoryError, IDENTITY_FILE_NAME, Identity, SEVERAL_DIRS_FORMAT_VERSION,
+    is_one_of_several, read_identity_file,
 };
 use crate::cluster::log_dirs::absolute;
 use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
@@ -39,6 +39,7 @@ pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
     let paths = config.log_dirs();
     if let [path] = paths.as_slice()
         && !is_one_of_several(path)
+        && !needs_metadata_log_dir(config, path)
     {
         return Ok(HeldDirs {
             metadata_dir: path.clone(),
@@ -53,6 +54,14 @@ pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
         });
     }
     inspect_several(config, paths).map_err(|problem| format!("{problem}. Nothing was changed"))
+}
+
+/// With one directory in `log.dirs`, `metadata.log.dir` counts only for a node that is or was a dedicated controller.
+fn needs_metadata_log_dir(config: &BrokerConfig, log_dir: &Path) -> bool {
+    let is_ours = |dir: &Path| dir.join(IDENTITY_FILE_NAME).exists();
+    config
+        .metadata_log_dir()
+        .is_some_and(|wanted| !is_ours(log_dir) && (!config.has_broker_role() || is_ours(&wanted)))
 }
 
 fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<HeldDirs, String> {

@@ -68,6 +68,9 @@ impl HeldDirs {
         let mut held = checks::inspect(config).map_err(NodeError::Run)?;
         let file = lock_for_node(&held.metadata_dir, config.node_id).map_err(NodeError::run)?;
         lock(&held.locks).insert(held.metadata_dir.clone(), file);
+        if !config.has_broker_role() {
+            return Ok(held);
+        }
         // New ones last, so that a refused start has created as little as possible.
         for is_new in [false, true] {
             for listed in &mut held.listed {

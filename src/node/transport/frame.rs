@@ -27,7 +27,8 @@ pub(super) enum FrameError {
     #[error(
         "it looks like a Kafka client; point it at a client listener, not at the controller listener"
     )]
-    KafkaClient,
+    /// With the bytes that were read.
+    KafkaClient([u8; 8]),
     #[error("it does not speak Ringmain's controller protocol")]
     OtherProtocol,
     #[error(transparent)]
@@ -73,8 +74,8 @@ pub(super) async fn read_preamble(
     match stream.read_u64().await?.to_be_bytes() {
         MAGIC => {}
         // A short length, then an API key and version.
-        [0, 0, high, low, 0, _, 0, _] if high > 0 || low >= 10 => {
-            return Err(FrameError::KafkaClient);
+        start @ [0, 0, high, low, 0, _, 0, _] if high > 0 || low >= 10 => {
+            return Err(FrameError::KafkaClient(start));
         }
         _ => return Err(FrameError::OtherProtocol),
     }

@@ -17,10 +17,11 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
-use super::secure::{self, Stream};
+use super::secure::{self, Dialer, Stream};
 use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PeerEvent, configure};
 use crate::cluster::addressing::Greeting;
 use crate::net::admission::Ticket;
+use crate::net::duplex::Duplex;
 use crate::net::handshake_thread::HandshakeThread;
 use crate::net::incoming::{self, Incoming};
 use crate::security::node::NodeSecurity;
@@ -31,6 +32,17 @@ const CONNECTIONS_MAX: usize = 256;
 const SMALL_FRAME_BYTES_MAX: u32 = 64 << 10;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// A connection that speaks Kafka's protocol.
+pub(in crate::node) struct KafkaClient {
+    pub stream: Box<dyn Duplex>,
+    /// The bytes that were read from it.
+    pub start: [u8; 8],
+    /// Of its certificate.
+    pub principal: String,
+    pub peer: SocketAddr,
+    pub ticket: Ticket,
+}
+
 /// Runs until it is dropped. A listener with TLS needs `thread`.
 pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     listener: TcpListener,
@@ -38,6 +50,7 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
     own: watch::Receiver<Greeting>,
     security: Arc<NodeSecurity>,
     thread: Option<HandshakeThread>,
+    clients: mpsc::Sender<KafkaClient>,
     count_failed_login: impl Fn(),
 ) {
     let runtime = thread
@@ -71,7 +84,14 @@ pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
                 continue;
             }
             Some(ended) = handshakes.join_next() => match ended {
-                Ok((peer, Ok((stream, ticket)))) => {
+                Ok((peer, Ok(((stream, Dialer::KafkaClient { start, principal }), ticket)))) => {
+                    match clients.try_send(KafkaClient { stream, start, principal, peer, ticket }) {
+                        Ok(()) => continue,
+                        Err(_) => (peer, FrameError::KafkaClient(start)),
+                    }
+                }
+                Ok((peer, Ok(((stream, Dialer::Node { version }), ticket)))) => {
+                    debug!(version, "accepted a controller connection");
                     let received = receive(stream, ticket, Arc::clone(&slots), Arc::clone(&budget), events.clone());
                     connections.spawn(async move { (peer, received.await) });
                     continue;
@@ -112,7 +132,7 @@ async fn admit(
     ticket: &Ticket,
     own: Greeting,
     security: Arc<NodeSecurity>,
-) -> Result<Stream, FrameError> {
+) -> Result<(Stream, Dialer), FrameError> {
     ticket.set_waiting();
     configure(&socket)?;
     let admitted = async {
@@ -121,11 +141,9 @@ async fn admit(
         }
         secure::admit(socket, peer.ip().to_canonical(), &own, &security).await
     };
-    let (stream, version) = timeout(HANDSHAKE_TIMEOUT, admitted)
+    timeout(HANDSHAKE_TIMEOUT, admitted)
         .await
-        .map_err(io::Error::from)??;
-    debug!(version, "accepted a controller connection");
-    Ok(stream)
+        .map_err(io::Error::from)?
 }
 
 /// The connection keeps its ticket until its first message: without authentication, the preamble proves nothing.

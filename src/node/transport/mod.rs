@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use crate::cluster::addressing::Destination;
 use crate::config::Endpoint;
 use crate::observability::rate_limit::RateLimit;
-pub(super) use inbound::accept;
+pub(super) use inbound::{KafkaClient, accept};
 pub(super) use outbound::Outbound;
 
 /// For connecting, and for sent bytes to be acknowledged. Without the last, TCP's exponential

@@ -264,7 +264,7 @@ fn explain(error: &FrameError) -> (String, Option<&'static str>) {
             ),
             _ => return (error.to_string(), Some("check the network, or")),
         },
-        FrameError::KafkaClient | FrameError::OtherProtocol => {
+        FrameError::KafkaClient(_) | FrameError::OtherProtocol => {
             ("another kind of server listens there", "wait for DNS, or")
         }
         FrameError::WrongNode(cause) => (cause.as_str(), "wait for DNS, or"),

@@ -82,18 +82,32 @@ pub(super) async fn open(
     Ok((stream, None))
 }
 
-/// The side that was dialed; also returns the protocol version. The caller bounds the time.
+/// Who has dialed.
+pub(super) enum Dialer {
+    Node {
+        version: u16,
+    },
+    /// With the start of its first request, and the principal of its certificate. It has not logged in.
+    KafkaClient {
+        start: [u8; 8],
+        principal: String,
+    },
+}
+
+/// The side that was dialed. The caller bounds the time.
 pub(super) async fn admit(
     socket: TcpStream,
     address: IpAddr,
     own: &Greeting,
     security: &NodeSecurity,
-) -> Result<(Stream, u16), FrameError> {
+) -> Result<(Stream, Dialer), FrameError> {
     let listener = security.controller();
     let accepted = duplex::accept(socket, address, listener, listener.name()).await;
     let (mut stream, principal) = accepted.map_err(tls_failure)?;
     let preamble = frame::read_preamble(&mut stream).await;
-    // A Kafka client would take the preamble for the length of a huge response.
+    if let Err(FrameError::KafkaClient(start)) = preamble {
+        return Ok((stream, Dialer::KafkaClient { start, principal }));
+    }
     if matches!(preamble, Ok(_) | Err(FrameError::Version(_))) {
         frame::write_preamble(&mut stream).await?;
     }
@@ -109,7 +123,7 @@ pub(super) async fn admit(
         let greeting = postcard::to_stdvec(own)?;
         peer_login::send(&mut stream, GREETING, &greeting).await?;
     }
-    Ok((stream, version))
+    Ok((stream, Dialer::Node { version }))
 }
 
 fn tls_failure(error: impl Into<FrameError>) -> FrameError {

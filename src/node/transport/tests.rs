@@ -69,6 +69,7 @@ async fn a_node_without_cluster_action_is_refused_and_counted() {
         greeting(2),
         security,
         None,
+        mpsc::channel(1).0,
         move || counter.send(()).unwrap(),
     ));
 
@@ -93,6 +94,7 @@ async fn messages_arrive_in_order_after_garbage_and_a_closed_port_is_reported() 
         greeting(2),
         Default::default(),
         None,
+        mpsc::channel(1).0,
         || (),
     ));
 
@@ -131,6 +133,7 @@ async fn a_message_for_another_node_is_not_delivered_and_the_cause_is_reported()
             greeting(2),
             security.into(),
             None,
+            mpsc::channel(1).0,
             || (),
         );
         tokio::spawn(server);

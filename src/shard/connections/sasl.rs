@@ -21,7 +21,7 @@ use crate::security::listener::ListenerSecurity;
 use crate::security::sasl::{Login, LoginError, Mechanism, ServerExchange, ServerStep};
 
 /// What to do with a frame.
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// The broker answers it.
     Serve,
     Respond(Bytes),
@@ -50,12 +50,12 @@ struct Identity {
 }
 
 /// An [`Identity`] without its principal, which can move to another core.
-pub(super) struct SaslLogin {
+pub(crate) struct SaslLogin {
     mechanism: Mechanism,
     expires_at: Option<Instant>,
 }
 
-pub(super) struct SaslSession {
+pub(crate) struct SaslSession {
     listener: Arc<ListenerSecurity>,
     address: IpAddr,
     state: State,

@@ -43,6 +43,7 @@ pub fn new_controller() -> Controller {
             transactions_min_in_sync: 2,
         },
         features: &[],
+        is_dedicated: false,
     })
 }
 
