@@ -111,11 +111,11 @@ fn a_broker_that_cannot_join_its_bootstrap_server_runs_alone_only_on_its_own_dat
     let home = temp_dir();
     let broker_only = PROPERTIES
         .replace(",controller", "")
-        .replace(",CONTROLLER://localhost:9093", "");
+        .replace(",CONTROLLER://localhost:9093", "")
+        .replace("controller.listener.names=CONTROLLER\n", "");
     let ended = run_to_end(serve(home.path(), &broker_only));
     assert_eq!(ended.code, Some(2), "{ended:?}");
-    let advice =
-        "add CONTROLLER://HOST:PORT; to run alone, remove `controller.quorum.bootstrap.servers`";
+    let advice = "add CONTROLLER://HOST:PORT to `listeners`; to run alone, remove `controller.quorum.bootstrap.servers`";
     assert!(ended.stderr.contains(advice), "{ended:?}");
     assert!(!home.path().join("data").exists());
 

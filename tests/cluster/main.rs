@@ -21,6 +21,7 @@ mod commands;
 mod controller;
 mod coordinators;
 mod cut_off;
+mod dedicated;
 mod dir_moves;
 mod disk_failures;
 mod divergence;

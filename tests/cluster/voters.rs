@@ -33,7 +33,7 @@ fn describe(node: &Node, version: i16) -> describe_quorum_response::PartitionDat
 }
 
 #[track_caller]
-fn assert_refused(cluster: &Cluster, line: &str, reason: &str) {
+pub fn assert_refused(cluster: &Cluster, line: &str, reason: &str) {
     let output = cluster.command(line).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(

@@ -10,6 +10,8 @@ controller.listener.names = 'CONTROLLER'
 inter.broker.listener.name = 'internal'
 controller.quorum.voters = '2@b:2,1@a:2,3@c:2'";
 
+const CONTROLLER: &str = "process.roles = 'controller'\nlisteners = 'CONTROLLER://:2'";
+
 fn load(changes: &str) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
     let files = [(Path::new("base"), NODE_1), (Path::new("changes"), changes)];
     BrokerConfig::from_texts(&files, Overrides::default())
@@ -77,6 +79,22 @@ fn a_node_whose_only_voter_is_another_joins_it() {
 }
 
 #[test]
+fn a_controller_that_is_the_only_voter_lets_others_join() {
+    for quorum in [
+        "controller.quorum.voters = '1@localhost:2'",
+        "controller.quorum.voters = ''\ncontroller.quorum.bootstrap.servers = 'localhost:2'",
+    ] {
+        let (config, warnings) = load(&format!("{CONTROLLER}\n{quorum}")).unwrap();
+        assert_eq!(warnings, []);
+        assert_eq!(config.client_listeners(), []);
+        let cluster = config.cluster();
+        assert!(cluster.is_standalone() && !cluster.has_broker_role);
+        let listener = cluster.controller_listener.unwrap();
+        assert_eq!(listener.advertised.to_string(), "localhost:2");
+    }
+}
+
+#[test]
 fn each_mistake_is_named() {
     let voters = |list| format!("{VOTERS} = '{list}'");
     for (changes, expected) in [
@@ -115,6 +133,22 @@ fn each_mistake_is_named() {
         (
             "inter.broker.listener.name = 'CONTROLLER'",
             "client listeners: PLAINTEXT, INTERNAL",
+        ),
+        (
+            "process.roles = 'controller'",
+            "has the client listener PLAINTEXT",
+        ),
+        (
+            &format!("{CONTROLLER}\n{}", voters("")),
+            "needs the quorum's nodes",
+        ),
+        (
+            &format!("{CONTROLLER}\nnode.id = 4"),
+            "add CONTROLLER://HOST:PORT to `advertised.listeners`",
+        ),
+        (
+            &format!("{CONTROLLER}\nringmain.admin.security.listener = 'INTERNAL'"),
+            "can only be CONTROLLER",
         ),
         ("broker.session.timeout.ms = 500", "would be fenced"),
         ("replica.lag.time.max.ms = -1", "10 or more"),

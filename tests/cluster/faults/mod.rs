@@ -2,6 +2,7 @@
 //!
 //! - `RINGMAIN_FAULTS`: how many faults; by default each kind once.
 //! - `RINGMAIN_FAULT_NODES`: 3 by default.
+//! - `RINGMAIN_FAULT_CONTROLLERS`: so many dedicated controllers beside those nodes, which are then only brokers.
 //! - `RINGMAIN_FAULT_SECURED`: with 1, peers and clients authenticate, and clients work under ACLs.
 //! - `RINGMAIN_FAULT_SEED`: repeats the order of faults, but not their timing; random by default.
 //! - `RINGMAIN_FAULT_CLIENT_DEBUG`: librdkafka's `debug` setting, such as `cgrp,eos`.
@@ -56,15 +57,24 @@ fn clients_lose_nothing_while_nodes_fail() {
     let seed = variable("RINGMAIN_FAULT_SEED", rand::random::<u32>().into());
     let nodes = variable("RINGMAIN_FAULT_NODES", 3) as i32;
     let secured = variable("RINGMAIN_FAULT_SECURED", 0);
+    let controllers = variable("RINGMAIN_FAULT_CONTROLLERS", 0) as i32;
     eprintln!(
-        "RINGMAIN_FAULT_SEED={seed} RINGMAIN_FAULT_NODES={nodes} RINGMAIN_FAULT_SECURED={secured}"
+        "RINGMAIN_FAULT_SEED={seed} RINGMAIN_FAULT_NODES={nodes} RINGMAIN_FAULT_CONTROLLERS={controllers} RINGMAIN_FAULT_SECURED={secured}"
     );
     let unsupported = |reason: &String| skip::unsupported("the fault run's network faults", reason);
-    let network = Network::enter(nodes).inspect_err(unsupported).ok();
-    let mut cluster = Cluster::configure(nodes, network.as_ref(), SETTINGS);
+    let network = Network::enter(nodes + controllers)
+        .inspect_err(unsupported)
+        .ok();
+    let mut cluster = Cluster::configure(nodes + controllers, network.as_ref(), SETTINGS);
     cluster.set_racks();
     if secured != 0 {
         cluster.secure(Peers::TlsAndScram);
+    }
+    if controllers > 0 {
+        let listeners = cluster[2].setting("listeners").to_owned();
+        cluster.dedicate_controllers(nodes);
+        // One broker keeps a fixed controller port, so that the network faults can aim at it.
+        cluster[2].set("listeners", &listeners);
     }
     if !is_unavailable("the fault run's full disk", false) {
         cluster[nodes].mount_disk(4 << 30);
@@ -173,6 +183,12 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
         if fault == Fault::KillController {
             let controller = cluster.controller();
             nodes.sort_by_key(|id| *id != controller);
+        } else if matches!(fault, Fault::Reassign | Fault::DamageCommitLog) {
+            nodes.retain(|id| cluster[*id].is_broker());
+        } else if fault == Fault::KillMajority {
+            // Of dedicated controllers, if there are any, all but one are among the first.
+            let spared = nodes.iter().copied().rfind(|id| !cluster[*id].is_broker());
+            nodes.sort_by_key(|id| (Some(*id) == spared, cluster[*id].is_broker()));
         } else if fault == Fault::FullDisk {
             nodes.sort_by_key(|id| !cluster[*id].has_own_disk());
         } else if SECOND_DISK_FAULTS.contains(&fault) {

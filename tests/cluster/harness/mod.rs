@@ -110,6 +110,23 @@ impl Cluster {
         voters.collect::<Vec<_>>().join(",")
     }
 
+    /// Makes the first `brokers` nodes brokers without a controller listener, and the others the voters, without the
+    /// settings for topics. Call it before the first start.
+    pub fn dedicate_controllers(&mut self, brokers: i32) {
+        let all = self.voters(self.nodes.len() as i32);
+        let voters = Vec::from_iter(all.split(',').skip(brokers as usize)).join(",");
+        for node in &mut self.nodes {
+            node.set("controller.quorum.voters", &voters);
+            if node.id <= brokers {
+                node.set_only_role("broker");
+            } else {
+                node.set_only_role("controller");
+                node.unset("min.insync.replicas");
+                node.unset("default.replication.factor");
+            }
+        }
+    }
+
     /// Puts the nodes into `rack-1` to `rack-3` in turn and lets consumers read from followers, from their next start.
     pub fn set_racks(&mut self) {
         for node in &mut self.nodes {
@@ -125,12 +142,17 @@ impl Cluster {
         let addresses = self
             .nodes
             .iter()
+            .filter(|node| node.is_broker())
             .map(|node| node.address(CLIENT_PORT).to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
     pub fn up(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.is_up())
+    }
+
+    pub fn brokers_up(&self) -> impl Iterator<Item = &Node> {
+        self.up().filter(|node| node.is_broker())
     }
 
     /// Starts or resumes every node that is not up.
@@ -161,13 +183,19 @@ impl Cluster {
 
     /// Waits until every node sees all brokers active, all ISRs full and no voter missing.
     pub fn wait_healthy(&self) {
+        let is_dedicated = !self.nodes.iter().all(Node::is_broker);
+        let learners = self
+            .nodes
+            .iter()
+            .filter(|it| is_dedicated && it.is_broker_only());
+        let learners: Vec<i32> = learners.map(|it| it.id).collect();
         let check = |node: &Node| {
             let status = node.status();
-            let brokers = status["brokers"].as_array().into_iter().flatten();
-            let is_healthy = brokers.filter(|it| it["state"] == "active").count()
-                == self.nodes.len()
+            let lists = ["brokers", "dedicated_controllers"].map(|key| status[key].as_array());
+            let nodes = lists.into_iter().flatten().flatten();
+            let is_healthy = nodes.filter(|it| it["state"] == "active").count() == self.nodes.len()
                 && status["quorum"]["controller"].is_number()
-                && status["quorum"]["learners"] == json!([])
+                && status["quorum"]["learners"] == json!(learners)
                 && status["under_replicated_partitions"] == json!([])
                 && status["leaderless_partitions"] == json!([]);
             is_healthy

@@ -77,6 +77,31 @@ impl Node {
         format!("PLAINTEXT://{client},CONTROLLER://{controller},INTERNAL://{internal}")
     }
 
+    pub fn is_broker(&self) -> bool {
+        self.settings["process.roles"] != "controller"
+    }
+
+    pub fn is_broker_only(&self) -> bool {
+        self.settings["process.roles"] == "broker"
+    }
+
+    /// Keeps the listeners that Kafka's file for that role has. Takes effect at the next start.
+    pub fn set_only_role(&mut self, role: &str) {
+        let listeners = self.settings["listeners"].split(',');
+        let kept = listeners.filter(|it| it.starts_with("CONTROLLER") == (role == "controller"));
+        let kept = kept.collect::<Vec<_>>().join(",");
+        self.set("listeners", &kept);
+        self.set("process.roles", role);
+    }
+
+    pub fn setting(&self, key: &str) -> &str {
+        &self.settings[key]
+    }
+
+    pub fn unset(&mut self, key: &str) {
+        self.settings.remove(key);
+    }
+
     /// Takes effect at the next start.
     pub fn set(&mut self, key: &str, value: &str) {
         self.settings.insert(key.to_owned(), value.to_owned());

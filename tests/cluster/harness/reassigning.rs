@@ -65,7 +65,7 @@ impl Node {
 
 impl Cluster {
     pub fn wait_reassigned(&self) {
-        for node in self.up() {
+        for node in self.brokers_up() {
             wait_equal("the reassignments", Vec::new(), || node.reassignments());
         }
     }

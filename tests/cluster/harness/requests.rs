@@ -67,7 +67,7 @@ impl Cluster {
     pub fn leader(&self, topic: &str) -> &Node {
         wait_for(&format!("a leader of {topic}"), || {
             let mut codes = Vec::new();
-            for node in self.up() {
+            for node in self.brokers_up() {
                 match calls::list_offsets(&mut node.wire(), topic, 0, LATEST).error_code {
                     0 => return Ok(node),
                     code => codes.push((node.id, code)),
@@ -80,7 +80,7 @@ impl Cluster {
     /// Waits until every node that is up shows this leader and this ISR, in ascending order.
     #[track_caller]
     pub fn wait_state(&self, topic: &str, leader: i32, isr: &[i32]) {
-        for node in self.up() {
+        for node in self.brokers_up() {
             let what = format!("leader and ISR of {topic} on node {}", node.id);
             wait_equal(&what, Some((leader, isr.to_vec())), || {
                 let partition = calls::describe_topic(&mut node.wire(), topic)

@@ -188,7 +188,7 @@ impl Cluster {
 
     /// Waits until every node shows the topic to `user`, and so has applied all ACLs up to the one that allows it.
     pub fn wait_visible(&self, user: &str, topic: &str) {
-        for node in self.up() {
+        for node in self.brokers_up() {
             wait_equal("the topic's error code", 0, || {
                 describe_topic(&mut node.wire_as(user), topic).error_code
             });
@@ -222,7 +222,10 @@ impl Cluster {
 impl Node {
     /// A connection that has logged in by PLAIN.
     pub fn wire_as(&self, user: &str) -> Wire {
-        let mut wire = Wire::connect(self.address(CLIENT_PORT));
+        Self::log_in(Wire::connect(self.address(CLIENT_PORT)), user)
+    }
+
+    pub fn log_in(mut wire: Wire, user: &str) -> Wire {
         let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
         assert_eq!(wire.call(1, &handshake).error_code, 0);
         let token = format!("\0{user}\0{}", password(user));
