@@ -10,7 +10,7 @@ use futures_lite::future::yield_now;
 use super::admitting::Routing;
 use super::control::{Control, SESSION_TIMEOUT};
 use super::coordinators::Coordinators;
-use super::disks::path_of;
+use super::disks::{DISK_FAILURE, path_of};
 use super::fetching::Connections;
 use super::invariants::Observed;
 use super::scheduler::Process;
@@ -406,7 +406,7 @@ impl Broker {
             checkpoint: None,
             logged: Vec::new(),
             on_commit: Box::new(|| ()),
-            on_failed: Box::new(|reason| panic!("a log failed: {reason}")),
+            on_failed: Box::new(|reason| assert_eq!(reason, DISK_FAILURE, "a log failed")),
             now: world.clock.timestamp(),
         }
     }

@@ -23,6 +23,7 @@ use crate::storage::truncation::TRUNCATION;
 
 pub const FIRST: DirIndex = DirIndex(0);
 pub const SECOND: DirIndex = DirIndex(1);
+pub const DISK_FAILURE: &str = "the second disk is broken";
 const HANDOVER_TIMEOUT_MS: u64 = 500;
 
 pub fn path_of(dir: DirIndex) -> &'static Path {
@@ -173,7 +174,7 @@ impl Broker {
             .extract_if(.., |it| is_lost(it))
             .collect();
         for core in failed {
-            core.repairs.fail("it is broken");
+            core.repairs.fail(DISK_FAILURE);
         }
         self.hosted.borrow_mut().retain(|_, it| !is_lost(&it.core));
         self.dropped_by.borrow_mut().retain(|_, it| !is_lost(it));
