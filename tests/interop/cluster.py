@@ -47,6 +47,7 @@ def cluster_tools(broker, kafka):
                       "describe-producers", "--topic", topic, "--partition", "0")
     assert re.search(r"^\d+\s+0\s+-1\s+2\s", text, re.MULTILINE), text
 
-    text = kafka.tool("org.apache.kafka.tools.ConfigCommand", *bootstrap, "--describe", "--entity-type", "clients")
+    text = kafka.tool("org.apache.kafka.tools.ConfigCommand", *bootstrap, "--describe",
+                      "--entity-type", "clients")
     assert not text.strip(), text
     print("  kafka-log-dirs, kafka-leader-election, kafka-reassign-partitions, kafka-transactions")

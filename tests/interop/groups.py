@@ -38,7 +38,7 @@ def rows(text):
 def group_command(broker, kafka, protocol="classic"):
     """kafka-console-consumer in a group, and all that kafka-consumer-groups does with it."""
     topic = f"group-java-{protocol}-{os.getpid()}"
-    speaking = ["--consumer-property", f"group.protocol={protocol}"]
+    speaking = ["--command-property", f"group.protocol={protocol}"]
     bootstrap = ["--bootstrap-server", broker.bootstrap]
     kafka.tool("org.apache.kafka.tools.TopicCommand", *bootstrap, "--create", "--topic", topic,
                "--partitions", "3")
@@ -121,7 +121,7 @@ def offsets_topic_is_kafkas(broker, kafka, kcat):
     )
     newer = f"{topic}-848"
     kafka.tool(CONSUMER, "--bootstrap-server", broker.bootstrap, "--topic", topic, "--group", newer,
-               "--consumer-property", "group.protocol=consumer", "--from-beginning", "--max-messages", "2")
+               "--command-property", "group.protocol=consumer", "--from-beginning", "--max-messages", "2")
     broker.stop()
     found = ""
     for log in glob.glob(os.path.join(broker.data, "__consumer_offsets-*", "*.log")):

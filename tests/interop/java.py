@@ -145,13 +145,13 @@ def console_clients(broker, kafka):
         text = "".join(f"key-{number}:value {number}\n" for number in range(5000))
         kafka.tool(
             "org.apache.kafka.tools.ConsoleProducer", *bootstrap, "--topic", topic,
-            "--compression-codec", compression, "--property", "parse.key=true",
-            "--property", "key.separator=:", stdin=text,
+            "--compression-codec", compression, "--reader-property", "parse.key=true",
+            "--reader-property", "key.separator=:", stdin=text,
         )
         got = kafka.tool(
             "org.apache.kafka.tools.consumer.ConsoleConsumer", *bootstrap, "--topic", topic,
             "--partition", "0", "--offset", "earliest", "--max-messages", "5000",
-            "--property", "print.key=true", "--property", "key.separator=:",
+            "--formatter-property", "print.key=true", "--formatter-property", "key.separator=:",
         )
         assert got == text, f"{compression}: contents"
     print("  Java console producer and consumer, each compression")
@@ -226,7 +226,7 @@ def admin_tools(broker, kafka):
 
     sent = kafka.tool("org.apache.kafka.tools.ProducerPerformance", "--topic", topic,
                       "--num-records", "100000", "--record-size", "200", "--throughput", "-1",
-                      "--producer-props", f"bootstrap.servers={broker.bootstrap}", "acks=all")
+                      *bootstrap, "--command-property", "acks=all")
     assert "100000 records sent" in sent, sent
     text = kafka.tool("org.apache.kafka.tools.GetOffsetShell", *bootstrap, "--topic", topic)
     ends = [int(line.split(":")[2]) for line in text.splitlines()]
@@ -265,7 +265,7 @@ def load_tools(broker, kafka):
     commits = [event for event in events if event["name"] == "offsets_committed"]
     assert read == 5000 and commits[-1]["offsets"][0]["offset"] == 5000, text[-1000:]
     assert all(event["success"] for event in commits), commits
-    text = kafka.tool(f"{tools}.ConsumerPerformance", *of_topic, "--messages", "5000")
+    text = kafka.tool(f"{tools}.ConsumerPerformance", *of_topic, "--num-records", "5000")
     names, values = (line.split(", ") for line in text.splitlines()[:2])
     assert dict(zip(names, values))["data.consumed.in.nMsg"] == "5000", text
     print("  kafka-verifiable-producer, kafka-verifiable-consumer, kafka-consumer-perf-test")

@@ -150,7 +150,7 @@ def rolling_restart(cluster, kafka):
             "500",
             "--repeating-keys",
             "64",
-            "--producer.config",
+            "--command-config",
             home / "producer",
         )
         kcat_producer = librdkafka("kcat-producer", "-P -t rolled -X enable.idempotence=true")

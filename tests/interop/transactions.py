@@ -8,7 +8,6 @@ import subprocess
 from waiting import wait_for
 
 COMMAND = "org.apache.kafka.tools.TransactionsCommand"
-COMPLETE = {"commit": 4, "abort": 5}  # Kafka's numbers for how a transaction has ended
 
 
 def rows(text):
@@ -49,7 +48,7 @@ def command(broker, kafka):
                 *kafka.java, "org.apache.kafka.tools.ProducerPerformance", "--topic", topic,
                 "--num-records", "1000000", "--record-size", "10", "--throughput", "100",
                 "--transactional-id", open_id, "--transaction-duration-ms", "600000",
-                "--producer-props", f"bootstrap.servers={broker.bootstrap}",
+                "--bootstrap-server", broker.bootstrap,
             ],
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
         )
@@ -103,7 +102,7 @@ def files_are_kafkas(broker, kafka):
     broker.start()
     for marker, name in names.items():
         [state] = [log for log in states if name in log]
-        assert f'"transactionStatus":{COMPLETE[marker]},' in state, state
+        assert f'"transactionStatus":"Complete{marker.title()}",' in state, state
         [log] = [log for log in offsets if name in log]
         assert "isTransactional: true" in log and f"endTxnMarker: {marker.upper()}" in log, log
     print("  DumpLogSegments: the records of transactions, and offsets in them")

@@ -31,7 +31,7 @@
       <artifactId>connect-api</artifactId>
       <version>${kafka.version}</version>
     </dependency>
-    <!-- The example connectors, whose 4.4.0 could not be resolved. They run in the worker of the version above. -->
+    <!-- The example connectors, whose 4.4.0 could not be resolved. AppInfoParser.java lets them run. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>

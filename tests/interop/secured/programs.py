@@ -25,7 +25,10 @@ PROGRAMS = {
     "franz-go": ("go", "franzsecured"),
     "kafkajs": ("node", "kafkajs-secured.js"),
 }
-TOOLS = {"kafka-acls": "org.apache.kafka.tools.AclCommand", "kafka-configs": "org.apache.kafka.tools.ConfigCommand"}
+TOOLS = {
+    "kafka-acls": "org.apache.kafka.tools.AclCommand",
+    "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
+}
 
 
 @dataclass(frozen=True)
