@@ -38,6 +38,9 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const BROKER_LOGGER: i8 = 8;
 pub(super) const CLIENT_METRICS: i8 = 16;
+
+const NO_CLIENT_METRICS: &str = "Ringmain does not support client metrics (KIP-714), so it has no subscriptions. \
+    Collect the metrics from the clients themselves.";
 pub(super) const GROUP: i8 = 32;
 
 pub(super) const NAMED_TWICE: &str = "Each resource must appear at most once.";
@@ -146,6 +149,7 @@ fn describe_resource(
             )),
             Err(_) => invalid_request(format!("Broker id must be an integer, but it is: {name}")),
         },
+        CLIENT_METRICS => invalid_request(NO_CLIENT_METRICS.to_owned()),
         kind => invalid_request(format!("Unsupported resource type: {kind}")),
     }
 }
@@ -239,6 +243,7 @@ fn resource_of(broker: &Broker, kind: i8, name: &str) -> Result<ConfigResource, 
             Ok(BrokerScope::ThisBroker) => Ok(ConfigResource::Broker(broker.node_id())),
             Err(error) => Err((alter_code(&error), error.to_string())),
         },
+        CLIENT_METRICS => invalid_request(NO_CLIENT_METRICS.to_owned()),
         _ => invalid_request(format!("Unknown resource type {kind}")),
     }
 }
