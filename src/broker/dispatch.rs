@@ -400,6 +400,26 @@ async fn answer(
                 .await
         }
         ApiKey::AlterClientQuotas => request.serve::<api::AlterClientQuotasRequest>(call).await,
+        ApiKey::CreateDelegationToken => {
+            request
+                .serve::<api::CreateDelegationTokenRequest>(call)
+                .await
+        }
+        ApiKey::RenewDelegationToken => {
+            request
+                .serve::<api::RenewDelegationTokenRequest>(call)
+                .await
+        }
+        ApiKey::ExpireDelegationToken => {
+            request
+                .serve::<api::ExpireDelegationTokenRequest>(call)
+                .await
+        }
+        ApiKey::DescribeDelegationToken => {
+            request
+                .serve::<api::DescribeDelegationTokenRequest>(call)
+                .await
+        }
         other => Err(format!("{other:?} is advertised but has no handler")),
     }
 }

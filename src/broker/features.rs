@@ -1,5 +1,7 @@
 //! ApiVersions and UpdateFeatures: what this broker speaks, and the features that the cluster uses.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -7,20 +9,22 @@ use tracing::debug;
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
+use crate::base::NodeId;
 use crate::base::compact::CollectCompact;
-use crate::cluster::{FeatureChange, FeatureUpdate, MetadataImage};
-use crate::protocol::api_versions::{self, ClientSoftware, Features};
+use crate::cluster::{ControllerErrorKind, FeatureChange, FeatureUpdate, MetadataImage};
+use crate::protocol::api_versions::{self, ApiVersionsRequest, Features};
 use crate::protocol::frame::RequestHeader;
-use crate::protocol::versions::{APIS, ApiRange, FEATURES};
+use crate::protocol::versions::{APIS, ApiRange, FEATURES, METADATA_VERSION};
 
 /// ApiVersions, which has rules of its own (KIP-511).
 pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
-    handshake_for(&broker.image(), APIS, header, frame)
+    handshake_for(&broker.image(), Some(broker.node_id()), APIS, header, frame)
 }
 
-/// For a listener that serves `apis`.
+/// For a listener that serves `apis`. With `node`, a client that means another node or cluster is refused.
 pub(crate) fn handshake_for(
     image: &MetadataImage,
+    node: Option<NodeId>,
     apis: &[ApiRange],
     header: &RequestHeader,
     frame: &[u8],
@@ -30,20 +34,29 @@ pub(crate) fn handshake_for(
         return Ok(api_versions::encode_response(header, code, apis, None));
     }
     let body = frame.get(header.body_start..).unwrap_or_default();
-    let software = ClientSoftware::decode(body, header.api_version)
+    let request = ApiVersionsRequest::decode(body, header.api_version)
         .map_err(|error| format!("a malformed ApiVersions request: {error}"))?;
-    if header.api_version >= 3 && !software.is_valid() {
+    if header.api_version >= 3 && !request.is_valid() {
         let code = ResponseError::InvalidRequest.code();
         return Ok(api_versions::encode_response(header, code, &[], None));
     }
     debug!(
-        name = software.name,
-        version = software.version,
+        name = request.software.name,
+        version = request.software.version,
         "a client introduces itself"
     );
+    if let (Some(node), Some(cluster_id)) = (node, request.cluster_id.as_deref())
+        && (cluster_id != &**image.cluster_id() || request.node_id != Some(node.0))
+    {
+        // The client's metadata has given this address to another broker (KIP-1242).
+        let code = ResponseError::RebootstrapRequired.code();
+        return Ok(api_versions::encode_response(header, code, &[], None));
+    }
     let levels = image.feature_levels().filter(|(_, level)| *level > 0);
+    let levels = levels.chain([(METADATA_VERSION.name, METADATA_VERSION.max)]);
+    let supported = [FEATURES, &[METADATA_VERSION]].concat();
     let features = Features {
-        supported: FEATURES,
+        supported: &supported,
         finalized: levels.collect(),
         epoch: image.version(),
     };
@@ -71,10 +84,22 @@ pub async fn update_features(
         let level = update.max_version_level;
         (update.feature.to_string(), FeatureUpdate { level, change })
     });
-    let outcome = broker
-        .control
-        .update_features(updates.collect_compact(), request.validate_only)
-        .await;
+    let mut updates: BTreeMap<String, FeatureUpdate> = updates.collect_compact();
+    let (name, level) = (METADATA_VERSION.name, METADATA_VERSION.max);
+    let outcome = match updates.remove(name) {
+        Some(it) if it.level != level || it.change == FeatureChange::Unknown => {
+            Err(ControllerErrorKind::InvalidUpdateVersion.with(format!(
+                "Feature {name} is always {level} (4.4-IV2) and cannot be changed. \
+                 Ringmain upgrades its metadata by itself."
+            )))
+        }
+        _ => {
+            (broker
+                .control
+                .update_features(updates, request.validate_only))
+            .await
+        }
+    };
     if let Err(error) = outcome {
         return UpdateFeaturesResponse::default()
             .with_error_code(controller_code(&error).code())

@@ -23,6 +23,7 @@ use crate::base::compact::CollectCompact;
 use crate::base::limits::TOPIC_NAME_CHARS_MAX;
 use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs};
 use crate::protocol::dir_details;
+use crate::protocol::transcode::set_added_field;
 use crate::shard::messages::PartitionKey;
 use crate::shard::offsets::Inspect;
 
@@ -63,6 +64,15 @@ pub async fn describe_log_dirs(
         });
     }
     DescribeLogDirsResponse::default().with_results(results)
+}
+
+/// Sets the field that version 5 adds (KIP-1066).
+pub(super) fn mark_cordoned(broker: &Broker, response: &mut DescribeLogDirsResponse) {
+    let cordoned = broker.config().cordoned_dirs();
+    for dir in &mut response.results {
+        let is_cordoned = cordoned.contains(Path::new(dir.log_dir.as_str()));
+        set_added_field(&mut dir.unknown_tagged_fields, &[is_cordoned.into()]);
+    }
 }
 
 async fn space_of(broker: &Broker, dirs: &LogDirs, dir: &LogDir) -> Option<DirSpace> {

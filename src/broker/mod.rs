@@ -38,6 +38,7 @@ mod replica_selector;
 pub mod replicas;
 mod security_changes;
 mod throttling;
+mod topic_ids;
 pub mod topics;
 pub mod transactional_offsets;
 pub mod transactions;

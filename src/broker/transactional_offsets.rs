@@ -50,6 +50,9 @@ pub async fn txn_offset_commit(
         ResponseError::CoordinatorLoadInProgress if version < 2 => {
             ResponseError::CoordinatorNotAvailable
         }
+        ResponseError::GroupIdNotFound | ResponseError::StaleMemberEpoch if version < 6 => {
+            ResponseError::IllegalGeneration
+        }
         error => error,
     }));
     let topics = request.topics.into_iter().map(|topic| {

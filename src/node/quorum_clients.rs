@@ -141,7 +141,7 @@ impl QuorumClients {
         let apis = APIS.iter().filter(|it| SERVED.contains(&it.key));
         let apis: Vec<ApiRange> = apis.copied().collect();
         if header.api_key == ApiKey::ApiVersions as i16 {
-            return features::handshake_for(&image, &apis, header, &frame);
+            return features::handshake_for(&image, None, &apis, header, &frame);
         }
         let mut served = apis.iter().filter(|it| it.serves(header.api_version));
         let key = served

@@ -18,6 +18,8 @@ const MAX_TIMESTAMP: (i64, i16) = (-3, 7);
 const EARLIEST_LOCAL: (i64, i16) = (-4, 8);
 /// KIP-1005.
 const LATEST_TIERED: (i64, i16) = (-5, 9);
+/// KIP-1023.
+const EARLIEST_PENDING_UPLOAD: (i64, i16) = (-6, 11);
 
 /// A record's place as ListOffsets reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +88,7 @@ pub fn plan(
             leader_epoch: epochs.epoch_at(offset).unwrap_or(LeaderEpoch::UNKNOWN),
         }));
     }
-    if timestamp == LATEST_TIERED.0 {
+    if timestamp == LATEST_TIERED.0 || timestamp == EARLIEST_PENDING_UPLOAD.0 {
         return Ok(Plan::Answer(ListedOffset::NONE));
     }
     if timestamp == MAX_TIMESTAMP.0 {
@@ -105,6 +107,7 @@ fn check_version(timestamp: i64, version: i16) -> Result<(), PartitionError> {
         MAX_TIMESTAMP,
         EARLIEST_LOCAL,
         LATEST_TIERED,
+        EARLIEST_PENDING_UPLOAD,
     ];
     let is_known = known
         .iter()

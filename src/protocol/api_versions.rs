@@ -1,4 +1,4 @@
-//! ApiVersions, versions 0 to 4 (KIP-511, KIP-584): the handshake.
+//! ApiVersions, versions 0 to 5 (KIP-511, KIP-584, KIP-1242): the handshake.
 //!
 //! Its response always has header version 0, and a request of a version that we do not know is
 //! answered in version 0, because nothing newer can be assumed of the client.
@@ -10,7 +10,7 @@ use super::versions::{ApiRange, FeatureRange};
 use super::wire::{Reader, WireError, Writer};
 
 const FLEXIBLE_FROM: i16 = 3;
-pub const VERSION_MAX: i16 = 4;
+pub const VERSION_MAX: i16 = 5;
 
 /// What a client says of itself, from version 3 on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -19,20 +19,40 @@ pub struct ClientSoftware {
     pub version: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct ApiVersionsRequest {
+    pub software: ClientSoftware,
+    /// The cluster and the node that the client means to reach, from version 5 on. It names both or neither.
+    pub cluster_id: Option<String>,
+    pub node_id: Option<i32>,
+}
+
+impl ApiVersionsRequest {
+    pub fn decode(body: &[u8], version: i16) -> Result<Self, WireError> {
+        let mut request = Self::default();
+        if version < FLEXIBLE_FROM {
+            return Ok(request);
+        }
+        let mut reader = Reader::new(body);
+        request.software.name = reader.read_string_lossy(true)?.into_owned();
+        request.software.version = reader.read_string_lossy(true)?.into_owned();
+        if version >= 5 {
+            request.cluster_id = reader.read_nullable_string_lossy(true)?.map(String::from);
+            request.node_id = Some(reader.read_i32()?).filter(|id| *id != -1);
+        }
+        reader.skip_tagged_fields(true)?;
+        Ok(request)
+    }
+
+    pub fn is_valid(&self) -> bool {
+        self.software.is_valid() && self.cluster_id.is_some() == self.node_id.is_some()
+    }
+}
+
 impl ClientSoftware {
     /// Reads a request's body.
     pub fn decode(body: &[u8], version: i16) -> Result<Self, WireError> {
-        if version < FLEXIBLE_FROM {
-            return Ok(Self::default());
-        }
-        let mut reader = Reader::new(body);
-        let name = reader.read_string_lossy(true)?.into_owned();
-        let software = Self {
-            name,
-            version: reader.read_string_lossy(true)?.into_owned(),
-        };
-        reader.skip_tagged_fields(true)?;
-        Ok(software)
+        ApiVersionsRequest::decode(body, version).map(|request| request.software)
     }
 
     /// Whether both are made of letters, digits, dots and hyphens and start and end with a letter
@@ -99,18 +119,15 @@ fn put_features(buffer: &mut BytesMut, features: &Features, version: i16) {
     const EPOCH: u32 = 1;
     const FINALIZED: u32 = 2;
     // Clients of version 3 cannot read a range that begins at 0 (KAFKA-17492).
-    let supported = match version {
-        ..=3 => &[],
-        _ => features.supported,
-    };
-    let of_supported = supported
-        .iter()
-        .map(|feature| (feature.name, 0, feature.max));
+    let of_supported: Vec<_> = (features.supported.iter())
+        .filter(|feature| version > 3 || feature.min() > 0)
+        .map(|feature| (feature.name, feature.min(), feature.max))
+        .collect();
     // The highest level stands before the lowest here; they are the same.
     let finalized = features.finalized.iter();
     let of_finalized = finalized.map(|(name, level)| (*name, *level, *level));
     let fields = [
-        (SUPPORTED, levels(of_supported)),
+        (SUPPORTED, levels(of_supported.into_iter())),
         (EPOCH, Some(features.epoch.to_be_bytes().to_vec())),
         (FINALIZED, levels(of_finalized)),
     ];
@@ -160,7 +177,16 @@ mod tests {
 
     #[test]
     fn every_version_lists_every_api_and_an_unknown_one_is_answered_in_version_0() {
-        for (version, read_as) in [(0, 0), (1, 1), (2, 2), (3, 3), (4, 4), (77, 0), (-1, 0)] {
+        for (version, read_as) in [
+            (0, 0),
+            (1, 1),
+            (2, 2),
+            (3, 3),
+            (4, 4),
+            (5, 4),
+            (77, 0),
+            (-1, 0),
+        ] {
             let mut bytes = encode_response(&header(version), 35, APIS, None);
             assert_eq!(bytes.get_i32() as usize, bytes.len());
             assert_eq!(bytes.get_i32(), 1);

@@ -50,6 +50,7 @@ error_codes! {
     ConsumerGroupDescribeResponse { groups { error_code } }
     ConsumerGroupHeartbeatResponse { error_code }
     CreateAclsResponse { results { error_code } }
+    CreateDelegationTokenResponse { error_code }
     CreatePartitionsResponse { results { error_code } }
     CreateTopicsResponse { topics { error_code } }
     DeleteAclsResponse { filter_results { error_code, matching_acls { error_code } } }
@@ -60,6 +61,7 @@ error_codes! {
     DescribeClientQuotasResponse { error_code }
     DescribeClusterResponse { error_code }
     DescribeConfigsResponse { results { error_code } }
+    DescribeDelegationTokenResponse { error_code }
     DescribeGroupsResponse { groups { error_code } }
     DescribeLogDirsResponse { error_code, results { error_code } }
     DescribeProducersResponse { topics { partitions { error_code } } }
@@ -69,6 +71,7 @@ error_codes! {
     DescribeUserScramCredentialsResponse { error_code, results { error_code } }
     ElectLeadersResponse { error_code, replica_election_results { partition_result { error_code } } }
     EndTxnResponse { error_code }
+    ExpireDelegationTokenResponse { error_code }
     FindCoordinatorResponse { error_code, coordinators { error_code } }
     HeartbeatResponse { error_code }
     IncrementalAlterConfigsResponse { responses { error_code } }
@@ -90,6 +93,7 @@ error_codes! {
     }
     OffsetForLeaderEpochResponse { topics { partitions { error_code } } }
     RemoveRaftVoterResponse { error_code }
+    RenewDelegationTokenResponse { error_code }
     SaslAuthenticateResponse { error_code }
     SaslHandshakeResponse { error_code }
     SyncGroupResponse { error_code }

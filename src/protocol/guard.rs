@@ -13,7 +13,7 @@ use super::utf8::Replacements;
 use super::wire::{Reader, WireError};
 
 /// A field's shape.
-enum Shape {
+pub(super) enum Shape {
     /// So many bytes.
     Fixed(usize),
     Text,
@@ -24,10 +24,16 @@ enum Shape {
 }
 
 /// A field and the versions that have it.
-struct Field {
+pub(super) struct Field {
     from: i16,
     to: i16,
-    shape: Shape,
+    pub shape: Shape,
+}
+
+impl Field {
+    pub fn is_in(&self, version: i16) -> bool {
+        (self.from..=self.to).contains(&version)
+    }
 }
 
 struct Schema {
@@ -36,7 +42,7 @@ struct Schema {
     fields: &'static [Field],
 }
 
-const fn all(shape: Shape) -> Field {
+pub(super) const fn all(shape: Shape) -> Field {
     Field {
         from: 0,
         to: i16::MAX,
@@ -44,7 +50,7 @@ const fn all(shape: Shape) -> Field {
     }
 }
 
-const fn from(from: i16, shape: Shape) -> Field {
+pub(super) const fn from(from: i16, shape: Shape) -> Field {
     Field {
         from,
         to: i16::MAX,
@@ -52,17 +58,17 @@ const fn from(from: i16, shape: Shape) -> Field {
     }
 }
 
-const fn until(to: i16, shape: Shape) -> Field {
+pub(super) const fn until(to: i16, shape: Shape) -> Field {
     Field { from: 0, to, shape }
 }
 
-const INT8: Shape = Shape::Fixed(1);
-const INT16: Shape = Shape::Fixed(2);
-const INT32: Shape = Shape::Fixed(4);
-const INT64: Shape = Shape::Fixed(8);
+pub(super) const INT8: Shape = Shape::Fixed(1);
+pub(super) const INT16: Shape = Shape::Fixed(2);
+pub(super) const INT32: Shape = Shape::Fixed(4);
+pub(super) const INT64: Shape = Shape::Fixed(8);
 const FLOAT64: Shape = Shape::Fixed(8);
-const UUID: Shape = Shape::Fixed(16);
-const TEXT: Shape = Shape::Text;
+pub(super) const UUID: Shape = Shape::Fixed(16);
+pub(super) const TEXT: Shape = Shape::Text;
 /// An array of one primitive has no tagged fields of its own; see [`walk_array`].
 const INT32S: Shape = Shape::Array(&[PRIMITIVE_INT32]);
 const TEXTS: Shape = Shape::Array(&[PRIMITIVE_TEXT]);
@@ -107,6 +113,9 @@ const ACL: &[Field] = &[
     all(INT8),
 ];
 
+/// The type and name of each.
+const PRINCIPALS: Shape = Shape::Array(&[all(TEXT), all(TEXT)]);
+
 const SCHEMAS: &[Schema] = &[
     Schema {
         key: ApiKey::OffsetCommit,
@@ -118,7 +127,8 @@ const SCHEMAS: &[Schema] = &[
             from(7, TEXT),
             between(2, 4, INT64),
             all(Shape::Array(&[
-                all(TEXT),
+                until(9, TEXT),
+                from(10, UUID),
                 all(Shape::Array(&[
                     all(INT32),
                     all(INT64),
@@ -140,7 +150,8 @@ const SCHEMAS: &[Schema] = &[
             from(3, TEXT),
             from(3, TEXT),
             all(Shape::Array(&[
-                all(TEXT),
+                until(5, TEXT),
+                from(6, UUID),
                 all(Shape::Array(&[
                     all(INT32),
                     all(INT64),
@@ -162,7 +173,7 @@ const SCHEMAS: &[Schema] = &[
                     all(TEXT),
                     from(9, TEXT),
                     from(9, INT32),
-                    all(Shape::Array(&[all(TEXT), all(INT32S)])),
+                    all(Shape::Array(&[until(9, TEXT), from(10, UUID), all(INT32S)])),
                 ]),
             ),
             from(7, INT8),
@@ -497,6 +508,26 @@ const SCHEMAS: &[Schema] = &[
         ],
     },
     Schema {
+        key: ApiKey::CreateDelegationToken,
+        flexible_from: 2,
+        fields: &[from(3, TEXT), from(3, TEXT), all(PRINCIPALS), all(INT64)],
+    },
+    Schema {
+        key: ApiKey::RenewDelegationToken,
+        flexible_from: 2,
+        fields: &[all(Shape::Bytes), all(INT64)],
+    },
+    Schema {
+        key: ApiKey::ExpireDelegationToken,
+        flexible_from: 2,
+        fields: &[all(Shape::Bytes), all(INT64)],
+    },
+    Schema {
+        key: ApiKey::DescribeDelegationToken,
+        flexible_from: 2,
+        fields: &[all(PRINCIPALS)],
+    },
+    Schema {
         key: ApiKey::SaslHandshake,
         flexible_from: NO_FLEXIBLE_VERSION,
         fields: &[all(TEXT)],
@@ -523,6 +554,7 @@ const SCHEMAS: &[Schema] = &[
             all(INT32),
             all(UUID),
             all(Shape::Array(&[all(TEXT), all(TEXT), all(INT16)])),
+            from(1, INT8),
         ],
     },
     Schema {
@@ -549,6 +581,7 @@ const SCHEMAS: &[Schema] = &[
             all(INT8),
             all(PARTITIONS),
             all(INT32),
+            from(2, INT8),
         ]))],
     },
     Schema {
@@ -610,17 +643,28 @@ pub(super) fn find_replacements(
     version: i16,
     body: &[u8],
 ) -> Result<Replacements, WireError> {
-    let Some(schema) = SCHEMAS.iter().find(|schema| schema.key as i16 == api_key) else {
-        return Err(WireError::Length {
-            at: 0,
-            value: i64::from(api_key),
-        });
-    };
+    let schema = schema(api_key)?;
     let flexible = version >= schema.flexible_from;
     let mut reader = Reader::new(body);
     let mut found = Replacements::new();
     walk(schema.fields, &mut reader, version, flexible, &mut found)?;
     Ok(found)
+}
+
+pub(super) fn request_fields(api_key: i16) -> Result<&'static [Field], WireError> {
+    schema(api_key).map(|schema| schema.fields)
+}
+
+fn schema(api_key: i16) -> Result<&'static Schema, WireError> {
+    let schema = SCHEMAS.iter().find(|schema| schema.key as i16 == api_key);
+    schema.ok_or(WireError::Length {
+        at: 0,
+        value: i64::from(api_key),
+    })
+}
+
+pub(super) fn is_primitive(element: &[Field]) -> bool {
+    element.first().is_some_and(|field| field.from < 0)
 }
 
 fn walk(
@@ -634,17 +678,14 @@ fn walk(
     reader.skip_tagged_fields(flexible)
 }
 
-fn walk_fields(
+pub(super) fn walk_fields(
     fields: &[Field],
     reader: &mut Reader<'_>,
     version: i16,
     flexible: bool,
     found: &mut Replacements,
 ) -> Result<(), WireError> {
-    for field in fields
-        .iter()
-        .filter(|field| (field.from..=field.to).contains(&version))
-    {
+    for field in fields.iter().filter(|field| field.is_in(version)) {
         match &field.shape {
             Shape::Fixed(len) => {
                 reader.take(*len)?;
@@ -680,7 +721,7 @@ fn walk_array(
     flexible: bool,
     found: &mut Replacements,
 ) -> Result<(), WireError> {
-    let is_primitive = element.first().is_some_and(|field| field.from < 0);
+    let is_primitive = is_primitive(element);
     let count = reader.read_count(flexible, 1)?;
     for _ in 0..count {
         if is_primitive {

@@ -7,7 +7,8 @@
 //! [`contents`] (what readers of records want), [`marker`] (the ends of transactions), [`compaction`],
 //! [`builder`].
 //!
-//! All other messages are the crate `kafka-protocol`'s, decoded through [`decode`].
+//! All other messages are the crate `kafka-protocol`'s, decoded through [`decode`]; `transcode` adds the
+//! versions that it lacks.
 //!
 //! Deliberately absent: sockets, time, and any knowledge of topics.
 
@@ -31,6 +32,7 @@ pub(crate) mod pattern;
 pub mod produce;
 pub mod records;
 pub(crate) mod throttle;
+pub(crate) mod transcode;
 pub(crate) mod utf8;
 pub mod versions;
 pub mod wire;
@@ -52,6 +54,8 @@ pub enum DecodeError {
 /// Decodes a message of the crate `kafka-protocol`, after [`guard::check`] found its counts honest.
 /// Malformed UTF-8 in strings becomes U+FFFD, as in Kafka.
 pub fn decode<T: Decodable>(api_key: i16, version: i16, body: Bytes) -> Result<T, DecodeError> {
+    let body = transcode::downgrade_request(api_key, version, body)?;
+    let version = transcode::request_version(api_key, version);
     let replacements = guard::find_replacements(api_key, version, &body)?;
     let mut body = utf8::LossyBody { body, replacements };
     T::decode(&mut body, version).map_err(|error| DecodeError::Malformed(error.to_string()))

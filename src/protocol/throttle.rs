@@ -30,6 +30,10 @@ fn position(api: ApiKey, version: i16) -> Option<usize> {
     let since = match api {
         Produce | ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers
         | DescribeQuorum => return None,
+        CreateDelegationToken
+        | RenewDelegationToken
+        | ExpireDelegationToken
+        | DescribeDelegationToken => return None,
         // Behind the error code.
         OffsetDelete => return Some(2),
         Metadata | OffsetCommit | OffsetFetch => 3,

@@ -1,8 +1,8 @@
-//! The APIs that this broker serves, and in which versions (Kafka 4.1's ranges); the features whose
+//! The APIs that this broker serves, and in which versions (Kafka 4.4's ranges); the features whose
 //! level the cluster agrees on.
 //!
-//! An API that is not in the table is not advertised. `kafka-protocol`'s own ranges include
-//! versions that Kafka 4.1 does not release, so they are no guide.
+//! An API that is not in the table is not advertised. `kafka-protocol`'s own ranges are no guide: they
+//! include unreleased versions, and lack those of `transcode`.
 
 use kafka_protocol::messages::ApiKey;
 
@@ -37,10 +37,10 @@ pub const APIS: &[ApiRange] = &[
         max: 13,
     },
     range(ApiKey::Fetch, 4, 18),
-    range(ApiKey::ListOffsets, 1, 10),
+    range(ApiKey::ListOffsets, 1, 11),
     range(ApiKey::Metadata, 0, 13),
-    range(ApiKey::OffsetCommit, 2, 9),
-    range(ApiKey::OffsetFetch, 1, 9),
+    range(ApiKey::OffsetCommit, 2, 10),
+    range(ApiKey::OffsetFetch, 1, 10),
     range(ApiKey::FindCoordinator, 0, 6),
     range(ApiKey::JoinGroup, 0, 9),
     range(ApiKey::Heartbeat, 0, 4),
@@ -49,7 +49,7 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::DescribeGroups, 0, 6),
     range(ApiKey::ListGroups, 0, 5),
     range(ApiKey::SaslHandshake, 0, 1),
-    range(ApiKey::ApiVersions, 0, 4),
+    range(ApiKey::ApiVersions, 0, 5),
     range(ApiKey::CreateTopics, 2, 7),
     range(ApiKey::DeleteTopics, 1, 6),
     range(ApiKey::DeleteRecords, 0, 2),
@@ -58,18 +58,22 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::AddPartitionsToTxn, 0, 5),
     range(ApiKey::AddOffsetsToTxn, 0, 4),
     range(ApiKey::EndTxn, 0, 5),
-    range(ApiKey::WriteTxnMarkers, 1, 1),
-    range(ApiKey::TxnOffsetCommit, 0, 5),
+    range(ApiKey::WriteTxnMarkers, 1, 2),
+    range(ApiKey::TxnOffsetCommit, 0, 6),
     range(ApiKey::DescribeAcls, 1, 3),
     range(ApiKey::CreateAcls, 1, 3),
     range(ApiKey::DeleteAcls, 1, 3),
     range(ApiKey::DescribeConfigs, 1, 4),
     range(ApiKey::AlterConfigs, 0, 2),
     range(ApiKey::AlterReplicaLogDirs, 1, 2),
-    range(ApiKey::DescribeLogDirs, 1, 4),
+    range(ApiKey::DescribeLogDirs, 1, 5),
     range(ApiKey::SaslAuthenticate, 0, 2),
     range(ApiKey::CreatePartitions, 0, 3),
-    range(ApiKey::DeleteGroups, 0, 2),
+    range(ApiKey::CreateDelegationToken, 1, 3),
+    range(ApiKey::RenewDelegationToken, 1, 2),
+    range(ApiKey::ExpireDelegationToken, 1, 2),
+    range(ApiKey::DescribeDelegationToken, 1, 3),
+    range(ApiKey::DeleteGroups, 0, 3),
     range(ApiKey::ElectLeaders, 0, 2),
     range(ApiKey::IncrementalAlterConfigs, 0, 1),
     range(ApiKey::AlterPartitionReassignments, 0, 1),
@@ -90,7 +94,7 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::ConsumerGroupDescribe, 0, 1),
     range(ApiKey::ListConfigResources, 0, 1),
     range(ApiKey::DescribeTopicPartitions, 0, 0),
-    range(ApiKey::AddRaftVoter, 0, 0),
+    range(ApiKey::AddRaftVoter, 0, 1),
     range(ApiKey::RemoveRaftVoter, 0, 0),
 ];
 
@@ -113,6 +117,23 @@ pub const FEATURES: &[FeatureRange] = &[
         max: 2,
     },
 ];
+
+/// Kafka 4.4-IV2, from which tools take a cluster's version. It is reported, not stored, and has this level only:
+/// Ringmain's own formats have their levels in `base::versions`.
+pub(crate) const METADATA_VERSION: FeatureRange = FeatureRange {
+    name: "metadata.version",
+    max: 33,
+};
+
+impl FeatureRange {
+    pub(crate) fn min(&self) -> i16 {
+        if *self == METADATA_VERSION {
+            self.max
+        } else {
+            0
+        }
+    }
+}
 
 /// The row of an API, if it is served.
 pub fn find(api_key: i16) -> Option<&'static ApiRange> {
@@ -148,8 +169,12 @@ mod tests {
         }
         for row in APIS {
             let known = row.key.valid_versions();
+            let max = match row.key {
+                ApiKey::ApiVersions => known.max, // has a codec of its own
+                key => crate::protocol::transcode::request_version(key as i16, row.max),
+            };
             assert!(
-                row.served_min >= known.min && row.max <= known.max,
+                row.served_min >= known.min && max <= known.max,
                 "{row:?} {known:?}"
             );
             assert!(row.advertised_min <= row.served_min && row.served_min <= row.max);
@@ -158,7 +183,7 @@ mod tests {
 
     #[test]
     fn the_response_to_api_versions_never_has_a_flexible_header() {
-        for version in 0..=4 {
+        for version in 0..=5 {
             assert!(!response_header_is_flexible(
                 ApiKey::ApiVersions as i16,
                 version

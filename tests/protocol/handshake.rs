@@ -78,7 +78,7 @@ fn api_versions_answers_with_header_0_in_every_version() {
 fn an_api_versions_from_the_future_is_answered_in_version_0() {
     let broker = Broker::start();
     let mut wire = broker.wire();
-    for version in [5, 99, i16::MAX] {
+    for version in [6, 99, i16::MAX] {
         let mut frame = BytesMut::new();
         request_header(API_VERSIONS, version, 7)
             .encode(&mut frame, 2)
@@ -97,7 +97,7 @@ fn an_api_versions_from_the_future_is_answered_in_version_0() {
             .iter()
             .find(|it| it.api_key == API_VERSIONS);
         let own = own.expect("the range of ApiVersions itself");
-        assert_eq!((own.min_version, own.max_version), (0, 4), "v{version}");
+        assert_eq!((own.min_version, own.max_version), (0, 5), "v{version}");
     }
     assert_eq!(
         api_versions(&mut wire, 4).error_code,
@@ -139,7 +139,7 @@ fn the_api_versions_body_of_version_3_is_a_compact_array() {
     assert!((5..128).contains(&count), "{count} APIs");
     for _ in 0..count {
         let (key, min, max) = (answer.get_i16(), answer.get_i16(), answer.get_i16());
-        assert!((0..=93).contains(&key), "api key {key}");
+        assert!((0..=94).contains(&key), "api key {key}");
         assert!(0 <= min && min <= max, "api key {key}: {min}..{max}");
         assert_eq!(answer.get_u8(), 0, "api key {key}: tagged fields");
     }

@@ -17,7 +17,8 @@ use kafka_protocol::messages::{
 };
 
 use super::support::batch::Batch;
-use super::support::calls::{name, produce_ok, text};
+use super::support::calls::{alter_brokers, name, produce_ok, text};
+use super::support::wait_until;
 use super::table::Table;
 use super::tree::only;
 
@@ -33,6 +34,23 @@ pub fn ask(table: &mut Table) {
     elect(table, topic);
     reassign(table, topic);
     quotas(table);
+}
+
+/// Comes last: no topic can be created meanwhile.
+pub fn ask_cordoned(table: &mut Table) {
+    let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
+    let dir = table.wire.call(4, &request).results[0].log_dir.to_string();
+    let frame = table.encode(5, &request);
+    for (row, dirs, flag) in [("cordoned", dir.as_str(), 1), ("no longer cordoned", "", 0)] {
+        assert_eq!(
+            alter_brokers(&mut table.wire, &["1"], "cordoned.log.dirs", dirs),
+            [0]
+        );
+        // Only the tagged fields of the directory and of the response follow the flag.
+        wait_until(row, || {
+            table.outcome(&frame, |it, _| it[it.len() - 3].into()) == flag
+        });
+    }
 }
 
 fn describe(table: &mut Table) {

@@ -41,16 +41,12 @@ fn join(group: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
         .with_topic_partitions(Some(Vec::new()))
 }
 
-/// A group with the member `one` in epoch 1.
-fn joined(table: &mut Table, group: &str, topic: &str) -> String {
+/// A group with the member `one`, and its epoch: brokers begin with different ones.
+fn joined(table: &mut Table, group: &str, topic: &str) -> (String, i32) {
     let group = table.name(group);
     let answer = table.wire.call(1, &join(&group, topic));
-    assert_eq!(
-        (answer.error_code, answer.member_epoch),
-        (0, 1),
-        "{answer:?}"
-    );
-    group
+    assert_eq!(answer.error_code, 0, "{answer:?}");
+    (group, answer.member_epoch)
 }
 
 fn joining(table: &mut Table, topic: &str) {
@@ -102,8 +98,9 @@ fn joining(table: &mut Table, topic: &str) {
 }
 
 fn beating(table: &mut Table, topic: &str) {
+    let (_, first) = joined(table, "beating", topic);
     let rows = [
-        ("a member", "one", 1),
+        ("a member", "one", first),
         ("a member in an epoch to come", "one", 7),
         ("an unknown member", "nobody", 1),
         ("a member leaves", "one", LEAVES),
@@ -112,30 +109,30 @@ fn beating(table: &mut Table, topic: &str) {
     ];
     for (row, member, epoch) in rows {
         table.ask(row, .., |table, _| {
-            beat(&joined(table, "beating", topic), member, epoch)
+            beat(&joined(table, "beating", topic).0, member, epoch)
         });
     }
     table.ask("all there is to say", .., |table, _| {
-        let group = joined(table, "beating", topic);
+        let (group, _) = joined(table, "beating", topic);
         let id = table.id(topic);
         let owned = TopicPartitions::default()
             .with_topic_id(id)
             .with_partitions(vec![0, 1]);
-        let request = join(&group, topic).with_member_epoch(1);
+        let request = join(&group, topic).with_member_epoch(first);
         request.with_topic_partitions(Some(vec![owned]))
     });
     table.ask("a member of no group", .., |table, _| {
         beat(&table.name("no-group"), "one", 1)
     });
     table.ask("a second member", .., |table, _| {
-        let group = joined(table, "beating", topic);
+        let (group, _) = joined(table, "beating", topic);
         join(&group, topic).with_member_id(text("two"))
     });
     table.ask("a member that has to give up partitions", .., |table, _| {
-        let group = joined(table, "beating", topic);
+        let (group, _) = joined(table, "beating", topic);
         let second = join(&group, topic).with_member_id(text("two"));
         assert_eq!(table.wire.call(1, &second).error_code, 0);
-        beat(&group, "one", 1)
+        beat(&group, "one", first)
     });
     let with_instance =
         |request: ConsumerGroupHeartbeatRequest| request.with_instance_id(Some(text("instance")));
@@ -175,7 +172,7 @@ fn beating(table: &mut Table, topic: &str) {
 }
 
 fn describing(table: &mut Table, topic: &str) {
-    let group = joined(table, "described-848", topic);
+    let (group, _) = joined(table, "described-848", topic);
     let classic = table.name("classic");
     assert_eq!(
         commit(&mut table.wire, &classic, (-1, ""), topic, (0, 5)),
@@ -197,10 +194,10 @@ fn describing(table: &mut Table, topic: &str) {
 
 fn committing(table: &mut Table, topic: &str) {
     use super::support::groups::{commit_request, fetch_request};
-    let group = &joined(table, "committing-848", topic);
+    let (ref group, first) = joined(table, "committing-848", topic);
     let rows = [
-        ("of a consumer", 1, "one"),
-        ("of a consumer in another epoch", 2, "one"),
+        ("of a consumer", first, "one"),
+        ("of a consumer in another epoch", first + 1, "one"),
         ("of nobody, with consumers in the group", -1, ""),
     ];
     for (row, epoch, member) in rows {
@@ -228,6 +225,20 @@ fn features(table: &mut Table) {
         ("a level that does not exist", "group.version", 99, UPGRADE),
         ("a level below 0", "group.version", -1, DOWNGRADE),
         ("an unknown feature", "odd.version", 1, UPGRADE),
+        (
+            "the metadata that there is",
+            "metadata.version",
+            33,
+            UPGRADE,
+        ),
+        (
+            "older metadata, as an upgrade",
+            "metadata.version",
+            27,
+            UPGRADE,
+        ),
+        ("older metadata", "metadata.version", 27, DOWNGRADE),
+        ("metadata of the future", "metadata.version", 99, UPGRADE),
         ("an unknown kind of change", "group.version", 1, 9),
     ];
     for (row, feature, level, change) in rows {

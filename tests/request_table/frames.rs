@@ -1,10 +1,12 @@
 //! The handshake, and frames that no codec would make, for each API.
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeClusterRequest};
 use kafka_protocol::protocol::Encodable;
 use ringmain::protocol::versions;
+use serde_json::json;
 
+use super::newer;
 use super::support::calls::text;
 use super::support::wire::request_header;
 use super::table::{Table, served};
@@ -68,4 +70,27 @@ fn handshake(table: &mut Table) {
     table.ask("a version that ends with a dot", 3.., |_, _| {
         of("a-client", "1.")
     });
+
+    let cluster = table.wire.call(0, &DescribeClusterRequest::default());
+    let own = Some(cluster.cluster_id.as_str());
+    for (row, cluster_id, node) in [
+        ("for this node", own, 1),
+        ("for another node", own, 2),
+        ("for node -2", own, -2),
+        ("for another cluster", Some("other"), 1),
+        ("for a cluster but no node", own, -1),
+        ("for a node but no cluster", None, 1_i32),
+    ] {
+        let mut frame = table.encode(5, &of("a-client", "1.0")).to_vec();
+        frame.truncate(frame.len() - 6); // no cluster, no node, no tags
+        frame.push(cluster_id.map_or(0, |it| it.len() as u8 + 1));
+        frame.extend(cluster_id.unwrap_or_default().bytes());
+        frame.extend(node.to_be_bytes());
+        frame.push(0);
+        let answer = table.outcome(&frame, |frame, _| {
+            let response = newer::decode::<ApiVersionsRequest>(5, frame);
+            json!({ "error_code": response.error_code, "has_apis": !response.api_keys.is_empty() })
+        });
+        table.answers.add("ApiVersions", row, 5, answer);
+    }
 }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 
-use super::support::calls::{name, text};
+use super::support::calls::{create_topic, delete_topic, name, text};
 use super::support::eventually;
 use super::support::groups::{
     commit, commit_request, fetch_request, find_coordinator, group_id, heartbeat_request, join,
@@ -32,6 +32,7 @@ pub fn ask(table: &mut Table) {
     leaving(table, topic);
     committing(table, topic);
     fetching(table, topic);
+    recreated(table);
     forgetting(table, topic);
     describing(table, topic);
     deleting(table, topic);
@@ -393,6 +394,20 @@ fn fetching(table: &mut Table, topic: &str) {
         request.groups[0].member_id = Some(text("nobody"));
         request.groups[0].member_epoch = 1;
         request
+    });
+}
+
+/// The table sends the id of the topic that was deleted.
+fn recreated(table: &mut Table) {
+    let topic = &table.topic("recreated", 1);
+    let group = &empty(table, "late", topic);
+    delete_topic(&mut table.wire, topic);
+    create_topic(&mut table.wire, topic, 1);
+    table.ask("a former topic of this name", 10.., |_, _| {
+        commit_request(group, (-1, ""), topic, &[(0, 7)])
+    });
+    table.ask("a former topic of this name", 9.., |_, version| {
+        fetch_request(version, group, topic, 0)
     });
 }
 

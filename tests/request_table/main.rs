@@ -20,10 +20,12 @@ mod authorization;
 mod cluster;
 mod configs;
 mod consumers;
+mod delegation_tokens;
 mod differences;
 mod frames;
 mod group_configs;
 mod groups;
+mod newer;
 mod patterns;
 mod quorum;
 mod records;
@@ -59,7 +61,9 @@ fn requests_are_answered_as_by_kafka() {
     security::ask(&mut table);
     sasl::ask_without_sasl(&mut table);
     patterns::ask(&mut table);
+    delegation_tokens::ask(&mut table);
     frames::ask(&mut table);
+    cluster::ask_cordoned(&mut table);
     compare(&table, "");
 }
 
@@ -69,6 +73,7 @@ fn requests_are_authorized_as_by_kafka() {
     authorization::ask(&mut table);
     table.log_in("admin");
     security::ask(&mut table);
+    delegation_tokens::ask(&mut table);
     sasl::ask(&mut table);
     compare(&table, "authorization/");
     if !table.is_foreign() {

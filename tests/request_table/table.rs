@@ -14,11 +14,11 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::answers::Answers;
-use super::sasl;
 use super::support::calls::create_topic_with;
-use super::support::wire::{Outcome, Wire, decode_response, encode_request};
+use super::support::wire::{Outcome, Wire};
 use super::support::{Broker, Settings, foreign_bootstrap};
 use super::tree::{Names, prune};
+use super::{newer, sasl};
 
 /// Worth a word on stderr: rows should not wait for timeouts.
 const SLOW: Duration = Duration::from_secs(2);
@@ -110,6 +110,22 @@ impl Table {
         self.topic_ids.get(topic).copied().unwrap_or(UNKNOWN)
     }
 
+    /// Where the version has topic ids instead of names, a topic that was not made here gets an id that none has.
+    pub fn encode<R: Request>(&mut self, version: i16, request: &R) -> Bytes {
+        newer::encode(version, request, &mut |topic| {
+            if let Some(id) = self.topic_ids.get(topic) {
+                return *id;
+            }
+            if topic.is_empty() {
+                return Uuid::nil();
+            }
+            let id = Uuid::from_u64_pair(0xbad, crc32c::crc32c(topic.as_bytes()).into());
+            let plain = topic.split(&self.names.mark).next().unwrap_or_default();
+            self.names.ids.insert(id, plain.to_owned());
+            id
+        })
+    }
+
     /// Asks in each version that we serve and that is in the range, and keeps the answers.
     pub fn ask<R: Request>(
         &mut self,
@@ -134,7 +150,7 @@ impl Table {
     {
         let (api, served) = served(R::KEY);
         let decode: Decoder =
-            |version, frame, names| prune(names.tree(&decode_response::<R>(version, 1, frame)));
+            |version, frame, names| prune(names.tree(&newer::decode::<R>(version, frame)));
         self.decoders.insert(R::KEY, decode);
         let row = &match &self.user {
             Some(user) => format!("{user}: {row}"),
@@ -143,7 +159,7 @@ impl Table {
         let mut asked = 0;
         for version in served.filter(|it| range.contains(it)) {
             let request = build(self, version);
-            let frame = encode_request(version, 1, &request);
+            let frame = self.encode(version, &request);
             let started = Instant::now();
             let mut answer = self.outcome(&frame, |frame, names| decode(version, frame, names));
             if started.elapsed() > SLOW {
@@ -204,6 +220,10 @@ impl Table {
             let (name, served) = served(api.key as i16);
             // These need a second node; tests/cluster has their successes.
             if name.ends_with("RaftVoter") || name == "UnregisterBroker" {
+                continue;
+            }
+            // Neither broker has a secret for them.
+            if name.ends_with("DelegationToken") {
                 continue;
             }
             // Each table answers for its own: these succeed only with SASL and an authorizer.

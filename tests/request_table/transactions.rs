@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 };
 
 use super::support::calls::{name, text};
-use super::support::groups::{fetch_request, group_id};
+use super::support::groups::{Consumer, fetch_request, group_id};
 use super::support::transactions::{
     Session, add, add_request, await_state, end, find_coordinator, init, init_request, producer,
     transactional_id,
@@ -249,6 +249,14 @@ fn commits(table: &mut Table, topic: &str) {
         of(&id, session, &group, topic)
             .with_generation_id(3)
             .with_member_id(text("stranger"))
+    });
+    table.ask("of a consumer in another epoch", 3.., |table, _| {
+        let (id, session, group) = reading(table);
+        let joining = Consumer::new("one", &group).full_heartbeat(topic);
+        assert_eq!(table.wire.call(1, &joining).error_code, 0);
+        of(&id, session, &group, topic)
+            .with_generation_id(99)
+            .with_member_id(text("one"))
     });
     table.ask("of an unknown id", .., |table, _| {
         of(&table.name("unknown"), (1, 0), "a-group", topic)

@@ -37,7 +37,11 @@ impl Rule for DescribeLogDirsRequest {
         if !call.context.authorize(Describe, Cluster, CLUSTER) {
             return Self::Response::default().with_error_code(CLUSTER_DENIED.code());
         }
-        log_dirs::describe_log_dirs(call.broker, self).await
+        let mut response = log_dirs::describe_log_dirs(call.broker, self).await;
+        if call.version() >= 5 {
+            log_dirs::mark_cordoned(call.broker, &mut response);
+        }
+        response
     }
 }
 

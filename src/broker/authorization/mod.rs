@@ -9,6 +9,7 @@
 
 mod cluster;
 mod configs;
+mod delegation_tokens;
 mod groups;
 pub(super) mod members;
 mod metadata;

@@ -7,7 +7,9 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -20,14 +22,20 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetFetchResponse,
     TxnOffsetCommitRequest,
 };
+use uuid::Uuid;
 
 use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct};
 use crate::base::Offset;
 use crate::broker::errors::ResponseError;
+use crate::broker::topic_ids::TopicIds;
 use crate::broker::{committed, transactional_offsets};
+use crate::cluster::MetadataImage;
+use crate::protocol::transcode::set_added_field;
 use crate::security::acl::Operation::{Delete, Describe, Read, Write};
 use crate::security::acl::ResourceType::{Group, Topic, TransactionalId};
 use crate::security::audit::shorten;
+
+const UNKNOWN_ID: ResponseError = ResponseError::UnknownTopicId;
 
 impl Rule for OffsetCommitRequest {
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
@@ -44,12 +52,31 @@ impl Rule for OffsetCommitRequest {
             })
         };
         let context = call.context;
-        if let Err(error) = context.require(Read, Group, &self.group_id) {
-            return Self::Response::default().with_topics(refuse(self.topics, error).collect());
+        let mut ids = TopicIds::default();
+        if call.version() >= 10 {
+            let image = call.broker.image();
+            for topic in &mut self.topics {
+                ids.resolve(&image, &mut topic.name, &topic.unknown_tagged_fields);
+            }
         }
-        let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
-        let mut response = committed::offset_commit(call.broker, call.version(), self).await;
-        response.topics.extend(refuse(denied, TOPIC_DENIED));
+        let mut response = match context.require(Read, Group, &self.group_id) {
+            Err(error) => {
+                Self::Response::default().with_topics(refuse(self.topics, error).collect())
+            }
+            Ok(()) => {
+                let unknown = ids.take_unknown(&mut self.topics, |it| &it.name);
+                let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
+                // No await since the ids were resolved: the commit is for the same metadata.
+                let mut response =
+                    committed::offset_commit(call.broker, call.version(), self).await;
+                response.topics.extend(refuse(denied, TOPIC_DENIED));
+                response.topics.extend(refuse(unknown, UNKNOWN_ID));
+                response
+            }
+        };
+        for topic in &mut response.topics {
+            topic.topic_id = ids.get(&topic.name).unwrap_or_default();
+        }
         response
     }
 }
@@ -69,14 +96,35 @@ impl Rule for TxnOffsetCommitRequest {
             })
         };
         let context = call.context;
-        let checked = context.require(Write, TransactionalId, &self.transactional_id);
-        if let Err(error) = checked.and_then(|()| context.require(Read, Group, &self.group_id)) {
-            return Self::Response::default().with_topics(refuse(self.topics, error).collect());
+        let mut ids = TopicIds::default();
+        if call.version() >= 6 {
+            let image = call.broker.image();
+            for topic in &mut self.topics {
+                ids.resolve(&image, &mut topic.name, &topic.unknown_tagged_fields);
+            }
         }
-        let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
-        let mut response =
-            transactional_offsets::txn_offset_commit(call.broker, call.version(), self).await;
-        response.topics.extend(refuse(denied, TOPIC_DENIED));
+        let checked = context.require(Write, TransactionalId, &self.transactional_id);
+        let checked = checked.and_then(|()| context.require(Read, Group, &self.group_id));
+        let mut response = match checked {
+            Err(error) => {
+                Self::Response::default().with_topics(refuse(self.topics, error).collect())
+            }
+            Ok(()) => {
+                let unknown = ids.take_unknown(&mut self.topics, |it| &it.name);
+                let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
+                let mut response =
+                    transactional_offsets::txn_offset_commit(call.broker, call.version(), self)
+                        .await;
+                response.topics.extend(refuse(denied, TOPIC_DENIED));
+                response.topics.extend(refuse(unknown, UNKNOWN_ID));
+                response
+            }
+        };
+        for topic in &mut response.topics {
+            if let Some(id) = ids.get(&topic.name) {
+                set_added_field(&mut topic.unknown_tagged_fields, id.as_bytes());
+            }
+        }
         response
     }
 }
@@ -134,30 +182,31 @@ async fn fetch_of_groups(mut request: OffsetFetchRequest, call: Call<'_>) -> Off
     let context = call.context;
     let denied_groups =
         context.take_denied(Describe, Group, &mut request.groups, |it| &it.group_id);
-    let denied_topics = request.groups.iter_mut().map(|group| {
-        let named = group.topics.as_mut();
-        named.map(|topics| context.take_denied(Describe, Topic, topics, |it| &it.name))
+    let (mut ids, has_ids) = (TopicIds::default(), call.version() >= 10);
+    let refused_topics = request.groups.iter_mut().map(|group| {
+        let (topics, image) = (group.topics.as_mut()?, call.broker.image());
+        for topic in topics.iter_mut().filter(|_| has_ids) {
+            ids.resolve(&image, &mut topic.name, &topic.unknown_tagged_fields);
+        }
+        let unknown = ids.take_unknown(topics, |it| &it.name);
+        let denied = context.take_denied(Describe, Topic, topics, |it| &it.name);
+        Some(refuse_fetch(denied, TOPIC_DENIED).chain(refuse_fetch(unknown, UNKNOWN_ID)))
     });
-    let denied_topics: Vec<_> = denied_topics.collect();
+    let refused_topics: Vec<_> = refused_topics.collect();
     let mut response = committed::offset_fetch(call.broker, call.version(), request).await;
-    for (group, denied) in response.groups.iter_mut().zip(denied_topics) {
-        let topics = &mut group.topics;
-        match denied {
+    let image = call.broker.image();
+    for (group, refused) in response.groups.iter_mut().zip(refused_topics) {
+        let (topics, is_named) = (&mut group.topics, refused.is_some());
+        match refused {
             None => topics.retain(|it| context.allows(Describe, Topic, &it.name)),
-            Some(denied) if group.error_code == 0 => {
-                topics.extend(denied.into_iter().map(|topic| {
-                    let partitions = topic.partition_indexes.iter().map(|it| {
-                        OffsetFetchResponsePartitions::default()
-                            .with_partition_index(*it)
-                            .with_committed_offset(Offset::UNKNOWN.0)
-                            .with_error_code(TOPIC_DENIED.code())
-                    });
-                    OffsetFetchResponseTopics::default()
-                        .with_partitions(partitions.collect())
-                        .with_name(topic.name)
-                }))
-            }
+            Some(refused) if group.error_code == 0 => topics.extend(refused),
             Some(_) => {}
+        }
+        if has_ids {
+            topics.retain_mut(|topic| {
+                let asked = ids.get(&topic.name).filter(|_| is_named);
+                identify(topic, asked, &image)
+            });
         }
     }
     response
@@ -168,6 +217,45 @@ async fn fetch_of_groups(mut request: OffsetFetchRequest, call: Call<'_>) -> Off
                 .with_error_code(GROUP_DENIED.code())
         }));
     response
+}
+
+fn refuse_fetch(
+    topics: Vec<OffsetFetchRequestTopics>,
+    error: ResponseError,
+) -> impl Iterator<Item = OffsetFetchResponseTopics> {
+    topics.into_iter().map(move |topic| {
+        let partitions = topic.partition_indexes.iter();
+        OffsetFetchResponseTopics::default()
+            .with_partitions(partitions.map(|it| refused_partition(*it, error)).collect())
+            .with_name(topic.name)
+    })
+}
+
+fn refused_partition(partition: i32, error: ResponseError) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions::default()
+        .with_partition_index(partition)
+        .with_committed_offset(Offset::UNKNOWN.0)
+        .with_error_code(error.code())
+}
+
+/// Sets the id of a fetched topic. False for one that was not asked for and no longer exists.
+fn identify(
+    topic: &mut OffsetFetchResponseTopics,
+    asked: Option<Uuid>,
+    image: &MetadataImage,
+) -> bool {
+    let current = image.topic(&topic.name).map(|it| it.id.0);
+    let Some(id) = asked.or(current) else {
+        return false;
+    };
+    topic.topic_id = id;
+    // The topic was deleted during the fetch: the offsets may be those of a new one with its name.
+    if current != Some(id) {
+        for partition in &mut topic.partitions {
+            *partition = refused_partition(partition.partition_index, UNKNOWN_ID);
+        }
+    }
+    true
 }
 
 impl Rule for OffsetDeleteRequest {

@@ -76,11 +76,7 @@ impl ConsumerGroup {
         } = membership;
         match *generation < 0 && member.is_empty() && instance.is_none() {
             true => Ok(()),
-            // Producers know no epochs of members.
-            false => self.check_commit(membership).map_err(|error| match error {
-                GroupError::StaleMemberEpoch => GroupError::IllegalGeneration,
-                other => other,
-            }),
+            false => self.check_commit(membership),
         }
     }
 

@@ -28,8 +28,7 @@ impl GroupCoordinator {
             (Some(group), Some(_)) => group.check_transactional_commit(&request.membership)?,
             // Somebody who needs no help with partitions, or an operator.
             (None, _) if request.membership.generation < 0 => {}
-            (None, None) => return Err(GroupError::UnknownGroup),
-            (None, Some(_)) => return Err(GroupError::IllegalGeneration),
+            (None, _) => return Err(GroupError::UnknownGroup),
         }
         if !self.budget.has_room(self.growth(id, &request.offsets)) {
             return Err(GroupError::NotAvailable);

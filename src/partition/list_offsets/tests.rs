@@ -44,6 +44,7 @@ fn special_timestamps_are_answered_by_version() {
         (-5, 8, unsupported(-5, 8)),
         (-5, 9, Ok(Plan::Answer(ListedOffset::NONE))),
         (-6, 10, unsupported(-6, 10)),
+        (-6, 11, Ok(Plan::Answer(ListedOffset::NONE))),
         (i64::MIN, 10, unsupported(i64::MIN, 10)),
         (
             0,

@@ -21,6 +21,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use proptest::prelude::*;
 
 use super::*;
+use crate::protocol::transcode;
 use crate::protocol::versions::APIS;
 
 mod groups;
@@ -37,8 +38,9 @@ fn samples() -> Vec<(ApiKey, i16, Bytes)> {
         let api = APIS.iter().find(|api| api.key == key).unwrap();
         for version in api.served_min..=api.max {
             let mut body = BytesMut::new();
-            encode(version, &mut body);
-            samples.push((key, version, body.freeze()));
+            encode(transcode::request_version(key as i16, version), &mut body);
+            let body = transcode::upgrade_request(key as i16, version, body.freeze());
+            samples.push((key, version, body.unwrap()));
         }
     };
     add(ApiKey::ListOffsets, &|version, body| {
@@ -373,8 +375,13 @@ proptest! {
             body[at] = value;
         }
         body.extend(tail);
-        if check(*key as i16, *version, &body).is_ok() {
-            let _ = RequestKind::decode_any(*key, Bytes::from(body), *version);
+        let is_honest = check(*key as i16, *version, &body).is_ok();
+        let known = transcode::request_version(*key as i16, *version);
+        let body = transcode::downgrade_request(*key as i16, *version, body.into());
+        let body = body.ok().filter(|it| check(*key as i16, known, it).is_ok());
+        prop_assert_eq!(body.is_some(), is_honest);
+        if let Some(body) = body {
+            let _ = RequestKind::decode_any(*key, body, known);
         }
     }
 }

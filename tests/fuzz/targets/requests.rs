@@ -7,7 +7,7 @@ use kafka_protocol::protocol::{Decodable, Request};
 use ringmain::protocol::api_versions::ClientSoftware;
 use ringmain::protocol::frame::RequestHeader;
 use ringmain::protocol::versions::{self, APIS};
-use ringmain::protocol::{self, fetch, guard, produce};
+use ringmain::protocol::{self, fetch, fuzzing, guard, produce};
 use ringmain_fuzz::requests::{encode, populated};
 
 ringmain_fuzz::target!(check, seeds);
@@ -39,7 +39,7 @@ fn check(frame: &[u8]) -> bool {
 }
 
 fn check_guarded<T: Request>(version: i16, body: &[u8]) -> bool {
-    let decode = |body| protocol::decode::<T>(T::KEY, version, Bytes::copy_from_slice(body));
+    let decode = |body: &[u8]| protocol::decode::<T>(T::KEY, version, Bytes::copy_from_slice(body));
     let Ok(request) = decode(body) else {
         return false;
     };
@@ -50,9 +50,16 @@ fn check_guarded<T: Request>(version: i16, body: &[u8]) -> bool {
         assert_eq!(guard::check(T::KEY, version, &body[..read]), Ok(()));
         assert!(read == 0 || guard::check(T::KEY, version, &body[..read - 1]).is_err());
     }
+    assert_eq!(guard::check(T::KEY, version, body), Ok(()));
+    let encode_sent = |request: &T| {
+        let body = encode(request, fuzzing::request_version(T::KEY, version))?;
+        Some(fuzzing::upgrade_request(T::KEY, version, body).unwrap())
+    };
     // Encoding fails where replacement characters have made a string too long.
-    if let Some(encoded) = encode(&request, version).filter(|_| !may_have_huge_tag(body)) {
-        let again = encode(&decode(&encoded).unwrap(), version);
+    if !may_have_huge_tag(body)
+        && let Some(encoded) = encode_sent(&request)
+    {
+        let again = encode_sent(&decode(&encoded).unwrap());
         assert_eq!(again.as_ref(), Some(&encoded));
     }
     true
@@ -76,8 +83,16 @@ fn seeds() -> Vec<Vec<u8>> {
             let body = match api.key {
                 ApiKey::Produce => populated::<messages::ProduceRequest>(version),
                 ApiKey::Fetch => populated::<messages::FetchRequest>(version),
+                // A name, a version, a cluster and a node.
+                ApiKey::ApiVersions if version >= 5 => b"\x02a\x021\x02c\0\0\0\x01\0".to_vec(),
                 ApiKey::ApiVersions => populated::<messages::ApiVersionsRequest>(version),
-                key => (codec(key).populated)(version),
+                key => {
+                    let body =
+                        (codec(key).populated)(fuzzing::request_version(key as i16, version));
+                    fuzzing::upgrade_request(key as i16, version, body)
+                        .unwrap()
+                        .to_vec()
+                }
             };
             seeds.push([header, body].concat());
         }

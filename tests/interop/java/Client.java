@@ -124,6 +124,7 @@ public final class Client {
     return wanted;
   }
 
+  @SuppressWarnings("removal") // offsets of a group without a member have no other way
   private Map<String, Object> transact(String topic, String group, JsonNode request) {
     Map<String, Object> config =
         Map.of("bootstrap.servers", bootstrap, "transactional.id", request.get("id").asText());

@@ -87,6 +87,7 @@ pub fn ask(table: &mut Table) {
         transactions::ask(table, world);
         cluster::ask(table, world);
         acls::ask(table);
+        super::delegation_tokens::ask(table);
         assert_all_asked(table, user);
     }
     scenarios::ask(table, world);

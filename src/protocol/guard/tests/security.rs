@@ -1,11 +1,13 @@
-//! Samples of the requests for SASL, ACLs, SCRAM credentials and quotas.
+//! Samples of the requests for SASL, ACLs, SCRAM credentials, quotas and delegation tokens.
 
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::create_delegation_token_request::CreatableRenewers;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 
 use super::groups::{Add, text};
@@ -60,6 +62,17 @@ pub fn add_samples(add: Add<'_>) {
         .with_ops(vec![operation]);
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     add_sample(add, ApiKey::AlterClientQuotas, request);
+
+    let renewer = CreatableRenewers::default().with_principal_name(text("somebody"));
+    let request = CreateDelegationTokenRequest::default().with_renewers(vec![renewer]);
+    add_sample(add, ApiKey::CreateDelegationToken, request);
+    let request = RenewDelegationTokenRequest::default().with_hmac(bytes());
+    add_sample(add, ApiKey::RenewDelegationToken, request);
+    let request = ExpireDelegationTokenRequest::default().with_hmac(bytes());
+    add_sample(add, ApiKey::ExpireDelegationToken, request);
+    let owner = DescribeDelegationTokenOwner::default().with_principal_name(text("somebody"));
+    let request = DescribeDelegationTokenRequest::default().with_owners(Some(vec![owner]));
+    add_sample(add, ApiKey::DescribeDelegationToken, request);
 }
 
 pub fn decode(key: ApiKey, body: &mut Bytes, version: i16) -> Option<bool> {
@@ -76,6 +89,16 @@ pub fn decode(key: ApiKey, body: &mut Bytes, version: i16) -> Option<bool> {
             AlterUserScramCredentialsRequest::decode(body, version).is_ok()
         }
         ApiKey::AlterClientQuotas => AlterClientQuotasRequest::decode(body, version).is_ok(),
+        ApiKey::CreateDelegationToken => {
+            CreateDelegationTokenRequest::decode(body, version).is_ok()
+        }
+        ApiKey::RenewDelegationToken => RenewDelegationTokenRequest::decode(body, version).is_ok(),
+        ApiKey::ExpireDelegationToken => {
+            ExpireDelegationTokenRequest::decode(body, version).is_ok()
+        }
+        ApiKey::DescribeDelegationToken => {
+            DescribeDelegationTokenRequest::decode(body, version).is_ok()
+        }
         _ => return None,
     })
 }
