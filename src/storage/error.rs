@@ -87,7 +87,7 @@ pub(crate) fn is_unreadable(error: &io::Error) -> bool {
         .any(|errno| text.ends_with(&errno.to_string()))
 }
 
-pub(super) fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
