@@ -6,15 +6,12 @@ use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, confirm, counted, print_json, print_lines};
 use crate::base::compact::SortCompact;
-use crate::client::responses::Status;
 use crate::client::{Client, ClientError, Cluster};
 use crate::security::acl::Acl;
-use selection::{Selection, parse_principal};
+use crate::security::acl::validation::parse_principal;
+use selection::Selection;
 
 mod selection;
-
-/// Well below the number of changes that brokers take at once.
-const ACLS_PER_REQUEST: usize = 1000;
 
 /// List, add and remove access control lists (ACLs).
 #[derive(Debug, Args)]
@@ -111,8 +108,8 @@ fn list(args: &FilterArgs) -> Result<(), Failure> {
 fn add(args: &CommonArgs) -> Result<(), Failure> {
     let acls = Vec::from_iter(args.selection.to_add().map_err(Failure::usage)?);
     let mut cluster = args.connect.connect()?;
-    let (added, outcome) = change(&mut cluster, &acls, "cannot add ACLs", Client::create_acls);
-    await_acls(&cluster, &added, true);
+    let (added, outcome) = cluster.change_acls(&acls, "cannot add ACLs", Client::create_acls);
+    cluster.await_acls(&added, true);
     report(args, "added", &added, outcome)
 }
 
@@ -138,13 +135,8 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         format!("Remove {}?", counted(acls.len() as u64, "ACL"))
     };
     confirm(args.yes, question, "nothing was removed")?;
-    let (removed, outcome) = change(
-        &mut cluster,
-        &acls,
-        "cannot remove ACLs",
-        Client::delete_acls,
-    );
-    await_acls(&cluster, &removed, false);
+    let (removed, outcome) = cluster.change_acls(&acls, "cannot remove ACLs", Client::delete_acls);
+    cluster.await_acls(&removed, false);
     report(common, "removed", &removed, outcome)
 }
 
@@ -158,47 +150,6 @@ fn find(cluster: &mut Cluster, args: &FilterArgs, is_broad: bool) -> Result<Vec<
     });
     acls.sort_compact();
     Ok(acls)
-}
-
-/// The ACLs that were changed, and the error that stopped the others.
-fn change(
-    cluster: &mut Cluster,
-    acls: &[Acl],
-    what: &str,
-    request: impl Fn(&mut Client, &[Acl]) -> Result<Vec<Status>, ClientError>,
-) -> (Vec<Acl>, Result<(), ClientError>) {
-    let mut changed = Vec::new();
-    let outcome = acls.chunks(ACLS_PER_REQUEST).try_for_each(|chunk| {
-        let mut pending = chunk.to_vec();
-        cluster.with_failover(|cluster| {
-            let mut results = request(cluster.home(), &pending)?.into_iter();
-            let mut outcome = Ok(());
-            for acl in std::mem::take(&mut pending) {
-                let result = Status::first(&mut results).check(what, &[]);
-                match result {
-                    Ok(()) => changed.push(acl),
-                    Err(_) => pending.push(acl),
-                }
-                outcome = outcome.and(result);
-            }
-            outcome
-        })
-    });
-    changed.sort_compact();
-    (changed, outcome)
-}
-
-fn await_acls(cluster: &Cluster, acls: &[Acl], should_exist: bool) {
-    if acls.is_empty() {
-        return;
-    }
-    cluster.await_brokers(|client| {
-        let mut shown = client.acls()?;
-        shown.sort_compact();
-        Ok(acls
-            .iter()
-            .all(|it| shown.binary_search(it).is_ok() == should_exist))
-    });
 }
 
 /// Shows what was changed even if the rest failed.

@@ -259,13 +259,7 @@ fn apply(cluster: &mut Cluster, args: &CommonArgs, row: Row, is_set: bool) -> Re
         .iter()
         .map(|(key, limit)| (key.as_str(), is_set.then_some(*limit)))
         .collect();
-    cluster.with_failover(|it| it.home().alter_quotas(&row.entity, &changes))?;
-    cluster.await_brokers(|client| {
-        let shown = client.quotas()?.remove(&row.entity).unwrap_or_default();
-        Ok(changes
-            .iter()
-            .all(|(key, limit)| shown.get(*key) == limit.as_ref()))
-    });
+    cluster.change_quotas(&row.entity, &changes)?;
     if args.json {
         return print_json(&row);
     }

@@ -5,9 +5,11 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{ApiKey, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
+use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
+use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
@@ -16,6 +18,53 @@ const ANY: i8 = 1;
 
 /// Each ACL gets a copy of its resource's name, which a response holds only once.
 const NAME_COPIES_BYTES_MAX: usize = 256 << 20;
+
+/// Well below the number of changes that brokers take at once.
+const ACLS_PER_REQUEST: usize = 1000;
+
+impl Cluster {
+    /// The ACLs that were changed, and the error that stopped the others.
+    pub(crate) fn change_acls(
+        &mut self,
+        acls: &[Acl],
+        what: &str,
+        request: impl Fn(&mut Client, &[Acl]) -> Result<Vec<Status>, ClientError>,
+    ) -> (Vec<Acl>, Result<(), ClientError>) {
+        let mut changed = Vec::new();
+        let outcome = acls.chunks(ACLS_PER_REQUEST).try_for_each(|chunk| {
+            let mut pending = chunk.to_vec();
+            self.with_failover(|cluster| {
+                let mut results = request(cluster.home(), &pending)?.into_iter();
+                let mut outcome = Ok(());
+                for acl in std::mem::take(&mut pending) {
+                    let result = Status::first(&mut results).check(what, &[]);
+                    match result {
+                        Ok(()) => changed.push(acl),
+                        Err(_) => pending.push(acl),
+                    }
+                    outcome = outcome.and(result);
+                }
+                outcome
+            })
+        });
+        changed.sort_compact();
+        (changed, outcome)
+    }
+
+    /// Gives the brokers a moment to show a committed change.
+    pub(crate) fn await_acls(&self, acls: &[Acl], should_exist: bool) {
+        if acls.is_empty() {
+            return;
+        }
+        self.await_brokers(|client| {
+            let mut shown = client.acls()?;
+            shown.sort_compact();
+            Ok(acls
+                .iter()
+                .all(|it| shown.binary_search(it).is_ok() == should_exist))
+        });
+    }
+}
 
 impl Client {
     /// All ACLs, in no order.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, ApiKey, DescribeClientQuotasRequest};
 
+use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
@@ -15,6 +16,24 @@ pub(crate) type Entity = BTreeMap<String, Option<String>>;
 
 /// Limits by key, such as `producer_byte_rate`.
 pub(crate) type Limits = BTreeMap<String, f64>;
+
+impl Cluster {
+    /// As [`Client::alter_quotas`], and gives the brokers a moment to show the change.
+    pub(crate) fn change_quotas(
+        &mut self,
+        entity: &Entity,
+        changes: &[(&str, Option<f64>)],
+    ) -> Result<(), ClientError> {
+        self.with_failover(|it| it.home().alter_quotas(entity, changes))?;
+        self.await_brokers(|client| {
+            let shown = client.quotas()?.remove(entity).unwrap_or_default();
+            Ok(changes
+                .iter()
+                .all(|(key, limit)| shown.get(*key) == limit.as_ref()))
+        });
+        Ok(())
+    }
+}
 
 impl Client {
     pub(crate) fn quotas(&mut self) -> Result<BTreeMap<Entity, Limits>, ClientError> {

@@ -1,14 +1,16 @@
 //! The options that describe ACLs: those to add, or those to look for.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
+use crate::security::acl::validation::{
+    check_name, check_new_host, check_operations, java_form, parse_principal,
+};
 use crate::security::acl::{
     Acl, AclFilter, CLUSTER, Operation, PatternFilter, PatternType, Permission, ResourceType,
-    WILDCARD, check_host,
+    WILDCARD,
 };
 
 #[derive(Debug, Args)]
@@ -76,6 +78,12 @@ impl Selection {
         let mut acls = BTreeSet::new();
         for (resource, name) in resources {
             let operations = self.operations(resource);
+            if operations.is_empty() {
+                return Err(format!(
+                    "that role has no operation on a {}; add its ACLs separately, with --operation",
+                    resource.name()
+                ));
+            }
             check_operations(resource, &operations)?;
             let pattern = self.pattern(resource);
             check_name(name, pattern)?;
@@ -179,96 +187,6 @@ impl Selection {
             _ => {}
         }
         operations
-    }
-}
-
-/// Brokers store any combination, even one that no request is ever checked against.
-fn check_operations(resource: ResourceType, operations: &[Operation]) -> Result<(), String> {
-    use Operation::*;
-    let supported: &[Operation] = match resource {
-        ResourceType::Topic => &[
-            Read,
-            Write,
-            Create,
-            Delete,
-            Alter,
-            Describe,
-            DescribeConfigs,
-            AlterConfigs,
-        ],
-        ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
-        ResourceType::Cluster => &[
-            Create,
-            Alter,
-            Describe,
-            ClusterAction,
-            DescribeConfigs,
-            AlterConfigs,
-            IdempotentWrite,
-        ],
-        ResourceType::TransactionalId => &[Write, Describe, TwoPhaseCommit],
-        ResourceType::DelegationToken => &[Describe],
-        ResourceType::User => &[CreateTokens, DescribeTokens],
-    };
-    let resource = resource.name();
-    if operations.is_empty() {
-        return Err(format!(
-            "that role has no operation on a {resource}; add its ACLs separately, with --operation"
-        ));
-    }
-    match operations
-        .iter()
-        .find(|it| **it != All && !supported.contains(it))
-    {
-        None => Ok(()),
-        Some(operation) => {
-            let names: Vec<&str> = supported.iter().map(|it| it.name()).collect();
-            Err(format!(
-                "a {resource} has no operation {}; use {} or All",
-                operation.name(),
-                names.join(", ")
-            ))
-        }
-    }
-}
-
-fn check_name(name: &str, pattern: PatternType) -> Result<(), String> {
-    let is_wildcard = name == WILDCARD && pattern == PatternType::Literal;
-    match name.ends_with('*') && !is_wildcard {
-        true => Err(format!(
-            "the `*` of `{name}` is no wildcard; give '*' alone for all names, or --prefix and a name without it"
-        )),
-        false => Ok(()),
-    }
-}
-
-/// A host name would never match: brokers compare addresses.
-fn check_new_host(host: &str) -> Result<(), String> {
-    check_host(host)?;
-    match host == WILDCARD || host.contains('/') || host.parse::<IpAddr>().is_ok() {
-        true => Ok(()),
-        false => Err(format!(
-            "--host `{host}` is no IP address, CIDR range or '*'"
-        )),
-    }
-}
-
-/// Kafka compares a host as text with Java's form of the address, which does not shorten IPv6.
-fn java_form(host: &str) -> String {
-    match host.parse::<Ipv6Addr>().map(|it| it.to_canonical()) {
-        Ok(IpAddr::V6(address)) => address.segments().map(|it| format!("{it:x}")).join(":"),
-        Ok(address) => address.to_string(),
-        Err(_) => host.to_owned(),
-    }
-}
-
-pub(super) fn parse_principal(text: &str) -> Result<String, &'static str> {
-    match text.split_once(':') {
-        Some((kind, _)) if kind != "User" && kind.eq_ignore_ascii_case("User") => {
-            Err("the type is case-sensitive; write User:NAME")
-        }
-        Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
-        _ => Err("write a principal as User:NAME"),
     }
 }
 

@@ -5,6 +5,7 @@ mod filter;
 mod host;
 mod rules;
 mod set;
+pub(crate) mod validation;
 
 use std::fmt;
 use std::net::IpAddr;
