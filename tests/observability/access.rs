@@ -270,6 +270,7 @@ fn a_user_has_its_own_rights_on_every_node() {
 
     strangers_get_nothing(&http);
     acls_apply(&cluster, &http);
+    administration_needs_its_acls(&cluster, &http);
     a_cookie_ends_with_the_logout_or_the_user(&cluster, &http);
     a_frozen_node_is_reported(&mut cluster, &http.as_user(ADMIN));
     cluster_action_is_not_enough_to_act_for_a_user(&mut cluster);
@@ -290,6 +291,11 @@ fn strangers_get_nothing(http: &Http) {
         "/v1/group/lag?id=g",
         "/v1/transactions/hanging",
         "/v1/reassignments",
+        "/v1/topics/orders/throughput",
+        "/v1/nodes/1/configs",
+        "/v1/acls",
+        "/v1/users",
+        "/v1/quotas",
     ] {
         let response = http.get(path);
         assert_eq!(response.error(401)["code"], "login_required");
@@ -350,6 +356,65 @@ fn acls_apply(cluster: &Cluster, http: &Http) {
     assert_eq!(cluster.read("orders"), ["hello"]);
     assert_eq!(app.get(RECORDS).ok()["scanned"], 1);
     cluster[1].wait_log(&["INFO", "User:app", "produce a record to topic orders"]);
+}
+
+fn administration_needs_its_acls(cluster: &Cluster, http: &Http) {
+    let (admin, app) = (http.as_user(ADMIN), http.as_user(APP));
+    for path in [
+        "acls",
+        "users",
+        "quotas",
+        "nodes/2/configs",
+        "topics/secrets/throughput",
+        "groups?topic=secrets",
+    ] {
+        app.get(&format!("/v1/{path}")).error(403);
+        let shown = admin.get(&format!("/v1/{path}")).ok().to_string();
+        assert!(!shown.contains("-secret"), "{path}: {shown}");
+    }
+    app.get("/v1/topics/orders/throughput").ok();
+    let acl = json!({"principal": "User:app", "permission": "allow", "operation": "describe", "resource": "cluster",
+        "pattern": "literal", "name": "kafka-cluster", "host": "*"});
+    let acls = json!({"acls": [acl]});
+    let changes_are_denied = || {
+        let user = json!({"name": ADMIN, "password": "stolen-secret"});
+        let quota = json!({"entity": {"user": ADMIN}, "quotas": {"producer_byte_rate": 1}});
+        let configs = json!({"configs": {"message.max.bytes": "1"}});
+        for response in [
+            app.post("/v1/acls", acls.clone()),
+            app.post("/v1/acls/remove", acls.clone()),
+            app.post(
+                "/v1/users",
+                json!({"name": "new", "password": "new-secret"}),
+            ),
+            app.send("PATCH", "/v1/users", Some(user)),
+            app.delete(&format!("/v1/users?name={ADMIN}")),
+            app.send("PATCH", "/v1/quotas", Some(quota)),
+            app.send("PATCH", "/v1/nodes/2/configs", Some(configs)),
+            app.delete("/v1/group?id=g"),
+        ] {
+            response.error(403);
+        }
+    };
+    changes_are_denied();
+    for (field, value) in [
+        ("principal", "app"),
+        ("operation", "write"),
+        ("name", "mine"),
+        ("host", "example.com"),
+    ] {
+        let mut useless = acl.clone();
+        useless[field] = json!(value);
+        admin
+            .post("/v1/acls", json!({"acls": [useless]}))
+            .error(400);
+    }
+    assert_eq!(admin.post("/v1/acls", acls.clone()).ok(), acls);
+    cluster[1].wait_log(&["changed", "add the ACL Allow Describe on Cluster"]);
+    wait_equal("the status", 200, || app.get("/v1/acls").status);
+    changes_are_denied();
+    admin.post("/v1/acls/remove", acls.clone()).ok();
+    wait_equal("the status", 403, || app.get("/v1/acls").status);
 }
 
 fn a_cookie_ends_with_the_logout_or_the_user(cluster: &Cluster, http: &Http) {

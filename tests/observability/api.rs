@@ -1,5 +1,6 @@
 //! The `/v1` routes for topics, records, groups, transactions and reassignments, checked with librdkafka.
 
+mod administration;
 mod groups;
 mod partial;
 mod records;
@@ -23,6 +24,10 @@ fn three_nodes_are_administered_through_one() {
     topics::bad_requests_say_what_to_do(&http);
     records::produce_and_read(&cluster, &http);
     groups::list_describe_and_reset(&cluster, &http);
+    administration::lists_are_sorted_before_they_are_paged(&http);
+    administration::a_topic_has_its_consumers_and_a_group_is_deleted(&cluster, &http);
+    administration::one_node_s_settings_change(&http);
+    administration::users_and_quotas_change(&cluster, &http);
     groups::members_of_both_protocols(&cluster, &http);
     transactions::only_hanging_ones_are_aborted(&cluster, &http);
     topics::reassignment_shows_progress(&cluster, &http);

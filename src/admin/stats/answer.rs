@@ -40,6 +40,11 @@ pub(crate) fn answer(state: &AdminState, query: &Query) -> Answer {
         Query::VisibleGroupLag { group, viewer } => {
             group_lag(state, group, Some(&topic_filter(state, viewer)))
         }
+        Query::TopicTraffic { topic } => {
+            let id = state.image().topic(topic).map(|it| it.id);
+            let points = id.map(|id| state.history().samples().topics.points(id));
+            Answer::TopicTraffic(points.unwrap_or_default())
+        }
     }
 }
 

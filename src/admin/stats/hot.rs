@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::query::{HotPartition, HotTopic};
+use super::topics::{Scan, TOPICS_KEPT_MAX};
 use crate::base::compact::SortCompact;
 use crate::base::{PartitionIndex, TopicId};
 use crate::observability::snapshot::ShardSnapshot;
@@ -13,14 +14,14 @@ pub(crate) const HOTTEST_PER_CORE: usize = 5;
 /// More than the console shows, since the cluster's hottest topic need not be any node's.
 const TOPICS_MAX: usize = 100;
 
-type Counters = HashMap<(TopicId, PartitionIndex), [u64; 2]>;
+type Counters = HashMap<(TopicId, PartitionIndex), [u64; 3]>;
 
 #[derive(Debug, Default)]
 pub(super) struct Hot {
     /// For each shard, the hottest first.
     pub partitions: Vec<Vec<HotPartition>>,
     pub topics: Vec<HotTopic>,
-    /// Bytes in and out at the last scan, of the partitions that ever had any.
+    /// Bytes in, bytes out and records in at the last scan, of the partitions that ever had any.
     counters: Counters,
     scanned_at: Vec<Option<Instant>>,
     node_bytes: u64,
@@ -28,7 +29,12 @@ pub(super) struct Hot {
 }
 
 impl Hot {
-    pub fn scan(&mut self, shards: &[Arc<ShardSnapshot>], exists: impl Fn(TopicId) -> bool) {
+    /// Returns the rates of the busiest topics.
+    pub fn scan(
+        &mut self,
+        shards: &[Arc<ShardSnapshot>],
+        exists: impl Fn(TopicId) -> bool,
+    ) -> Scan {
         let mut before = std::mem::replace(
             &mut self.scanned_at,
             shards.iter().map(|it| it.taken_at).collect(),
@@ -44,26 +50,28 @@ impl Hot {
         };
         // A partition's counters can be a snapshot behind the node's, and one more scan empties the lists.
         if self.idle_scans > 2 {
-            return;
+            return Scan::default();
         }
         self.counters.retain(|(topic, _), _| exists(*topic));
-        let mut topics: HashMap<&str, [f64; 2]> = HashMap::new();
+        let mut topics: HashMap<(TopicId, &str), [f64; 3]> = HashMap::new();
         self.partitions.clear();
         for (shard, before) in shards.iter().zip(before) {
             let elapsed = shard.taken_at.zip(before).map(|(now, before)| now - before);
             let seconds = elapsed.map_or(1.0, |it| it.as_secs_f64().max(1.0));
             let mut active = Vec::new();
             for partition in &shard.partitions {
-                let now = [partition.traffic.in_bytes, partition.traffic.out_bytes];
-                if now == [0, 0] {
+                let traffic = &partition.traffic;
+                let now = [traffic.in_bytes, traffic.out_bytes, traffic.in_records];
+                if now == [0; 3] {
                     continue;
                 }
                 let key = (partition.topic_id, partition.partition);
                 let before = self.counters.insert(key, now).unwrap_or_default();
-                let rates = [0, 1].map(|way| now[way].saturating_sub(before[way]) as f64 / seconds);
+                let rates =
+                    [0, 1, 2].map(|way| now[way].saturating_sub(before[way]) as f64 / seconds);
                 if rates[0] + rates[1] > 0.0 {
-                    let topic = topics.entry(&partition.topic).or_default();
-                    *topic = [topic[0] + rates[0], topic[1] + rates[1]];
+                    let topic = topics.entry((key.0, &*partition.topic)).or_default();
+                    *topic = [0, 1, 2].map(|way| topic[way] + rates[way]);
                     active.push((partition, rates));
                 }
             }
@@ -75,14 +83,18 @@ impl Hot {
             });
             self.partitions.push(hottest.collect());
         }
-        let topics = top(topics.into_iter().collect(), TOPICS_MAX);
-        self.topics = topics
-            .map(|(topic, rates)| HotTopic {
-                topic: topic.to_owned(),
+        let topics: Vec<_> = top(topics.into_iter().collect(), TOPICS_KEPT_MAX).collect();
+        self.topics = (topics.iter().take(TOPICS_MAX))
+            .map(|((_, topic), rates)| HotTopic {
+                topic: (*topic).to_owned(),
                 in_bytes_per_second: rates[0],
                 out_bytes_per_second: rates[1],
             })
             .collect();
+        let rates = topics.into_iter();
+        rates
+            .map(|((id, _), rates)| (id, rates.map(|it| it as f32)))
+            .collect()
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -97,9 +109,9 @@ impl Hot {
 }
 
 /// The hottest first.
-fn top<T>(mut items: Vec<(T, [f64; 2])>, count: usize) -> impl Iterator<Item = (T, [f64; 2])> {
+fn top<T>(mut items: Vec<(T, [f64; 3])>, count: usize) -> impl Iterator<Item = (T, [f64; 3])> {
     let order =
-        |(_, a): &(T, [f64; 2]), (_, b): &(T, [f64; 2])| (b[0] + b[1]).total_cmp(&(a[0] + a[1]));
+        |(_, a): &(T, [f64; 3]), (_, b): &(T, [f64; 3])| (b[0] + b[1]).total_cmp(&(a[0] + a[1]));
     if items.len() > count {
         items.select_nth_unstable_by(count, order);
         items.truncate(count);

@@ -1,6 +1,6 @@
 //! This node's recent history, for the console's charts.
 //!
-//! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`] and [`lag`] (what is kept),
+//! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`], [`topics`] and [`lag`] (what is kept),
 //! [`query`] and [`answer`] (how it is read), [`limits`] (what `ringmain bench` measured) and
 //! [`hardware`] (which of them hold).
 //!
@@ -14,6 +14,7 @@ pub(crate) mod limits;
 pub(crate) mod query;
 mod sampler;
 mod series;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,11 +26,13 @@ pub(crate) use hot::HOTTEST_PER_CORE;
 pub(crate) use lag::{LAG_POINTS, LAG_STEP_MS};
 pub(crate) use query::{Answer, Query};
 pub(crate) use sampler::sample;
+pub(crate) use topics::{TOPIC_SECONDS, TOPIC_STEP_MS};
 
 use hardware::Hardware;
 use hot::Hot;
 use lag::LagHistory;
 use series::{CoreSample, Series, TrafficSample};
+use topics::TopicHistory;
 
 pub(crate) const SAMPLE_MS: i64 = 1000;
 /// One hour.
@@ -52,6 +55,7 @@ struct Samples {
     /// Each has an entry for each shard.
     cores: Series<Box<[CoreSample]>, CORE_SAMPLES>,
     hot: Hot,
+    topics: TopicHistory,
     lag: LagHistory,
     /// Bytes written per second, by the position of the directory in `log.dirs`.
     dir_writes: Series<BTreeMap<u16, f32>, RECENT_SAMPLES>,
@@ -72,6 +76,7 @@ impl Samples {
             + self.cores.memory_bytes()
             + cores.sum::<usize>()
             + self.hot.memory_bytes()
+            + self.topics.memory_bytes()
             + self.lag.memory_bytes()
     }
 }

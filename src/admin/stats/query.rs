@@ -35,6 +35,10 @@ pub(crate) enum Query {
         group: String,
         viewer: User,
     },
+    /// Earlier releases refuse it.
+    TopicTraffic {
+        topic: String,
+    },
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -43,6 +47,7 @@ pub(crate) enum Answer {
     Overview(Box<NodeOverview>),
     Cores(Box<NodeCores>),
     GroupLag(Vec<LagPoint>),
+    TopicTraffic(Vec<TopicPoint>),
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -181,4 +186,11 @@ pub(crate) struct HotPartition {
 pub(crate) struct LagPoint {
     pub time_ms: i64,
     pub lag: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TopicPoint {
+    pub time_ms: i64,
+    /// Bytes in, bytes out and records in, per second. `None` if too many other topics were busier.
+    pub rates: Option<[f32; 3]>,
 }

@@ -90,9 +90,10 @@ impl Sampler {
         }
         if self.ticks.is_multiple_of(RECENT_SAMPLES) {
             let image = state.image();
-            samples
+            let scan = samples
                 .hot
                 .scan(&snapshots, |topic| image.topic_by_id(topic).is_some());
+            samples.topics.record(second_of(now_ms), scan);
             let coordinators = metrics.group_lags();
             let groups = coordinators.iter().flat_map(|groups| groups.iter());
             let lags = groups

@@ -1,15 +1,14 @@
-//! Lists and describes consumer groups.
+//! Lists, describes and deletes consumer groups.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
 use kafka_protocol::ResponseError::TopicAuthorizationFailed;
 use serde::{Deserialize, Serialize};
 
-use super::internal_topics;
 use super::paging::{LIMIT_DEFAULT, Page, Window, matcher};
-use crate::base::compact::SortCompact;
+use super::sorting::{Field, Key, Order};
+use super::{find_topic, internal_topics};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::client::groups::description::DescribedGroup;
 use crate::client::groups::{GroupOffsets, MemberInfo};
@@ -18,8 +17,17 @@ use crate::client::survey::{Survey, SurveyedGroup};
 use crate::client::{ClientError, Cluster};
 use crate::console::{ApiError, Json, Need, Query, Session};
 use crate::security::acl::{Operation, ResourceType};
+use crate::security::audit::shorten;
 
 const UNKNOWN_STATE: &str = "Unknown";
+
+const FIELDS: &[Field<GroupSummary>] = &[
+    ("id", |it| Key::Text(&it.id)),
+    ("state", |it| Key::Text(&it.state)),
+    ("protocol", |it| Key::Text(&it.protocol)),
+    ("members", |it| it.members.map_or(Key::Unknown, Key::count)),
+    ("lag", |it| Key::optional(it.lag)),
+];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -27,6 +35,9 @@ pub(super) struct ListQuery {
     search: String,
     offset: usize,
     limit: Option<usize>,
+    sort: Option<String>,
+    /// Only the groups that read this topic, with their lag in it.
+    topic: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -69,6 +80,7 @@ pub(super) async fn list(
     Query(query): Query<ListQuery>,
 ) -> Result<Json<Groups>, ApiError> {
     let window = Window::new(query.offset, query.limit.unwrap_or(LIMIT_DEFAULT))?;
+    let order = Order::parse(query.sort.as_deref().unwrap_or("-lag"), FIELDS)?;
     let mut errors = Vec::new();
     if internal_topics::lacks_group_coordinator(&session) {
         errors.push(
@@ -77,13 +89,24 @@ pub(super) async fn list(
         );
     }
     let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
-        let mut topics = cluster.info()?.topics;
+        let mut topics = match &query.topic {
+            Some(name) => vec![find_topic(cluster, name)?],
+            None => cluster.info()?.topics,
+        };
         let mut survey = Survey::new(cluster)?;
-        let (groups, gaps) = survey.groups(matcher(&query.search));
+        let (mut groups, gaps) = survey.groups(matcher(&query.search));
         errors.extend(
             gaps.iter()
                 .map(|(node, gap)| format!("the groups of node {node} are missing: {gap}")),
         );
+        if let Some(topic) = &query.topic {
+            if let unknown @ 1.. = groups.iter().filter(|it| it.offsets.is_none()).count() {
+                errors.push(format!(
+                    "the offsets of {unknown} groups are unknown, and they may read this topic; try again"
+                ));
+            }
+            groups.retain(|it| reads(it, topic));
+        }
         let mut read = BTreeSet::new();
         for group in &groups {
             if let Some(offsets) = &group.offsets {
@@ -99,7 +122,7 @@ pub(super) async fn list(
             .into_iter()
             .map(|it| GroupSummary::new(it, &reader))
             .collect();
-        summaries.sort_compact_by_key(|it| Reverse(it.lag));
+        order.sort(&mut summaries);
         Ok(Json(Groups {
             page: window.cut(summaries),
             errors,
@@ -108,7 +131,14 @@ pub(super) async fn list(
     session.kafka(Need::Describe, list).await
 }
 
-#[derive(Debug, Deserialize)]
+/// Whether the group has an assignment or a committed offset in the topic.
+fn reads(group: &SurveyedGroup, topic: &str) -> bool {
+    let assigned = group.members.iter().flatten().flat_map(|it| &it.partitions);
+    let committed = group.offsets.iter().flat_map(|it| it.keys());
+    assigned.chain(committed).any(|it| it.0 == topic)
+}
+
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct GroupQuery {
     id: String,
@@ -191,6 +221,24 @@ pub(super) async fn describe(
     }
     let describe = move |cluster: &mut Cluster| describe_group(cluster, id).map(Json);
     session.kafka(Need::Describe, describe).await
+}
+
+pub(super) async fn delete(
+    session: Session,
+    Query(query): Query<GroupQuery>,
+) -> Result<Json<GroupQuery>, ApiError> {
+    let id = query.into_id()?;
+    if !internal_topics::has_group_coordinators(&session) {
+        session.require_changes()?;
+        session.require(Operation::Delete, ResourceType::Group, &id)?;
+        return Err(no_group(&id));
+    }
+    let need = Need::Change(format!("delete group {}", shorten(&id)));
+    let delete = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        cluster.ask_coordinator(&id, |it| it.delete_group(&id))?;
+        Ok(Json(GroupQuery { id }))
+    };
+    session.kafka(need, delete).await
 }
 
 fn no_group(id: &str) -> ApiError {

@@ -2,24 +2,30 @@
 //!
 //! Reading routes use a [`crate::client::survey::Survey`], so they respond with what is known while a node is down.
 
+mod acls;
+mod configs;
 mod cursor;
 mod disks;
 mod groups;
 mod internal_topics;
+mod node_configs;
 mod offset_reset;
 mod paging;
 mod produce;
+mod quotas;
 mod reassignments;
 mod records;
+mod sorting;
 mod topic_changes;
 mod topics;
 mod transactions;
+mod users;
 
 use axum::Router;
 use axum::routing::{get, post};
 
 use super::{ApiError, Console};
-use crate::base::limits::TOPIC_NAME_CHARS_MAX;
+use crate::base::limits::{STRING_BYTES_MAX, TOPIC_NAME_CHARS_MAX};
 use crate::client::{Cluster, TopicInfo};
 
 /// How long a broker may take over a change. It is below the time that a connection waits for a response.
@@ -39,12 +45,36 @@ pub(super) fn routes() -> Router<Console> {
             get(records::read).post(produce::produce),
         )
         .route("/v1/groups", get(groups::list))
-        .route("/v1/group", get(groups::describe))
+        .route("/v1/group", get(groups::describe).delete(groups::delete))
         .route("/v1/group/reset", post(offset_reset::reset))
         .route("/v1/transactions/hanging", get(transactions::list_hanging))
         .route("/v1/transactions/abort", post(transactions::abort))
         .route("/v1/disks/forget", post(disks::forget))
         .route("/v1/reassignments", get(reassignments::list))
+        .route(
+            "/v1/nodes/{id}/configs",
+            get(node_configs::describe).patch(node_configs::alter),
+        )
+        .route("/v1/acls", get(acls::list).post(acls::add))
+        .route("/v1/acls/remove", post(acls::remove))
+        .route(
+            "/v1/users",
+            get(users::list)
+                .post(users::create)
+                .patch(users::update)
+                .delete(users::delete),
+        )
+        .route("/v1/quotas", get(quotas::list).patch(quotas::alter))
+}
+
+/// A broker closes the connection on a longer string.
+fn check_text(field: &str, text: &str) -> Result<(), ApiError> {
+    match (1..=STRING_BYTES_MAX).contains(&text.len()) {
+        true => Ok(()),
+        false => Err(ApiError::bad_request(format!(
+            "give 1 to {STRING_BYTES_MAX} bytes as `{field}`"
+        ))),
+    }
 }
 
 /// Keeps text that no topic can have as its name out of requests, messages and the log.

@@ -1,11 +1,32 @@
-//! The `search`, `offset` and `limit` parameters of lists.
+//! The `search`, `sort`, `offset` and `limit` parameters of lists.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::sorting::{Field, Order};
 use crate::console::ApiError;
 
 pub(super) const LIMIT_DEFAULT: usize = 50;
 pub(super) const LIMIT_MAX: usize = 500;
+
+/// Of a list that takes nothing else.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ListQuery {
+    pub search: String,
+    sort: Option<String>,
+    offset: usize,
+    limit: Option<usize>,
+}
+
+impl ListQuery {
+    pub fn window(&self) -> Result<Window, ApiError> {
+        Window::new(self.offset, self.limit.unwrap_or(LIMIT_DEFAULT))
+    }
+
+    pub fn order<T>(&self, default: &str, fields: &[Field<T>]) -> Result<Order<T>, ApiError> {
+        Order::parse(self.sort.as_deref().unwrap_or(default), fields)
+    }
+}
 
 #[derive(Debug, Serialize)]
 pub(super) struct Page<T> {
@@ -32,6 +53,23 @@ impl Window {
             total: all.len(),
             items: all.into_iter().skip(self.offset).take(self.limit).collect(),
         }
+    }
+
+    /// For items that are costly to describe: without an order, only those of the page are.
+    pub fn cut_described<S, T>(
+        self,
+        all: Vec<S>,
+        order: Option<Order<T>>,
+        describe: impl FnOnce(Vec<S>) -> Result<Vec<T>, ApiError>,
+    ) -> Result<Page<T>, ApiError> {
+        let Some(order) = order else {
+            let Page { total, items } = self.cut(all);
+            let items = describe(items)?;
+            return Ok(Page { total, items });
+        };
+        let mut items = describe(all)?;
+        order.sort(&mut items);
+        Ok(self.cut(items))
     }
 }
 

@@ -4,15 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CHANGE_TIMEOUT_MS, check_topic_name, find_topic, internal_topics};
-use crate::base::limits::STRING_BYTES_MAX;
+use super::{CHANGE_TIMEOUT_MS, check_topic_name, configs, find_topic, internal_topics};
 use crate::client::configs::ConfigChange;
 use crate::client::{Cluster, NewTopic};
 use crate::config::units::plain_topic_value;
 use crate::console::{ApiError, Json, Need, Path, Session};
-
-/// Several times the number of settings that a topic has.
-const CONFIGS_MAX: usize = 256;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Changed {
@@ -37,7 +33,7 @@ pub(super) async fn create(
     internal_topics::refuse(&body.name, "create")?;
     check_count("partitions", body.partitions)?;
     check_count("replication_factor", body.replication_factor.map(i32::from))?;
-    check_configs(body.configs.iter().map(|(name, value)| (name, Some(value))))?;
+    configs::check_sizes(body.configs.iter().map(|(name, value)| (name, Some(value))))?;
     for (name, value) in &mut body.configs {
         convert_unit(name, value)?;
     }
@@ -70,30 +66,17 @@ pub(super) struct Alteration {
 pub(super) async fn alter(
     session: Session,
     Path(name): Path<String>,
-    Json(mut body): Json<Alteration>,
+    Json(body): Json<Alteration>,
 ) -> Result<Json<Changed>, ApiError> {
     check_topic_name(&name)?;
     check_count("partitions", body.partitions)?;
-    check_configs(
-        body.configs
-            .iter()
-            .map(|(name, value)| (name, value.as_ref())),
-    )?;
-    if body.partitions.is_none() && body.configs.is_empty() {
+    let partitions = body.partitions;
+    let changes = configs::changes(body.configs, plain_topic_value)?;
+    if partitions.is_none() && changes.is_empty() {
         return Err(ApiError::bad_request(
             "nothing to change; give `partitions`, `configs` or both",
         ));
     }
-    for (name, value) in &mut body.configs {
-        if let Some(value) = value {
-            convert_unit(name, value)?;
-        }
-    }
-    let changes = body.configs.into_iter().map(|(name, value)| match value {
-        Some(value) => ConfigChange::Set(name, value),
-        None => ConfigChange::Unset(name),
-    });
-    let (changes, partitions): (Vec<_>, _) = (changes.collect(), body.partitions);
     let need = Need::Change(format!("alter topic {name}"));
     let alter = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let current = find_topic(cluster, &name)?.partitions.len();
@@ -162,19 +145,4 @@ fn check_count(field: &str, count: Option<i32>) -> Result<(), ApiError> {
         ))),
         _ => Ok(()),
     }
-}
-
-/// A broker closes the connection on a request that exceeds the protocol's limits.
-fn check_configs<'a>(
-    mut configs: impl ExactSizeIterator<Item = (&'a String, Option<&'a String>)>,
-) -> Result<(), ApiError> {
-    let is_too_long = |text: &String| text.len() > STRING_BYTES_MAX;
-    if configs.len() > CONFIGS_MAX
-        || configs.any(|(name, value)| is_too_long(name) || value.is_some_and(is_too_long))
-    {
-        return Err(ApiError::bad_request(format!(
-            "give at most {CONFIGS_MAX} `configs`, with names and values of at most {STRING_BYTES_MAX} bytes"
-        )));
-    }
-    Ok(())
 }

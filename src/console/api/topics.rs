@@ -2,14 +2,47 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::configs::Config;
 use super::find_topic;
 use super::paging::{LIMIT_DEFAULT, LIMIT_MAX, Page, Window, matcher};
-use crate::client::configs::{ConfigSource, DescribedConfig, Resource};
+use super::sorting::{Field, Key, Order};
+use crate::client::configs::Resource;
 use crate::client::survey::{PerTopic, Survey};
 use crate::client::topic_description::{DescribedPartition, replication_factor, survey_partitions};
 use crate::client::{ClientError, Cluster, TopicInfo};
 use crate::console::{ApiError, Json, Need, Path, Query, Session};
 use crate::security::acl::{CLUSTER, Operation, ResourceType};
+
+const TOPIC_FIELDS: &[Field<TopicSummary>] = &[
+    ("name", |it| Key::Text(&it.name)),
+    ("state", |it| state(it.offline, it.under_replicated)),
+    ("partitions", |it| Key::count(it.partitions)),
+    ("replication_factor", |it| Key::count(it.replication_factor)),
+    ("size_bytes", |it| size(it.size_bytes)),
+];
+
+const PARTITION_FIELDS: &[Field<Partition>] = &[
+    ("partition", |it| Key::Number(it.partition.into())),
+    ("state", |it| {
+        let missing = it.replicas.len().saturating_sub(it.isr.len());
+        state(it.leader.is_none().into(), missing)
+    }),
+    ("leader", |it| Key::optional(it.leader.map(i64::from))),
+    ("replicas", |it| Key::Ids(&it.replicas)),
+    ("isr", |it| Key::Ids(&it.isr)),
+    ("start_offset", |it| Key::optional(it.start_offset)),
+    ("end_offset", |it| Key::optional(it.end_offset)),
+    ("size_bytes", |it| size(it.size_bytes)),
+];
+
+/// The worst first. Anything offline is worse than any lack of replicas.
+fn state(offline: usize, under_replicated: usize) -> Key<'static> {
+    Key::Number(-(offline as f64 * f64::from(u32::MAX) + under_replicated as f64))
+}
+
+fn size(bytes: Option<u64>) -> Key<'static> {
+    bytes.map_or(Key::Unknown, |it| Key::Number(it as f64))
+}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -17,6 +50,7 @@ pub(super) struct ListQuery {
     search: String,
     offset: usize,
     limit: Option<usize>,
+    sort: Option<String>,
     internal: bool,
 }
 
@@ -55,21 +89,24 @@ pub(super) async fn list(
     Query(query): Query<ListQuery>,
 ) -> Result<Json<Page<TopicSummary>>, ApiError> {
     let window = Window::new(query.offset, query.limit.unwrap_or(LIMIT_DEFAULT))?;
+    let order = query
+        .sort
+        .map(|it| Order::parse(&it, TOPIC_FIELDS))
+        .transpose()?;
     let has_sizes = may_see_sizes(&session);
     let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let is_wanted = matcher(&query.search);
         let mut topics = cluster.info()?.topics;
         topics.retain(|it| (query.internal || !it.is_internal) && is_wanted(&it.name));
-        let Page { total, items } = window.cut(topics);
-        let sizes = match has_sizes {
-            true => Survey::new(cluster)?.sizes(&items),
-            false => PerTopic::new(),
-        };
-        let items = items
-            .iter()
-            .map(|it| TopicSummary::new(it, &sizes))
-            .collect();
-        Ok(Json(Page { total, items }))
+        let page = window.cut_described(topics, order, |topics| {
+            let sizes = match has_sizes {
+                true => Survey::new(cluster)?.sizes(&topics),
+                false => PerTopic::new(),
+            };
+            let summaries = topics.iter().map(|it| TopicSummary::new(it, &sizes));
+            Ok(summaries.collect())
+        })?;
+        Ok(Json(page))
     };
     session.kafka(Need::Describe, list).await
 }
@@ -84,6 +121,7 @@ fn may_see_sizes(session: &Session) -> bool {
 pub(super) struct DescribeQuery {
     offset: usize,
     limit: Option<usize>,
+    sort: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -120,50 +158,32 @@ impl From<DescribedPartition> for Partition {
     }
 }
 
-#[derive(Debug, Serialize)]
-struct Config {
-    name: String,
-    value: Option<String>,
-    source: &'static str,
-}
-
-impl From<DescribedConfig> for Config {
-    fn from(it: DescribedConfig) -> Self {
-        let source = match it.source {
-            ConfigSource::Topic => "topic",
-            ConfigSource::Broker => "broker",
-            ConfigSource::ClusterDefault => "cluster",
-            ConfigSource::Static => "file",
-            ConfigSource::Default | ConfigSource::Unknown => "default",
-        };
-        Self {
-            name: it.name,
-            value: it.value,
-            source,
-        }
-    }
-}
-
 pub(super) async fn describe(
     session: Session,
     Path(name): Path<String>,
     Query(query): Query<DescribeQuery>,
 ) -> Result<Json<Topic>, ApiError> {
     let window = Window::new(query.offset, query.limit.unwrap_or(LIMIT_MAX))?;
+    let order = query
+        .sort
+        .map(|it| Order::parse(&it, PARTITION_FIELDS))
+        .transpose()?;
     let has_sizes = may_see_sizes(&session);
     let has_configs = session.may(Operation::DescribeConfigs, ResourceType::Topic, &name);
     let describe = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let mut topic = find_topic(cluster, &name)?;
         let configs = has_configs.then(|| configs(cluster, &name)).transpose()?;
-        let Page { total, items } = window.cut(topic.partitions);
-        topic.partitions = items;
-        let partitions = survey_partitions(&mut Survey::new(cluster)?, &topic, has_sizes);
-        let items = partitions.into_iter().map(Partition::from).collect();
+        let all = std::mem::take(&mut topic.partitions);
+        let partitions = window.cut_described(all, order, |partitions| {
+            topic.partitions = partitions;
+            let described = survey_partitions(&mut Survey::new(cluster)?, &topic, has_sizes);
+            Ok(described.into_iter().map(Partition::from).collect())
+        })?;
         Ok(Json(Topic {
             name,
             id: topic.id.to_string(),
             is_internal: topic.is_internal,
-            partitions: Page { total, items },
+            partitions,
             configs,
         }))
     };

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::admin::stats::query::{LagPoint, NodeOverview};
-use crate::admin::stats::{LAG_POINTS, LAG_STEP_MS, SAMPLE_MS};
+use crate::admin::stats::query::{LagPoint, NodeOverview, TopicPoint};
+use crate::admin::stats::{LAG_POINTS, LAG_STEP_MS, SAMPLE_MS, TOPIC_SECONDS, TOPIC_STEP_MS};
 
 const POINTS_MAX: u32 = 300;
 /// A second is sampled when it has ended, and clocks differ a little.
@@ -148,6 +148,39 @@ impl LagHistory {
     }
 }
 
+#[derive(Debug, Default, Serialize)]
+pub(super) struct TopicHistory {
+    time_ms: Vec<i64>,
+    in_bytes_per_second: Vec<Option<f32>>,
+    out_bytes_per_second: Vec<Option<f32>>,
+    in_records_per_second: Vec<Option<f32>>,
+    pub errors: Vec<String>,
+}
+
+impl TopicHistory {
+    /// Ends with the last step that every node has sampled. A step is unknown if it is so on any node.
+    pub fn merge(points: Vec<TopicPoint>, now_ms: i64) -> Self {
+        let count = TOPIC_SECONDS * SAMPLE_MS as usize / TOPIC_STEP_MS as usize;
+        let steps = Steps::until(now_ms - TOPIC_STEP_MS - SETTLE_MS, TOPIC_STEP_MS, count);
+        let mut sums: Vec<Option<Option<[f32; 3]>>> = vec![None; count];
+        for point in points {
+            if let Some(index) = steps.index(point.time_ms) {
+                let both = sums[index].unwrap_or(Some([0.0; 3])).zip(point.rates);
+                sums[index] = Some(both.map(|(a, b)| [0, 1, 2].map(|it| a[it] + b[it])));
+            }
+        }
+        let mut all = Self::default();
+        for (time_ms, sum) in steps.timed(sums) {
+            let sum = sum.flatten();
+            all.time_ms.push(time_ms);
+            all.in_bytes_per_second.push(sum.map(|it| it[0]));
+            all.out_bytes_per_second.push(sum.map(|it| it[1]));
+            all.in_records_per_second.push(sum.map(|it| it[2]));
+        }
+        all
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,6 +233,23 @@ mod tests {
         for seconds in [1, 300, 301, 3600] {
             assert!((1..=300).contains(&Steps::of_window(seconds, 1 << 40).count));
         }
+    }
+
+    #[test]
+    fn a_topic_s_rates_add_up_until_the_last_complete_step() {
+        let known = Some([1.0, 2.0, 3.0]);
+        let points = [
+            (5000, known),
+            (5000, known),
+            (10_000, None),
+            (10_000, known),
+            (15_000, known),
+            (i64::MIN, known),
+        ];
+        let points = points.map(|(time_ms, rates)| TopicPoint { time_ms, rates });
+        let merged = TopicHistory::merge(points.to_vec(), 19_000);
+        assert_eq!(merged.time_ms, [5000, 10_000]);
+        assert_eq!(merged.out_bytes_per_second, [Some(4.0), None]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The overview, the cores and a group's lag over time, merged from what the nodes have sampled.
+//! The overview, the cores, a topic's throughput and a group's lag over time, merged from what the nodes have sampled.
 //!
 //! [`overview`] and [`cores`] build the pages, [`history`] merges series, and [`problems`] says what is wrong. A node
 //! that does not respond is reported and left out, so none of this needs a quorum.
@@ -12,17 +12,18 @@ use axum::Router;
 use axum::routing::get;
 use serde::Deserialize;
 
-use super::{ApiError, Console, Json, Query, Session};
+use super::{ApiError, Console, Json, Path, Query, Session};
 use crate::admin::stats::{self, Answer};
 use crate::base::TimestampMs;
 use crate::security::acl::{CLUSTER, Operation, ResourceType};
-use history::LagHistory;
+use history::{LagHistory, TopicHistory};
 
 pub(super) fn routes() -> Router<Console> {
     Router::new()
         .route("/v1/overview", get(overview::get))
         .route("/v1/cores", get(cores::get))
         .route("/v1/group/lag", get(group_lag))
+        .route("/v1/topics/{name}/throughput", get(topic_throughput))
 }
 
 #[derive(Deserialize)]
@@ -46,6 +47,35 @@ async fn group_lag(
         _ => None,
     });
     Ok(Json(LagHistory::merge(series, TimestampMs::now().0)))
+}
+
+/// Asks every node, since the partitions may have had other leaders.
+async fn topic_throughput(
+    session: Session,
+    Path(topic): Path<String>,
+) -> Result<Json<TopicHistory>, ApiError> {
+    session.require(Operation::Describe, ResourceType::Topic, &topic)?;
+    if session.state().image().topic(&topic).is_none() {
+        return Err(ApiError::not_found(
+            "there is no such topic; the list of topics shows what there is",
+        ));
+    }
+    let (mut points, mut errors) = (Vec::new(), Vec::new());
+    for (node, answer) in session
+        .ask_nodes(stats::Query::TopicTraffic { topic })
+        .await
+    {
+        match answer {
+            Ok(Answer::TopicTraffic(more)) => points.extend(more),
+            other => {
+                let reason = other.err().unwrap_or_else(wrong_answer);
+                errors.push(format!("the traffic of node {node} is missing: {reason}"));
+            }
+        }
+    }
+    let mut history = TopicHistory::merge(points, TimestampMs::now().0);
+    history.errors = errors;
+    Ok(Json(history))
 }
 
 fn require_cluster(session: &Session) -> Result<(), ApiError> {

@@ -25,6 +25,8 @@ pub(super) type Reports = BTreeMap<i32, Result<Box<NodeOverview>, String>>;
 #[derive(Deserialize)]
 pub(super) struct Parameters {
     window_seconds: Option<u32>,
+    /// The history and the busiest topics are those of this node alone.
+    node: Option<i32>,
 }
 
 #[derive(Serialize)]
@@ -100,7 +102,10 @@ pub(super) async fn get(
     }
     let may_see = |resource, name: &str| session.may(Operation::Describe, resource, name);
     let problems = problems::find(&image, &cluster, &reports, &may_see);
-    let answered = || reports.values().filter_map(|it| it.as_deref().ok());
+    let answered = || {
+        let wanted = (reports.iter()).filter(|(id, _)| parameters.node.is_none_or(|it| it == **id));
+        wanted.filter_map(|(_, it)| it.as_deref().ok())
+    };
     Ok(Json(Overview {
         cluster_id: image.cluster_id().to_string(),
         health: match problems.iter().map(|it| it.severity).min() {

@@ -150,6 +150,8 @@ pub fn members_of_both_protocols(cluster: &Cluster, http: &Http) {
             json!([4, 4, 4])
         );
         assert_says(&reset(true).error(409), "stop its consumers");
+        let refused = http.delete(&format!("/v1/group?id={protocol}"));
+        assert_says(&refused.error(409), "stop its consumers");
         assert_eq!(committed(&member), json!([null, null, null]));
     }
 }

@@ -64,7 +64,7 @@ export interface NodeSummary {
   } | null;
 }
 
-/** GET /v1/overview?window_seconds=900 (at most 3600). */
+/** GET /v1/overview?window_seconds=900 (at most 3600). With `node`, `history` and `hot_topics` are that node's. */
 export interface Overview {
   cluster_id: string;
   health: "healthy" | "degraded" | "critical";
@@ -133,7 +133,7 @@ export interface Cores {
   }[];
 }
 
-/** Lists take `search`, `offset` and `limit` (default 50, at most 500). */
+/** Lists take `search`, `sort`, `offset` and `limit` (default 50, at most 500). */
 export interface Page<T> {
   total: number;
   items: T[];
@@ -178,7 +178,30 @@ export interface Topic {
   is_internal: boolean;
   partitions: Page<Partition>;
   /** Null without the permission to see them. */
-  configs: { name: string; value: string | null; source: "topic" | "broker" | "cluster" | "file" | "default" }[] | null;
+  configs: Config[] | null;
+}
+
+export interface Config {
+  name: string;
+  /** Null if it is not set or is sensitive. */
+  value: string | null;
+  source: "topic" | "broker" | "cluster" | "file" | "default";
+  is_read_only: boolean;
+  is_sensitive: boolean;
+}
+
+/** GET /v1/nodes/{id}/configs. PATCH {configs: Record<string, string | null>} (null resets) answers the same. */
+export interface NodeConfigs {
+  id: number;
+  configs: Config[];
+}
+
+/** GET /v1/topics/{name}/throughput. Columns of equal length. Null is a gap. */
+export interface TopicHistory extends Incomplete {
+  time_ms: number[];
+  in_bytes_per_second: (number | null)[];
+  out_bytes_per_second: (number | null)[];
+  in_records_per_second: (number | null)[];
 }
 
 /** The first bytes of a key, value or header value. Null stands for Kafka's null. */
@@ -214,7 +237,7 @@ export interface Records {
   errors: { partition: number; message: string }[];
 }
 
-/** GET /v1/groups gives an Incomplete Page of these, the highest lag first. */
+/** GET /v1/groups gives an Incomplete Page of these, the highest lag first. `topic` selects those that read it. */
 export interface GroupSummary {
   id: string;
   state: string;
@@ -223,7 +246,7 @@ export interface GroupSummary {
   lag: number | null;
 }
 
-/** GET /v1/group?id=ID. The id is a query parameter, since it can be any text, such as `..`. */
+/** GET /v1/group?id=ID. The id is a query parameter, since it can be any text, such as `..`. DELETE answers {id}. */
 export interface Group extends Incomplete {
   id: string;
   state: string;
@@ -295,4 +318,33 @@ export interface Reassignments {
     copied_bytes: number | null;
     total_bytes: number | null;
   }[];
+}
+
+/** GET /v1/acls gives a Page of these. POST /v1/acls and POST /v1/acls/remove take and answer {acls}. */
+export interface Acl {
+  principal: string;
+  permission: "allow" | "deny";
+  /** Such as `read` or `describe-configs`. */
+  operation: string;
+  resource: "topic" | "group" | "cluster" | "transactional-id" | "delegation-token" | "user";
+  pattern: "literal" | "prefixed";
+  name: string;
+  host: string;
+}
+
+/**
+ * GET /v1/users gives a Page of these. POST and PATCH take {name, password, mechanism?, iterations?} and answer one.
+ * DELETE /v1/users?name=NAME answers {name}.
+ */
+export interface User {
+  name: string;
+  credentials: { mechanism: "SCRAM-SHA-256" | "SCRAM-SHA-512"; iterations: number }[];
+}
+
+/** GET /v1/quotas gives a Page of these. PATCH {entity, quotas: Record<string, number | string | null>} answers {entity}. */
+export interface Quota {
+  /** A null name is the default. */
+  entity: { user?: string | null; "client-id"?: string | null; ip?: string | null };
+  key: string;
+  limit: number;
 }

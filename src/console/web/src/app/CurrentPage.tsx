@@ -2,14 +2,28 @@ import { useRoute } from "../lib/router";
 import { CoresPage } from "../pages/cores/CoresPage";
 import { GroupPage } from "../pages/groups/GroupPage";
 import { GroupsPage } from "../pages/groups/GroupsPage";
+import { NodePage } from "../pages/nodes/NodePage";
+import { NodesPage } from "../pages/nodes/NodesPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
 import { ReassignmentsPage } from "../pages/ReassignmentsPage";
+import { SecurityPage } from "../pages/security/SecurityPage";
 import { TransactionsPage } from "../pages/TransactionsPage";
 import { TopicPage } from "../pages/topics/TopicPage";
 import { TopicsPage } from "../pages/topics/TopicsPage";
 import { Card } from "../ui/Card";
 import { Empty } from "../ui/Notice";
 import { PageHeader } from "../ui/PageHeader";
+
+function NotFound() {
+  return (
+    <>
+      <PageHeader title="Not found" />
+      <Card>
+        <Empty title="The console has no such page" action={<a href="#/">Go to the overview</a>} />
+      </Card>
+    </>
+  );
+}
 
 export function CurrentPage() {
   const { segments, params } = useRoute();
@@ -18,6 +32,9 @@ export function CurrentPage() {
   switch (section) {
     case "":
       return <OverviewPage />;
+    case "nodes":
+      if (name === undefined) return <NodesPage />;
+      return /^\d{1,10}$/.test(name) ? <NodePage key={name} id={Number(name)} /> : <NotFound />;
     case "cores":
       return <CoresPage />;
     case "topics":
@@ -28,14 +45,9 @@ export function CurrentPage() {
       return <TransactionsPage />;
     case "reassignments":
       return <ReassignmentsPage />;
+    case "security":
+      return <SecurityPage />;
     default:
-      return (
-        <>
-          <PageHeader title="Not found" />
-          <Card>
-            <Empty title="The console has no such page" action={<a href="#/">Go to the overview</a>} />
-          </Card>
-        </>
-      );
+      return <NotFound />;
   }
 }

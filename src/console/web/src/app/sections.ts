@@ -1,9 +1,11 @@
 /** The main navigation. `key` follows `g` in the section's shortcut. */
 export const SECTIONS = [
   { path: "", title: "Overview", icon: "overview", key: "o" },
+  { path: "nodes", title: "Nodes", icon: "nodes", key: "n" },
   { path: "cores", title: "Cores", icon: "cores", key: "c" },
   { path: "topics", title: "Topics", icon: "topics", key: "t" },
   { path: "groups", title: "Groups", icon: "groups", key: "g" },
   { path: "transactions", title: "Transactions", icon: "transactions", key: "x" },
   { path: "reassignments", title: "Reassignments", icon: "reassignments", key: "r" },
+  { path: "security", title: "Security", icon: "lock", key: "s" },
 ] as const;

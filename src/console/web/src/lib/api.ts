@@ -7,10 +7,12 @@ const TIMEOUT_MS = 45_000;
 export class ApiError extends Error {
   /** 0 if there was no response. */
   readonly status: number;
+  readonly code?: string;
 
-  constructor(status: number, message: string) {
+  constructor(status: number, message: string, code?: string) {
     super(message);
     this.status = status;
+    this.code = code;
   }
 }
 
@@ -33,8 +35,8 @@ async function request<T>(path: string, init: RequestInit): Promise<T> {
   const body: unknown = await response.json().catch(() => undefined);
   if (response.ok && body !== undefined) return body as T;
   if (response.status === 401 && path !== "/v1/session") loginDemands.set(loginDemands.get() + 1);
-  const message = (body as Partial<ApiFailure> | null | undefined)?.error?.message;
-  throw new ApiError(response.status, message ?? `The response could not be read (HTTP ${response.status}).`);
+  const { message, code } = (body as Partial<ApiFailure> | null | undefined)?.error ?? {};
+  throw new ApiError(response.status, message ?? `The response could not be read (HTTP ${response.status}).`, code);
 }
 
 export const get = <T>(path: string, signal: AbortSignal) => request<T>(path, { signal });

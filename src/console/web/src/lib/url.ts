@@ -17,3 +17,5 @@ export const groupApi = (id: string, action = "") => `/v1/group${action}?${new U
 export const topicLink = (name: string, params?: Params) => url(`#/topics/${encodeURIComponent(name)}`, params);
 
 export const groupLink = (id: string) => `#/groups/detail?${new URLSearchParams({ id })}`;
+
+export const nodeLink = (id: number, params?: Params) => url(`#/nodes/${id}`, params);

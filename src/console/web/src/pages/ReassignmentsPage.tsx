@@ -22,8 +22,8 @@ function Progress({ move: { copied_bytes: copied, total_bytes: total } }: { move
 }
 
 const COLUMNS: Column<Move>[] = [
-  { title: "Topic", kind: "wide", cell: (move) => <TopicName name={move.topic} /> },
-  { title: "Partition", kind: "number", cell: (move) => move.partition },
+  { title: "Topic", kind: "wide", sort: (move) => move.topic, cell: (move) => <TopicName name={move.topic} /> },
+  { title: "Partition", kind: "number", sort: (move) => move.partition, cell: (move) => move.partition },
   {
     title: "From nodes",
     cell: ({ replicas, adding, removing }) => (
@@ -42,7 +42,12 @@ const COLUMNS: Column<Move>[] = [
       />
     ),
   },
-  { title: "Copied", cell: (move) => <Progress move={move} /> },
+  {
+    title: "Copied",
+    sort: ({ copied_bytes: copied, total_bytes: total }) =>
+      copied === null || total === null ? null : copied / (total || 1),
+    cell: (move) => <Progress move={move} />,
+  },
 ];
 
 export function ReassignmentsPage() {

@@ -45,14 +45,15 @@ export function TransactionsPage() {
   const age = choiceParam(useRoute().params, "older_than_ms", ["900000", ...AGES_MS]);
   const resource = usePoll<HangingTransactions>(url("/v1/transactions/hanging", { older_than_ms: age }), 10_000);
   const columns: Column<Transaction>[] = [
-    { title: "Topic", kind: "wide", cell: (row) => <TopicName name={row.topic} /> },
-    { title: "Partition", kind: "number", cell: (row) => row.partition },
-    { title: "Producer ID", kind: "number", cell: (row) => row.producer_id },
-    { title: "Epoch", kind: "number", cell: (row) => row.producer_epoch },
-    { title: "Start offset", kind: "number", cell: (row) => count(row.start_offset) },
+    { title: "Topic", kind: "wide", sort: (row) => row.topic, cell: (row) => <TopicName name={row.topic} /> },
+    { title: "Partition", kind: "number", sort: (row) => row.partition, cell: (row) => row.partition },
+    { title: "Producer ID", kind: "number", sort: (row) => row.producer_id, cell: (row) => row.producer_id },
+    { title: "Epoch", kind: "number", sort: (row) => row.producer_epoch, cell: (row) => row.producer_epoch },
+    { title: "Start offset", kind: "number", sort: (row) => row.start_offset, cell: (row) => count(row.start_offset) },
     {
       title: "Last write",
       kind: "number",
+      sort: ({ last_timestamp_ms: time }) => (time < 0 ? null : time),
       cell: ({ last_timestamp_ms: time }) => (time < 0 ? UNKNOWN : <span title={timestamp(time)}>{ago(time)}</span>),
     },
     {

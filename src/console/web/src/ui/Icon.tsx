@@ -1,5 +1,6 @@
 const PATHS = {
   overview: "M1.5 8.5h3l2-5.5 3 10 2-4.5h3",
+  nodes: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.8h.1m-.1 6.5h.1",
   cores: "M4 4h8v8H4zM6.5 1.5V4m3-2.5V4m-3 8v2.5m3-2.5v2.5M1.5 6.5H4m-2.5 3H4m8-3h2.5m-2.5 3h2.5",
   topics: "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3",
   groups:
@@ -13,6 +14,7 @@ const PATHS = {
   plus: "M8 3v10M3 8h10",
   close: "M4 4l8 8m0-8l-8 8",
   chevron: "M6 3.5L10.5 8 6 12.5",
+  arrow: "M8 13V3M4 7l4-4 4 4",
   check: "M8 14.5a6.5 6.5 0 1 0 0-13 6.5 6.5 0 0 0 0 13zM5.2 8.2l2 2 3.6-4.2",
   alert: "M8 2l6.5 11.5h-13zM8 6.5v3m0 2v.1",
   lock: "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7",

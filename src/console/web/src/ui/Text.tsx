@@ -24,3 +24,10 @@ export function Name({ value, href }: { value: string; href?: string }) {
 export const TopicName = ({ name }: { name: string }) => <Name value={name} href={topicLink(name)} />;
 
 export const GroupName = ({ id }: { id: string }) => <Name value={id} href={groupLink(id)} />;
+
+/** A name within a sentence. */
+export const Code = ({ value }: { value: string }) => (
+  <code>
+    <Text value={value} />
+  </code>
+);

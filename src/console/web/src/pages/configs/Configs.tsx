@@ -1,73 +1,83 @@
 import { useRoute } from "../../lib/router";
-import type { Topic } from "../../types";
+import type { Config } from "../../types";
 import { Badge } from "../../ui/Badge";
 import { ChangeButton } from "../../ui/Button";
 import { Card } from "../../ui/Card";
 import { Empty } from "../../ui/Notice";
 import { SearchBox } from "../../ui/SearchBox";
-import { type Column, Table } from "../../ui/Table";
-import { Name } from "../../ui/Text";
-import { type Config, readable } from "./config";
+import { type Column, PagedTable, Table } from "../../ui/Table";
+import { Text } from "../../ui/Text";
+import { type Owner, readable } from "./config";
 import { EditConfig } from "./EditConfig";
 
+/** Highest precedence first. */
 const SOURCES = { topic: "Topic", broker: "Broker", cluster: "Cluster", file: "Config file", default: "Default" };
 
-const isOwn = (config: Config) => Number(config.source === "topic");
+const rank = ({ source }: Config) => Object.keys(SOURCES).indexOf(source);
 
-export function Configs({ topic, onChange }: { topic: Topic; onChange(): void }) {
+function Value({ config: { value, source, is_sensitive } }: { config: Config }) {
+  if (is_sensitive && source !== "default") return <i class="muted">hidden</i>;
+  if (value === null || value === "") return <i class="muted">{value === null ? "not set" : "empty"}</i>;
+  return <Text value={value} />;
+}
+
+/** The settings of a topic or a node. Those that are not at their default come first. */
+export function Configs({ owner, configs, onChange }: { owner: Owner; configs: Config[]; onChange(): void }) {
   const search = useRoute().params.get("search")?.toLowerCase() ?? "";
-  if (topic.configs === null) {
-    return (
-      <Card>
-        <Empty icon="lock" title="Not allowed">
-          Seeing the configs needs the DescribeConfigs permission on this topic.
-        </Empty>
-      </Card>
-    );
-  }
-
-  const rows = topic.configs
-    .filter(({ name }) => name.includes(search))
-    .sort((a, b) => isOwn(b) - isOwn(a) || a.name.localeCompare(b.name));
+  const [noun, label, List] =
+    owner.source === "topic" ? ["config", "Configs", Table] : ["setting", "Settings", PagedTable];
+  const rows = configs.filter(({ name }) => name.toLowerCase().includes(search));
   const columns: Column<Config>[] = [
-    { title: "Name", cell: ({ name }) => <span class="mono">{name}</span> },
+    {
+      title: "Name",
+      sort: ({ name }) => name,
+      cell: ({ name }) => (
+        <span class="mono config-name">
+          <Text value={name} />
+        </span>
+      ),
+    },
     {
       title: "Value",
       kind: "wide",
-      cell: ({ name, value }) => (
-        <span class="inline mono">
-          {value === null ? <i class="muted">not set</i> : <Name value={value} />}
-          <small>{readable(name, value)}</small>
+      cell: (config) => (
+        <span class="inline mono wrap">
+          <Value config={config} />
+          <small>{readable(config.name, config.value)}</small>
         </span>
       ),
     },
     {
       title: "Source",
-      cell: ({ source }) => <Badge tone={source === "topic" ? "accent" : "neutral"}>{SOURCES[source]}</Badge>,
+      sort: rank,
+      cell: ({ source }) => <Badge tone={source === owner.source ? "accent" : "neutral"}>{SOURCES[source]}</Badge>,
     },
     {
       title: "Edit",
       kind: "action",
-      cell: (config) => (
-        <ChangeButton
-          aria-label={`Edit ${config.name}`}
-          dialog={(close) => <EditConfig topic={topic.name} config={config} onChange={onChange} onClose={close} />}
-        >
-          Edit
-        </ChangeButton>
-      ),
+      cell: (config) =>
+        config.is_read_only ? (
+          <small title="Change it in the configuration file, and restart the node">Read-only</small>
+        ) : (
+          <ChangeButton
+            aria-label={`Edit ${config.name}`}
+            dialog={(close) => <EditConfig owner={owner} config={config} onChange={onChange} onClose={close} />}
+          >
+            Edit
+          </ChangeButton>
+        ),
     },
   ];
   return (
     <>
       <div class="toolbar">
-        <SearchBox label="Search configs" />
+        <SearchBox label={`Search ${noun}s`} />
       </div>
       <Card>
         {rows.length > 0 ? (
-          <Table label="Configs" columns={columns} rows={rows} rowKey={({ name }) => name} />
+          <List label={label} columns={columns} rows={rows} rowKey={({ name }) => name} defaultSort="source" />
         ) : (
-          <Empty icon="search" title="No config matches" />
+          <Empty icon="search" title={`No ${noun} matches`} />
         )}
       </Card>
     </>

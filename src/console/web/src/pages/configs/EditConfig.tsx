@@ -1,28 +1,33 @@
 import { useState } from "preact/hooks";
 import { send } from "../../lib/api";
-import { topicApi } from "../../lib/url";
+import type { Config } from "../../types";
 import { FormDialog } from "../../ui/Dialog";
 import { Checkbox, Input } from "../../ui/Field";
 import { Notice } from "../../ui/Notice";
 import { toast } from "../../ui/Toasts";
-import { type Config, readable } from "./config";
+import { type Owner, readable } from "./config";
 
-const CAN_LOSE_RECORDS = /^(retention\.|cleanup\.policy$|unclean\.)/;
+const CAN_LOSE_RECORDS = /^(log\.)?(retention\.|cleanup\.policy$|unclean\.)/;
 
 interface Props {
-  topic: string;
+  owner: Owner;
   config: Config;
   onChange(): void;
   onClose(): void;
 }
 
-export function EditConfig({ topic, config: { name, value: current, source }, onChange, onClose }: Props) {
+export function EditConfig({
+  owner,
+  config: { name, value: current, source, is_sensitive },
+  onChange,
+  onClose,
+}: Props) {
   const [value, setValue] = useState(current ?? "");
   const [reset, setReset] = useState(false);
   const risky = CAN_LOSE_RECORDS.test(name);
 
   async function save() {
-    await send("PATCH", topicApi(topic), { configs: { [name]: reset ? null : value } });
+    await send("PATCH", owner.api, { configs: { [name]: reset ? null : value } });
     toast(`${reset ? "Reset" : "Changed"} ${name}`);
     onChange();
     onClose();
@@ -30,10 +35,18 @@ export function EditConfig({ topic, config: { name, value: current, source }, on
 
   return (
     <FormDialog title={`Edit ${name}`} action="Save" destructive={risky} onSubmit={save} onClose={onClose}>
-      <Input label="Value" hint={readable(name, value)} disabled={reset} value={value} onValue={setValue} />
-      {source === "topic" && (
-        <Checkbox label="Remove the topic's value and use the default" value={reset} onValue={setReset} />
+      <Input
+        label="Value"
+        {...(is_sensitive && { type: "password", autocomplete: "new-password", required: true })}
+        hint={readable(name, value)}
+        disabled={reset}
+        value={value}
+        onValue={setValue}
+      />
+      {source === owner.source && (
+        <Checkbox label={`Remove the ${source}'s value and use the default`} value={reset} onValue={setReset} />
       )}
+      {owner.source === "broker" && <p class="muted">It applies to this node only, at once, and overrides its file.</p>}
       {risky && (
         <Notice tone="warning">This config decides which records are kept. Deleted records cannot be restored.</Notice>
       )}

@@ -14,9 +14,14 @@ const COLUMNS: Column<Row>[] = [
       <Name value={`${topic}-${partition}`} href={topicLink(topic, { tab: "records", partition })} />
     ),
   },
-  { title: "Core", kind: "number", cell: (row) => row.core },
-  { title: "In", kind: "number", cell: (row) => rate(row.in_bytes_per_second) },
-  { title: "Out", kind: "number", cell: (row) => rate(row.out_bytes_per_second) },
+  { title: "Core", kind: "number", sort: (row) => row.core, cell: (row) => row.core },
+  { title: "In", kind: "number", sort: (row) => row.in_bytes_per_second, cell: (row) => rate(row.in_bytes_per_second) },
+  {
+    title: "Out",
+    kind: "number",
+    sort: (row) => row.out_bytes_per_second,
+    cell: (row) => rate(row.out_bytes_per_second),
+  },
 ];
 
 const traffic = (row: Row) => row.in_bytes_per_second + row.out_bytes_per_second;
@@ -30,6 +35,7 @@ export function Hottest({ cores, shown }: { cores: Core[]; shown: number }) {
     <div class="hottest">
       <Table
         label="Hottest partitions"
+        sortParam="sort_hottest"
         columns={COLUMNS}
         rows={rows}
         rowKey={(row) => `${row.core}/${partitionKey(row)}`}

@@ -11,6 +11,7 @@ import { Missing } from "../../ui/Missing";
 import { PageHeader } from "../../ui/PageHeader";
 import { Stat, Stats } from "../../ui/Stats";
 import { Tabs } from "../../ui/Tabs";
+import { DeleteGroup } from "./DeleteGroup";
 import { Members } from "./Members";
 import { Offsets } from "./Offsets";
 import { ResetOffsets } from "./ResetOffsets";
@@ -59,10 +60,19 @@ export function GroupPage({ id }: { id: string }) {
   const tab = choiceParam(useRoute().params, "tab", ["offsets", "members"]);
   const resource = usePoll<Group>(groupApi(id), 3000);
   const { data, reload } = resource;
-  const tabs = Object.entries(TABS).map(([id, title]) => ({ id, title, href: withParams({ tab: id, page: null }) }));
+  const tabs = Object.entries(TABS).map(([id, title]) => ({
+    id,
+    title,
+    href: withParams({ tab: id, page: null, sort: null }),
+  }));
   return (
     <>
       <PageHeader title={id} parent={{ title: "Groups", href: "#/groups" }}>
+        {data && (
+          <ChangeButton kind="danger" dialog={(close) => <DeleteGroup group={data} onClose={close} />}>
+            Delete group
+          </ChangeButton>
+        )}
         {data && (
           <ChangeButton dialog={(close) => <ResetOffsets group={data} onChange={reload} onClose={close} />}>
             Reset offsets

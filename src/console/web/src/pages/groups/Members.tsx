@@ -22,14 +22,20 @@ function Assignment({ member: { assignment } }: { member: Member }) {
 }
 
 const COLUMNS: Column<Member>[] = [
-  { title: "Client", cell: (member) => <Name value={member.client_id} /> },
-  { title: "Host", cell: (member) => <Name value={member.host} /> },
-  { title: "Member ID", cell: (member) => <Name value={member.id} /> },
+  { title: "Client", sort: (member) => member.client_id, cell: (member) => <Name value={member.client_id} /> },
+  { title: "Host", sort: (member) => member.host, cell: (member) => <Name value={member.host} /> },
+  { title: "Member ID", sort: (member) => member.id, cell: (member) => <Name value={member.id} /> },
   {
     title: "Instance ID",
+    sort: (member) => member.instance_id,
     cell: ({ instance_id: id }) => (id === null ? <span class="muted">None</span> : <Name value={id} />),
   },
-  { title: "Partitions", kind: "wide", cell: (member) => <Assignment member={member} /> },
+  {
+    title: "Partitions",
+    kind: "wide",
+    sort: ({ assignment }) => assignment.flatMap(({ partitions }) => partitions).length,
+    cell: (member) => <Assignment member={member} />,
+  },
 ];
 
 export function Members({ members }: { members: Member[] }) {

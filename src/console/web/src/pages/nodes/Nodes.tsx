@@ -1,4 +1,5 @@
 import { count, duration, percent, rate, size, UNKNOWN } from "../../lib/format";
+import { nodeLink } from "../../lib/url";
 import type { NodeSummary } from "../../types";
 import { Badge } from "../../ui/Badge";
 import { Card } from "../../ui/Card";
@@ -13,27 +14,44 @@ function State({ node }: { node: NodeSummary }) {
   return node.stats ? <Badge tone="good">Active</Badge> : <Badge tone="warning">Not reporting</Badge>;
 }
 
+export function NodeState({ node }: { node: NodeSummary }) {
+  return (
+    <>
+      <span title={node.error ?? undefined}>
+        <State node={node} />
+      </span>
+      {node.is_controller && <Badge>Controller</Badge>}
+    </>
+  );
+}
+
 const COLUMNS: Column<NodeSummary>[] = [
   {
     title: "Node",
+    sort: ({ id }) => id,
     cell: (node) => (
       <span class="inline">
-        <strong title={node.stats ? `Version ${node.stats.version}` : undefined}>{node.id}</strong>
-        <span title={node.error ?? undefined}>
-          <State node={node} />
-        </span>
-        {node.is_controller && <Badge>Controller</Badge>}
+        <a
+          class="name node-name"
+          href={nodeLink(node.id)}
+          title={node.stats ? `Version ${node.stats.version}` : undefined}
+        >
+          Node {node.id}
+        </a>
+        <NodeState node={node} />
       </span>
     ),
   },
   {
     title: "Address",
     kind: "wide",
+    sort: ({ address }) => address,
     cell: ({ address, rack }) => <Name value={[address, rack && `rack ${rack}`].filter(Boolean).join(" · ")} />,
   },
   {
     title: "Load",
     kind: "measure",
+    sort: ({ stats }) => stats?.load,
     cell: ({ stats }) =>
       stats ? (
         <Meter share={stats.load} warns>
@@ -43,24 +61,55 @@ const COLUMNS: Column<NodeSummary>[] = [
         UNKNOWN
       ),
   },
-  { title: "In", kind: "number", cell: ({ stats }) => rate(stats?.in_bytes_per_second) },
-  { title: "Out", kind: "number", cell: ({ stats }) => rate(stats?.out_bytes_per_second) },
-  { title: "Leaders / replicas", kind: "number", cell: (node) => `${count(node.leaders)} / ${count(node.replicas)}` },
-  { title: "Connections", kind: "number", cell: ({ stats }) => count(stats?.connections) },
-  { title: "Memory", kind: "number", cell: ({ stats }) => size(stats?.resident_bytes) },
+  {
+    title: "In",
+    kind: "number",
+    sort: ({ stats }) => stats?.in_bytes_per_second,
+    cell: ({ stats }) => rate(stats?.in_bytes_per_second),
+  },
+  {
+    title: "Out",
+    kind: "number",
+    sort: ({ stats }) => stats?.out_bytes_per_second,
+    cell: ({ stats }) => rate(stats?.out_bytes_per_second),
+  },
+  {
+    title: "Leaders / replicas",
+    kind: "number",
+    sort: ({ leaders }) => leaders,
+    cell: (node) => `${count(node.leaders)} / ${count(node.replicas)}`,
+  },
+  {
+    title: "Connections",
+    kind: "number",
+    sort: ({ stats }) => stats?.connections,
+    cell: ({ stats }) => count(stats?.connections),
+  },
+  {
+    title: "Memory",
+    kind: "number",
+    sort: ({ stats }) => stats?.resident_bytes,
+    cell: ({ stats }) => size(stats?.resident_bytes),
+  },
   {
     title: "Disk free",
     kind: "number",
+    sort: ({ stats }) => stats?.disk_free_bytes,
     cell: ({ stats }) => <span title={`Of ${size(stats?.disk_total_bytes)}`}>{size(stats?.disk_free_bytes)}</span>,
   },
-  { title: "Uptime", kind: "number", cell: ({ stats }) => duration(stats?.uptime_seconds) },
+  {
+    title: "Uptime",
+    kind: "number",
+    sort: ({ stats }) => stats?.uptime_seconds,
+    cell: ({ stats }) => duration(stats?.uptime_seconds),
+  },
 ];
 
 export function Nodes({ nodes }: { nodes: NodeSummary[] }) {
   return (
     <Card title="Nodes" aside={<a href="#/cores">View cores</a>}>
       {nodes.length > 0 ? (
-        <Table label="Nodes" columns={COLUMNS} rows={nodes} rowKey={(node) => node.id} />
+        <Table label="Nodes" columns={COLUMNS} rows={nodes} rowKey={(node) => node.id} defaultSort="node" />
       ) : (
         <Empty title="This node has not joined a cluster yet" />
       )}

@@ -3,14 +3,14 @@ import { choiceParam, setParams, useRoute } from "../../lib/router";
 import { latest } from "../../lib/series";
 import { url } from "../../lib/url";
 import { usePoll } from "../../lib/usePoll";
-import type { History, Overview } from "../../types";
-import { ChartCard } from "../../ui/ChartCard";
+import type { Overview } from "../../types";
 import { Segmented } from "../../ui/Field";
 import { Loaded } from "../../ui/Loaded";
 import { PageHeader } from "../../ui/PageHeader";
 import { Stat, Stats } from "../../ui/Stats";
+import { Nodes } from "../nodes/Nodes";
+import { Charts } from "./Charts";
 import { HotTopics } from "./HotTopics";
-import { Nodes } from "./Nodes";
 import { Problems } from "./Problems";
 
 const HEALTH = { healthy: ["good", "Healthy"], degraded: ["warning", "Degraded"], critical: ["critical", "Critical"] };
@@ -45,32 +45,6 @@ function Summary({ overview: { health, nodes, problems, history, topics, partiti
         {latency(latest(history.produce_p99_seconds))}
       </Stat>
     </Stats>
-  );
-}
-
-function Charts({ history }: { history: History }) {
-  return (
-    <div class="columns">
-      <ChartCard
-        title="Throughput"
-        times={history.time_ms}
-        format={rate}
-        series={[
-          { label: "In", values: history.in_bytes_per_second },
-          { label: "Out", values: history.out_bytes_per_second },
-        ]}
-      />
-      <ChartCard
-        title="Produce latency"
-        times={history.time_ms}
-        format={latency}
-        empty="No produce requests in this period"
-        series={[
-          { label: "p50", values: history.produce_p50_seconds },
-          { label: "p99", values: history.produce_p99_seconds },
-        ]}
-      />
-    </div>
   );
 }
 

@@ -55,15 +55,21 @@ export function RecordTable({
                       {timestamp(record.timestamp_ms)}
                     </button>
                   </td>
-                  <td class="number">{record.partition}</td>
-                  <td class="number">{count(record.offset)}</td>
-                  <td>
+                  <td class="number" data-title="Partition">
+                    {record.partition}
+                  </td>
+                  <td class="number" data-title="Offset">
+                    {count(record.offset)}
+                  </td>
+                  <td data-title="Key">
                     <Payload data={record.key} format={format} />
                   </td>
-                  <td>
+                  <td class="full" data-title="Value">
                     <Payload data={record.value} format={format} />
                   </td>
-                  <td class="number">{size(record.value?.size)}</td>
+                  <td class="number" data-title="Size">
+                    {size(record.value?.size)}
+                  </td>
                 </tr>
                 {open && (
                   <tr>

@@ -20,21 +20,27 @@ function State({ partition: { leader, isr, replicas } }: { partition: Partition 
 export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
   const largest = Math.max(...partitions.items.map((row) => row.size_bytes ?? 0));
   const columns: Column<Partition>[] = [
-    { title: "Partition", cell: (row) => <strong>{row.partition}</strong> },
-    { title: "State", cell: (row) => <State partition={row} /> },
-    { title: "Leader", cell: ({ leader }) => (leader === null ? UNKNOWN : <NodeChips ids={[leader]} />) },
+    { title: "Partition", sort: "partition", cell: (row) => <strong>{row.partition}</strong> },
+    { title: "State", sort: "state", cell: (row) => <State partition={row} /> },
+    {
+      title: "Leader",
+      sort: "leader",
+      cell: ({ leader }) => (leader === null ? UNKNOWN : <NodeChips ids={[leader]} />),
+    },
     {
       title: "Replicas",
+      sort: "replicas",
       cell: ({ replicas, isr }) => (
         <NodeChips ids={replicas} mark={(id) => (isr.includes(id) ? undefined : ["critical", "out of sync"])} />
       ),
     },
-    { title: "In sync", cell: ({ isr }) => <NodeChips ids={isr} /> },
-    { title: "Start offset", kind: "number", cell: (row) => count(row.start_offset) },
-    { title: "End offset", kind: "number", cell: (row) => count(row.end_offset) },
+    { title: "In sync", sort: "isr", cell: ({ isr }) => <NodeChips ids={isr} /> },
+    { title: "Start offset", kind: "number", sort: "start_offset", cell: (row) => count(row.start_offset) },
+    { title: "End offset", kind: "number", sort: "end_offset", cell: (row) => count(row.end_offset) },
     {
       title: "Size",
       kind: "measure",
+      sort: "size_bytes",
       cell: ({ size_bytes: bytes }) =>
         bytes === null ? UNKNOWN : <Meter share={bytes / largest}>{size(bytes)}</Meter>,
     },
@@ -46,7 +52,13 @@ export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
   ];
   return (
     <Card>
-      <Table label="Partitions" columns={columns} rows={partitions.items} rowKey={(row) => row.partition} />
+      <Table
+        label="Partitions"
+        columns={columns}
+        rows={partitions.items}
+        rowKey={(row) => row.partition}
+        defaultSort="partition"
+      />
       <Pager total={partitions.total} />
     </Card>
   );

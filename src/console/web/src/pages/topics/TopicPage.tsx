@@ -5,19 +5,30 @@ import { topicApi, topicLink, url } from "../../lib/url";
 import { usePoll } from "../../lib/usePoll";
 import type { Topic } from "../../types";
 import { ChangeButton } from "../../ui/Button";
+import { Card } from "../../ui/Card";
 import { Loaded } from "../../ui/Loaded";
+import { Empty } from "../../ui/Notice";
 import { PageHeader } from "../../ui/PageHeader";
-import { usePage } from "../../ui/Pager";
+import { useListParams } from "../../ui/Table";
 import { Tabs } from "../../ui/Tabs";
+import { Configs } from "../configs/Configs";
 import { ProduceRecord } from "../records/ProduceRecord";
 import { RecordBrowser } from "../records/RecordBrowser";
 import { AddPartitions } from "./AddPartitions";
-import { Configs } from "./Configs";
+import { Consumers } from "./Consumers";
 import { DeleteTopic } from "./DeleteTopic";
 import { Partitions } from "./Partitions";
+import { Throughput } from "./Throughput";
 import { TopicCores } from "./TopicCores";
 
-const TABS = { partitions: "Partitions", records: "Records", configs: "Configs", cores: "Cores" };
+const TABS = {
+  partitions: "Partitions",
+  records: "Records",
+  consumers: "Consumers",
+  throughput: "Throughput",
+  configs: "Configs",
+  cores: "Cores",
+};
 
 function describe({ id, partitions: { total, items } }: Topic): string {
   const sizes = items.map((partition) => partition.size_bytes);
@@ -47,9 +58,32 @@ function Actions({ topic, onChange }: { topic: Topic; onChange(): void }) {
   );
 }
 
+function TopicConfigs({ topic: { name, configs }, onChange }: { topic: Topic; onChange(): void }) {
+  if (configs !== null)
+    return <Configs owner={{ source: "topic", api: topicApi(name) }} configs={configs} onChange={onChange} />;
+  return (
+    <Card>
+      <Empty icon="lock" title="Not allowed">
+        Seeing the configs needs the DescribeConfigs permission on this topic.
+      </Empty>
+    </Card>
+  );
+}
+
 export function TopicPage({ name }: { name: string }) {
-  const tab = choiceParam(useRoute().params, "tab", ["partitions", "records", "configs", "cores"]);
-  const resource = usePoll<Topic>(url(topicApi(name), usePage()), 3000);
+  const tab = choiceParam(useRoute().params, "tab", [
+    "partitions",
+    "records",
+    "consumers",
+    "throughput",
+    "configs",
+    "cores",
+  ]);
+  const { sort, offset, limit } = useListParams();
+  const resource = usePoll<Topic>(
+    url(topicApi(name), tab === "partitions" ? { sort, offset, limit } : { offset: 0, limit }),
+    3000,
+  );
   const { data, reload } = resource;
   return (
     <>
@@ -65,7 +99,9 @@ export function TopicPage({ name }: { name: string }) {
           <>
             {tab === "partitions" && <Partitions topic={topic} />}
             {tab === "records" && <RecordBrowser topic={topic} />}
-            {tab === "configs" && <Configs topic={topic} onChange={reload} />}
+            {tab === "consumers" && <Consumers name={topic.name} />}
+            {tab === "throughput" && <Throughput name={topic.name} />}
+            {tab === "configs" && <TopicConfigs topic={topic} onChange={reload} />}
             {tab === "cores" && <TopicCores name={topic.name} />}
           </>
         )}

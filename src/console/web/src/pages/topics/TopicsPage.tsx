@@ -10,9 +10,9 @@ import { Checkbox } from "../../ui/Field";
 import { Loaded } from "../../ui/Loaded";
 import { Empty } from "../../ui/Notice";
 import { PageHeader } from "../../ui/PageHeader";
-import { Pager, usePage } from "../../ui/Pager";
+import { Pager } from "../../ui/Pager";
 import { SearchBox } from "../../ui/SearchBox";
-import { type Column, Table } from "../../ui/Table";
+import { type Column, Table, useListParams } from "../../ui/Table";
 import { TopicName } from "../../ui/Text";
 import { CreateTopic } from "./CreateTopic";
 import { Replication } from "./Replication";
@@ -21,6 +21,7 @@ const COLUMNS: Column<TopicSummary>[] = [
   {
     title: "Name",
     kind: "wide",
+    sort: "name",
     cell: (topic) => (
       <span class="inline">
         <TopicName name={topic.name} />
@@ -28,17 +29,22 @@ const COLUMNS: Column<TopicSummary>[] = [
       </span>
     ),
   },
-  { title: "State", cell: (topic) => <Replication offline={topic.offline} underReplicated={topic.under_replicated} /> },
-  { title: "Partitions", kind: "number", cell: (topic) => count(topic.partitions) },
-  { title: "Replicas", kind: "number", cell: (topic) => topic.replication_factor },
-  { title: "Size", kind: "number", cell: (topic) => size(topic.size_bytes) },
+  {
+    title: "State",
+    sort: "state",
+    cell: (topic) => <Replication offline={topic.offline} underReplicated={topic.under_replicated} />,
+  },
+  { title: "Partitions", kind: "number", sort: "partitions", cell: (topic) => count(topic.partitions) },
+  { title: "Replicas", kind: "number", sort: "replication_factor", cell: (topic) => topic.replication_factor },
+  { title: "Size", kind: "number", sort: "size_bytes", cell: (topic) => size(topic.size_bytes) },
 ];
 
 export function TopicsPage() {
   const { params } = useRoute();
-  const search = params.get("search");
+  const list = useListParams();
+  const { search } = list;
   const internal = params.get("internal") === "true";
-  const topics = usePoll<Page<TopicSummary>>(url("/v1/topics", { search, internal, ...usePage() }), 5000);
+  const topics = usePoll<Page<TopicSummary>>(url("/v1/topics", { ...list, internal }), 5000);
   return (
     <>
       <PageHeader title="Topics">
@@ -58,7 +64,9 @@ export function TopicsPage() {
       <Loaded resource={topics}>
         {({ items, total }) => (
           <Card>
-            {total > 0 && <Table label="Topics" columns={COLUMNS} rows={items} rowKey={(topic) => topic.name} />}
+            {total > 0 && (
+              <Table label="Topics" columns={COLUMNS} rows={items} rowKey={(topic) => topic.name} defaultSort="name" />
+            )}
             {total === 0 && search && <Empty icon="search" title="No topic matches" />}
             {total === 0 && !search && <Empty title="No topics">Create one to start producing records.</Empty>}
             <Pager total={total} />

@@ -1,0 +1,126 @@
+//! Lists, adds and removes ACLs.
+
+use serde::{Deserialize, Serialize};
+
+use super::check_text;
+use super::paging::{ListQuery, Page, matcher};
+use super::sorting::{Field, Key};
+use crate::base::compact::SortCompact;
+use crate::client::responses::Status;
+use crate::client::{Client, ClientError, Cluster};
+use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::security::acl::validation::{
+    check_name, check_new_host, check_operations, java_form, parse_principal,
+};
+use crate::security::acl::{Acl, CLUSTER, PatternType, ResourceType};
+
+/// Each is a line in the audit log.
+const ACLS_MAX: usize = 100;
+
+const FIELDS: &[Field<Acl>] = &[
+    ("principal", |it| Key::Text(&it.principal)),
+    ("permission", |it| Key::Text(it.permission.name())),
+    ("operation", |it| Key::Text(it.operation.name())),
+    ("resource", |it| Key::Text(it.resource.name())),
+    ("pattern", |it| Key::Text(it.pattern.name())),
+    ("name", |it| Key::Text(&it.name)),
+    ("host", |it| Key::Text(&it.host)),
+];
+
+pub(super) async fn list(
+    session: Session,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Page<Acl>>, ApiError> {
+    let (window, order) = (query.window()?, query.order("principal", FIELDS)?);
+    let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let is_wanted = matcher(&query.search);
+        let mut acls = cluster.patiently(|it| it.home().acls())?;
+        acls.retain(|it| is_wanted(&it.principal) || is_wanted(&it.name) || is_wanted(&it.host));
+        acls.sort_compact();
+        order.sort(&mut acls);
+        Ok(Json(window.cut(acls)))
+    };
+    session.kafka(Need::Describe, list).await
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Acls {
+    acls: Vec<Acl>,
+}
+
+pub(super) async fn add(
+    session: Session,
+    Json(Acls { mut acls }): Json<Acls>,
+) -> Result<Json<Acls>, ApiError> {
+    check_sizes(&acls)?;
+    for acl in &mut acls {
+        acl.host = java_form(&acl.host);
+        check_new(acl).map_err(ApiError::bad_request)?;
+    }
+    change(session, acls, "add", Client::create_acls, true).await
+}
+
+pub(super) async fn remove(
+    session: Session,
+    Json(Acls { acls }): Json<Acls>,
+) -> Result<Json<Acls>, ApiError> {
+    check_sizes(&acls)?;
+    change(session, acls, "remove", Client::delete_acls, false).await
+}
+
+type Request = fn(&mut Client, &[Acl]) -> Result<Vec<Status>, ClientError>;
+
+/// Brokers decide on each ACL separately, so those that were changed are logged also if another fails.
+async fn change(
+    session: Session,
+    acls: Vec<Acl>,
+    verb: &'static str,
+    request: Request,
+    should_exist: bool,
+) -> Result<Json<Acls>, ApiError> {
+    let auditor = session.clone();
+    let need = Need::Change(format!("{verb} ACLs"));
+    let change = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let (changed, outcome) =
+            cluster.change_acls(&acls, &format!("cannot {verb} ACLs"), request);
+        for acl in &changed {
+            auditor.log_change(&format!("{verb} the ACL {acl}"));
+        }
+        cluster.await_acls(&changed, should_exist);
+        outcome.map_err(|error| {
+            let mut error = ApiError::from(error);
+            if !changed.is_empty() {
+                error.message += &format!("; {} of them succeeded", changed.len());
+            }
+            error
+        })?;
+        Ok(Json(Acls { acls: changed }))
+    };
+    session.kafka(need, change).await
+}
+
+fn check_sizes(acls: &[Acl]) -> Result<(), ApiError> {
+    if !(1..=ACLS_MAX).contains(&acls.len()) {
+        return Err(ApiError::bad_request(format!(
+            "give 1 to {ACLS_MAX} `acls`"
+        )));
+    }
+    acls.iter().try_for_each(|acl| {
+        check_text("principal", &acl.principal)?;
+        check_text("name", &acl.name)?;
+        check_text("host", &acl.host)
+    })
+}
+
+fn check_new(acl: &Acl) -> Result<(), String> {
+    parse_principal(&acl.principal)?;
+    check_operations(acl.resource, &[acl.operation])?;
+    check_name(&acl.name, acl.pattern)?;
+    if acl.resource == ResourceType::Cluster
+        && (acl.name != CLUSTER || acl.pattern != PatternType::Literal)
+    {
+        return Err(format!("give the literal name `{CLUSTER}` for the cluster"));
+    }
+    check_new_host(&acl.host)
+}

@@ -1,0 +1,192 @@
+//! Lists, creates and deletes SCRAM users, and changes their passwords. No response or log line has a password.
+
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+
+use super::check_text;
+use super::paging::{ListQuery, Page, matcher};
+use super::sorting::{Field, Key};
+use crate::base::compact::CollectCompact;
+use crate::client::users::Credentials;
+use crate::client::{ClientError, Cluster};
+use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::security::audit::shorten;
+use crate::security::sasl::credential::{ITERATIONS, ScramMechanism};
+
+const FIELDS: &[Field<User>] = &[("name", |it| Key::Text(&it.name))];
+
+#[derive(Debug, Serialize)]
+pub(super) struct User {
+    name: String,
+    credentials: Vec<Credential>,
+}
+
+#[derive(Debug, Serialize)]
+struct Credential {
+    mechanism: ScramMechanism,
+    iterations: u32,
+}
+
+impl User {
+    fn new(name: String, credentials: Credentials) -> Self {
+        let credential = |(mechanism, iterations)| Credential {
+            mechanism,
+            iterations,
+        };
+        Self {
+            name,
+            credentials: credentials.into_iter().map(credential).collect(),
+        }
+    }
+}
+
+pub(super) async fn list(
+    session: Session,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Page<User>>, ApiError> {
+    let (window, order) = (query.window()?, query.order("name", FIELDS)?);
+    let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let is_wanted = matcher(&query.search);
+        let all = cluster.patiently(|it| it.home().users(None))?.into_iter();
+        let mut users: Vec<User> = all
+            .filter(|(name, _)| is_wanted(name))
+            .map(|(name, credentials)| User::new(name, credentials))
+            .collect();
+        order.sort(&mut users);
+        Ok(Json(window.cut(users)))
+    };
+    session.kafka(Need::Describe, list).await
+}
+
+/// Not `Debug`, so that it cannot be logged.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Password {
+    name: String,
+    password: String,
+    mechanism: Option<ScramMechanism>,
+    iterations: Option<u32>,
+}
+
+impl Password {
+    fn check(&self) -> Result<(), ApiError> {
+        check_text("name", &self.name)?;
+        check_text("password", &self.password)?;
+        match self.iterations.is_none_or(|it| ITERATIONS.contains(&it)) {
+            true => Ok(()),
+            false => Err(ApiError::bad_request(format!(
+                "give {} to {} `iterations`",
+                ITERATIONS.start(),
+                ITERATIONS.end()
+            ))),
+        }
+    }
+
+    /// Sets it for the chosen mechanism, else for those that the user has, else for all.
+    fn set(self, cluster: &mut Cluster, mut stored: Credentials) -> Result<Json<User>, ApiError> {
+        let is_wanted = |it: &ScramMechanism| match self.mechanism {
+            Some(only) => only == *it,
+            None => stored.is_empty() || stored.contains_key(it),
+        };
+        let iterations = |it| {
+            let before = stored.get(&it).copied();
+            self.iterations.or(before).unwrap_or(*ITERATIONS.start())
+        };
+        let wanted: Credentials = (ScramMechanism::ALL.into_iter())
+            .filter(is_wanted)
+            .map(|it| (it, iterations(it)))
+            .collect_compact();
+        for (done, (&mechanism, &iterations)) in wanted.iter().enumerate() {
+            cluster
+                .with_failover(|it| {
+                    it.home()
+                        .set_credential(&self.name, mechanism, &self.password, iterations)
+                })
+                .map_err(|error| partly(error, done))?;
+        }
+        stored.extend(wanted);
+        cluster
+            .await_brokers(|it| Ok(it.users(Some(&self.name))?.get(&self.name) == Some(&stored)));
+        Ok(Json(User::new(self.name, stored)))
+    }
+}
+
+pub(super) async fn create(
+    session: Session,
+    Json(body): Json<Password>,
+) -> Result<Json<User>, ApiError> {
+    body.check()?;
+    if body.name.starts_with("User:") {
+        return Err(ApiError::bad_request(
+            "give the user's name without `User:`",
+        ));
+    }
+    let need = Need::Change(format!("create user {}", shorten(&body.name)));
+    let create = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        if find(cluster, &body.name)?.is_some() {
+            let message = "the user exists already; change its password, or choose another name";
+            return Err(ApiError::new(StatusCode::CONFLICT, "user_exists", message));
+        }
+        body.set(cluster, Credentials::new())
+    };
+    session.kafka(need, create).await
+}
+
+pub(super) async fn update(
+    session: Session,
+    Json(body): Json<Password>,
+) -> Result<Json<User>, ApiError> {
+    body.check()?;
+    let need = Need::Change(format!(
+        "change the password of user {}",
+        shorten(&body.name)
+    ));
+    let update = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let stored = find(cluster, &body.name)?.ok_or_else(no_user)?;
+        body.set(cluster, stored)
+    };
+    session.kafka(need, update).await
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Name {
+    name: String,
+}
+
+pub(super) async fn delete(
+    session: Session,
+    Query(Name { name }): Query<Name>,
+) -> Result<Json<Name>, ApiError> {
+    check_text("name", &name)?;
+    let need = Need::Change(format!("delete user {}", shorten(&name)));
+    let delete = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let stored = find(cluster, &name)?.ok_or_else(no_user)?;
+        for (done, mechanism) in stored.into_keys().enumerate() {
+            cluster
+                .with_failover(|it| it.home().delete_credential(&name, mechanism))
+                .map_err(|error| partly(error, done))?;
+        }
+        cluster.await_brokers(|it| Ok(it.users(Some(&name))?.is_empty()));
+        Ok(Json(Name { name }))
+    };
+    session.kafka(need, delete).await
+}
+
+fn find(cluster: &mut Cluster, name: &str) -> Result<Option<Credentials>, ClientError> {
+    let mut users = cluster.patiently(|it| it.home().users(Some(name)))?;
+    Ok(users.remove(name))
+}
+
+fn no_user() -> ApiError {
+    ApiError::not_found("there is no such SCRAM user; the list of users shows what there is")
+}
+
+/// Each mechanism takes a request of its own, so a failure may follow a success.
+fn partly(error: ClientError, done: usize) -> ApiError {
+    let mut error = ApiError::from(error);
+    if done > 0 {
+        error.message += "; the other mechanism was changed";
+    }
+    error
+}

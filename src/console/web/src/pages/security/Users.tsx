@@ -1,0 +1,123 @@
+import { useState } from "preact/hooks";
+import { send } from "../../lib/api";
+import { count } from "../../lib/format";
+import { url } from "../../lib/url";
+import type { User } from "../../types";
+import { ChangeButton } from "../../ui/Button";
+import { FormDialog } from "../../ui/Dialog";
+import { Input, Select } from "../../ui/Field";
+import { Notice } from "../../ui/Notice";
+import { type Column, Table } from "../../ui/Table";
+import { Code, Name } from "../../ui/Text";
+import { toast } from "../../ui/Toasts";
+import { type Change, List, useList } from "./List";
+
+/** Creates a user, or changes the password of `user`. */
+function SetPassword({ user, onChange, onClose }: Change & { user?: User }) {
+  const [name, setName] = useState(user?.name ?? "");
+  const [password, setPassword] = useState("");
+  const [repeated, setRepeated] = useState("");
+  const [mechanism, setMechanism] = useState("");
+
+  async function save() {
+    if (password !== repeated) throw new Error("The passwords differ.");
+    await send(user ? "PATCH" : "POST", "/v1/users", { name, password, mechanism: mechanism || undefined });
+    toast(user ? `Changed the password of ${name}` : `Created ${name}`);
+    onChange();
+    onClose();
+  }
+
+  const secret = { type: "password", autocomplete: "new-password", required: true } as const;
+  return (
+    <FormDialog
+      title={user ? "Change password" : "Create user"}
+      action={user ? "Save" : "Create"}
+      onSubmit={save}
+      onClose={onClose}
+    >
+      {user ? (
+        <p>
+          Open connections of <Code value={name} /> stay logged in until they have to re-authenticate.
+        </p>
+      ) : (
+        <Input label="Name" hint="Without User:" required value={name} onValue={setName} />
+      )}
+      <Input label="Password" {...secret} value={password} onValue={setPassword} />
+      <Input label="Repeat the password" {...secret} value={repeated} onValue={setRepeated} />
+      <Select
+        label="Mechanism"
+        value={mechanism}
+        onValue={setMechanism}
+        options={[
+          ["", user ? "Those that the user has" : "Both"],
+          ["SCRAM-SHA-256", "SCRAM-SHA-256"],
+          ["SCRAM-SHA-512", "SCRAM-SHA-512"],
+        ]}
+      />
+      {!isSecureContext && <Notice tone="warning">Without TLS, the password crosses the network unencrypted.</Notice>}
+    </FormDialog>
+  );
+}
+
+function DeleteUser({ user: { name }, onChange, onClose }: Change & { user: User }) {
+  async function remove() {
+    await send("DELETE", url("/v1/users", { name }));
+    toast(`Deleted ${name}`);
+    onChange();
+    onClose();
+  }
+
+  return (
+    <FormDialog title="Delete user" action="Delete" destructive onSubmit={remove} onClose={onClose}>
+      <p>
+        <Code value={name} /> can then no longer log in. Its ACLs and quotas stay, and open connections stay logged in
+        until they have to re-authenticate.
+      </p>
+    </FormDialog>
+  );
+}
+
+export function Users() {
+  const resource = useList<User>("/v1/users");
+  const onChange = resource.reload;
+  const mechanism = (title: string): Column<User> => ({
+    title,
+    cell: ({ credentials }) => {
+      const credential = credentials.find(({ mechanism }) => mechanism === title);
+      return credential ? `${count(credential.iterations)} iterations` : <span class="muted">No password</span>;
+    },
+  });
+  const columns: Column<User>[] = [
+    { title: "User", kind: "wide", sort: "name", cell: ({ name }) => <Name value={name} /> },
+    mechanism("SCRAM-SHA-256"),
+    mechanism("SCRAM-SHA-512"),
+    {
+      title: "Actions",
+      kind: "action",
+      cell: (user) => (
+        <>
+          <a href={url("#/security", { tab: "acls", search: `User:${user.name}` })}>View ACLs</a>
+          <ChangeButton dialog={(close) => <SetPassword user={user} onChange={onChange} onClose={close} />}>
+            Change password
+          </ChangeButton>
+          <ChangeButton
+            kind="danger"
+            dialog={(close) => <DeleteUser user={user} onChange={onChange} onClose={close} />}
+          >
+            Delete
+          </ChangeButton>
+        </>
+      ),
+    },
+  ];
+  const add = (
+    <ChangeButton kind="primary" icon="plus" dialog={(close) => <SetPassword onChange={onChange} onClose={close} />}>
+      Create user
+    </ChangeButton>
+  );
+  return (
+    <List noun="user" resource={resource} add={add}>
+      {(users) => <Table label="Users" columns={columns} rows={users} rowKey={({ name }) => name} defaultSort="name" />}
+    </List>
+  );
+}
