@@ -1,4 +1,4 @@
-//! `KAFKA_*` environment variables, by the rules of Apache Kafka's container image.
+//! `KAFKA_*` environment variables, by the rules of Apache Kafka's container image, and Bitnami's `KAFKA_CFG_*`.
 
 use std::ffi::OsString;
 
@@ -7,6 +7,7 @@ use super::listener_keys::ListenerKey;
 use crate::base::compact::SortCompact;
 
 const PREFIX: &str = "KAFKA_";
+pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
 /// The image's scripts and the JVM read these. They are no settings.
 const NOT_SETTINGS: &[&str] = &[
@@ -37,11 +38,19 @@ pub(super) struct Variable {
     pub value: Option<String>,
 }
 
-/// The variables that stand for settings, sorted by name.
+impl Variable {
+    pub fn is_bitnami(&self) -> bool {
+        self.name.starts_with(BITNAMI_PREFIX)
+    }
+}
+
+/// The variables that stand for settings, sorted by name. Bitnami's come last, so that they override.
 pub(super) fn variables(environment: &[(OsString, OsString)]) -> Vec<Variable> {
     let variable = |(name, value): &(OsString, OsString)| {
         let (name, value) = (name.to_str()?, value.to_str());
-        let suffix = name.strip_prefix(PREFIX)?;
+        let suffix = name
+            .strip_prefix(BITNAMI_PREFIX)
+            .or(name.strip_prefix(PREFIX))?;
         (!NOT_SETTINGS.contains(&suffix) && !is_service_link(name, value)).then(|| Variable {
             name: name.to_owned(),
             key: key_of(suffix),
@@ -49,7 +58,7 @@ pub(super) fn variables(environment: &[(OsString, OsString)]) -> Vec<Variable> {
         })
     };
     let mut variables: Vec<Variable> = environment.iter().filter_map(variable).collect();
-    variables.sort_compact_by(|a, b| a.name.cmp(&b.name));
+    variables.sort_compact_by(|a, b| (a.is_bitnami(), &a.name).cmp(&(b.is_bitnami(), &b.name)));
     variables
 }
 

@@ -3,11 +3,13 @@
 //! Each source overrides those before it: `--profile`, `--config`, `KAFKA_*` variables, `--override`, other options.
 
 mod files;
+mod images;
 mod security;
 #[cfg(test)]
 mod security_tests;
 #[cfg(test)]
 mod tests;
+mod unknown;
 mod variables;
 
 use std::collections::BTreeMap;
@@ -17,16 +19,13 @@ use std::path::{Path, PathBuf};
 use super::broker::{BrokerConfig, log_dirs, node_id};
 use super::error::{ConfigError, Located, Problem};
 use super::layers::{BrokerSettings, Entries};
-use super::table::{self, Setting};
+use super::table::Setting;
 use super::value::{InvalidValue, Kind};
 use super::{
     bootstrap, cluster, families, listener_keys, per_core, providers, replicas, secrets, units,
 };
 
 pub(crate) use files::read_bytes;
-
-/// Kafka ignores these settings of clients, so they are common in brokers' files.
-const CLIENT_KEYS: [&str; 2] = ["sasl.mechanism", "security.protocol"];
 
 /// What the command line says; each of its settings goes before the files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -120,6 +119,8 @@ struct Loading {
     places: BTreeMap<String, Place>,
     problems: Vec<Located<Problem>>,
     warnings: Vec<Warning>,
+    /// Where `zookeeper.connect` is set.
+    zookeeper: Option<Place>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -179,10 +180,6 @@ impl Loading {
         here: Place,
         text_of: impl FnOnce(&'static Setting) -> Result<String, Problem>,
     ) {
-        if CLIENT_KEYS.contains(&key) {
-            let warning = format!("`{key}` has no effect: it is a setting of clients");
-            return self.warnings.push(here.locate(warning));
-        }
         let is_parameter = providers::is_parameter(key);
         let row = if is_parameter {
             providers::PROVIDERS
@@ -190,7 +187,7 @@ impl Loading {
             key
         };
         let Some(setting) = families::setting_of(row) else {
-            return self.problem(Some(here), unknown(key));
+            return self.unknown_key(key, here, unknown::Origin::Kafka);
         };
         let key = listener_keys::canonical(key);
         let checked = match text_of(setting) {
@@ -357,6 +354,7 @@ impl Loading {
         is_single_node: impl Fn(&Path) -> bool,
     ) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
         self.apply_command_line(&overrides);
+        self.refuse_zookeeper_cluster();
         self.keep_single_node_alone(&overrides, is_single_node);
         // A directory from the command line is one path, commas and all.
         if overrides.data_dir.is_some() {
@@ -418,18 +416,6 @@ fn swallowed_line(setting: &Setting) -> Problem {
     let sentence = "has another setting in its value; look for a stray backslash at the end of the line, \
                     or a missing quote";
     Problem::unusable(setting.name, sentence)
-}
-
-fn unknown(key: &str) -> Problem {
-    let advice = table::removed(key).or_else(|| families::advice(key));
-    let key = secrets::shown_key(key);
-    match advice {
-        Some(advice) => Problem::RemovedKey { key, advice },
-        None => {
-            let nearest = table::nearest_broker_setting(&key);
-            Problem::UnknownKey { key, nearest }
-        }
-    }
 }
 
 fn key_of(problem: &Problem) -> Option<&str> {

@@ -7,6 +7,19 @@ use super::table;
 use crate::base::compact::CollectCompact;
 
 pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
+pub(crate) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(crate) const OAUTH_MODULE: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+
+/// A value of `sasl.jaas.config`.
+pub(super) fn jaas_entry<'a>(
+    module: &str,
+    options: impl Iterator<Item = (String, &'a str)>,
+) -> String {
+    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
+    let options = options.map(|(name, value)| format!(" {}={}", quoted(&name), quoted(value)));
+    format!("{module} required{};", options.collect::<String>())
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum SecurityProtocol {

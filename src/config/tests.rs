@@ -132,12 +132,8 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
             "ringmain.toml:1: unknown setting `retention.ms`; did you mean `log.retention.ms`?",
         ),
         (
-            "colour.of.the.bikeshed = 1",
-            "ringmain.toml:1: unknown setting `colour.of.the.bikeshed`; remove it, or see the list of settings in Kafka's documentation",
-        ),
-        (
-            "zookeeper.connect = \"localhost:2181\"",
-            "ringmain.toml:1: `zookeeper.connect`: ZooKeeper is gone since Kafka 4.0; remove the key, metadata lives in the data directory",
+            "ssl.colour.of.the.bikeshed = 1",
+            "ringmain.toml:1: unknown setting `ssl.colour.of.the.bikeshed`; remove it, or see the list of settings in Kafka's documentation",
         ),
         (
             "num.partitions = \"three\"",
@@ -260,7 +256,7 @@ fn keys_that_toml_cannot_hold_side_by_side_say_how_to_write_them() {
 
 #[test]
 fn all_problems_are_reported_one_a_line() {
-    let message = message("num.partitions = 0\nnope.nope = 1\nlog.retention.ms = 0");
+    let message = message("num.partitions = 0\nssl.nope = 1\nlog.retention.ms = 0");
     let places: Vec<&str> = message
         .lines()
         .filter_map(|line| line.split(": ").next())

@@ -6,13 +6,14 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::{CLIENT_KEYS, Loading, Place, swallowed_line};
+use super::unknown::{Origin, cannot_be_secret, is_setting};
+use super::{Loading, Place, swallowed_line};
 use crate::base::compact::CollectCompact;
 use crate::config::error::Problem;
-use crate::config::families::{self, identity, setting_of};
+use crate::config::families::{identity, setting_of};
 use crate::config::properties::{self, Property};
 use crate::config::secrets::{is_secret, shown_key};
-use crate::config::{encoding, file, providers, table};
+use crate::config::{encoding, file, providers};
 
 /// Far above any configuration or key store. It keeps a wrong path, such as a device or a segment, from filling the memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -68,6 +69,10 @@ impl Loading {
                 self.problem(Some(here), Problem::GivenTwice { key, first_line });
                 continue;
             }
+            if !is_setting(&entry.key) {
+                self.unknown_key(&entry.key, here, Origin::Toml);
+                continue;
+            }
             self.accept(&entry.key, here, |it| file::text_of(it, &entry.value));
         }
     }
@@ -95,7 +100,7 @@ impl Loading {
             } = property;
             let here = Place::line(path, *line);
             let setting = setting_of(key);
-            if follows_secret && !resembles_setting(key) {
+            if follows_secret && !cannot_be_secret(key, value) {
                 // What reads as a key may be the second line of a private key or of a JAAS entry.
                 let sentence = "has a line that is no setting; to continue a value, end the line before it with a backslash";
                 self.problem(Some(here), Problem::unusable(option, sentence));
@@ -201,14 +206,4 @@ pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(reason));
     }
     Ok(bytes)
-}
-
-/// Whether a key is close enough to a setting that it cannot be part of a secret.
-fn resembles_setting(key: &str) -> bool {
-    setting_of(key).is_some()
-        || CLIENT_KEYS.contains(&key)
-        || families::advice(key).is_some()
-        || providers::is_parameter(key)
-        || table::removed(key).is_some()
-        || (key.contains('.') && table::nearest_broker_setting(key).is_some())
 }

@@ -186,8 +186,8 @@ fn errors_name_their_source_and_no_secret() {
             "s.properties:2: `--config` has a malformed",
         ),
         (
-            properties("num.partition=1"),
-            "s.properties:1: unknown setting `num.partition`; did",
+            properties("super.user=User:a"),
+            "s.properties:1: unknown setting `super.user`; did",
         ),
         (
             properties("delegation.token.secret.key=secret"),
@@ -225,8 +225,8 @@ fn errors_name_their_source_and_no_secret() {
             "KAFKA_NODEID: unknown setting `nodeid`; did",
         ),
         (
-            environment(&[("KAFKA_CFG_NODE_ID", "2")]),
-            "KAFKA_CFG_NODE_ID: `node.id` is set by",
+            environment(&[("KAFKA_CFG_SSL_REQUIRED", "true")]),
+            "KAFKA_CFG_SSL_REQUIRED: unknown setting",
         ),
         (
             load("f", b"", &not_utf_8),
@@ -261,6 +261,60 @@ fn variables_of_other_programs_do_not_stop_the_broker() {
             "CLUSTER_ID: has no effect: a cluster generates its id when it forms"
         ]
     );
+}
+
+#[test]
+fn a_foreign_key_after_a_secret_is_a_key_and_a_jaas_option_is_not() {
+    let (_, warnings) = properties("ssl.key.password=a\nmy.plugin.mode=fast").unwrap();
+    let expected = "s.properties:2: ignored, because `my.plugin.mode` is no setting";
+    assert_eq!(warnings[0], expected);
+    for line in ["oauth.client.id=\"a\"", "user_a.b=c", "a.B required", "a.b"] {
+        let error = properties(&format!("sasl.jaas.config=a\n{line}")).unwrap_err();
+        assert!(error.contains("a line that is no setting"), "{error}");
+    }
+}
+
+#[test]
+fn a_zookeeper_era_broker_runs_alone_unless_it_needs_others() {
+    let zookeeper = ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181");
+    let (config, warnings) = environment(&[
+        zookeeper,
+        ("KAFKA_BROKER_ID", "7"),
+        ("KAFKA_ADVERTISED_HOST_NAME", "kafka"),
+        ("KAFKA_PORT", "9094"),
+    ])
+    .unwrap();
+    assert_eq!(config.node_id.0, 7);
+    assert_eq!(config.listen.to_string(), ":9094");
+    assert_eq!(config.advertised.unwrap().to_string(), "kafka:9094");
+    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    assert!(warnings[0].contains("runs alone"), "{warnings:?}");
+
+    let factor = ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "3");
+    let error = environment(&[zookeeper, factor]).unwrap_err();
+    assert!(error.contains("`controller.quorum.voters`"), "{error}");
+    let voters = ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@localhost:9093");
+    environment(&[zookeeper, factor, voters]).unwrap();
+}
+
+#[test]
+fn bitnamis_variables_are_settings_and_users() {
+    let mut variables = vec![
+        ("KAFKA_CFG_NODE_ID", "0"),
+        ("KAFKA_NODE_ID", "5"),
+        ("KAFKA_CFG_LISTENERS", "SASL_PLAINTEXT://localhost:9092"),
+        ("KAFKA_CLIENT_USERS", "a,b"),
+        ("KAFKA_CLIENT_PASSWORDS", r"x,y\z"),
+    ];
+    let (config, warnings) = environment(&variables).unwrap();
+    assert_eq!(config.node_id.0, 0);
+    assert!(warnings[0].starts_with("KAFKA_CFG_*: "), "{warnings:?}");
+    let entries = &config.settings.static_entries;
+    assert!(entries["sasl.jaas.config"].ends_with(r#" required "user_a"="x" "user_b"="y\\z";"#));
+    assert!(entries["ringmain.scram.initial.users"].ends_with(r#"512=[name="b",password="y\z"]"#));
+    variables.pop();
+    let error = environment(&variables).unwrap_err();
+    assert!(error.contains("one password for each name"), "{error}");
 }
 
 #[test]

@@ -3,17 +3,17 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::{Loading, Place, Warning, unknown};
-use crate::config::environment::{self, Variable};
+use super::images::ImageVariables;
+use super::unknown::{Origin, is_setting};
+use super::{Loading, Place, Warning};
+use crate::config::environment::{self, BITNAMI_PREFIX, Variable};
 use crate::config::error::Problem;
 use crate::config::families::setting_of;
 use crate::config::layers::BrokerSettings;
-use crate::config::{listeners, providers, table};
+use crate::config::{listeners, providers};
 
-const LISTENERS: &str = "listeners";
-const ADVERTISED: &str = "advertised.listeners";
-/// An unknown name this close to a setting's is taken for a typing error.
-const TYPO_DISTANCE_MAX: usize = 2;
+pub(super) const LISTENERS: &str = "listeners";
+pub(super) const ADVERTISED: &str = "advertised.listeners";
 /// Where the images of Apache and Confluent look for the files that these variables name.
 const SECRETS_DIRECTORY: &str = "/etc/kafka/secrets";
 const SECRET_FILES: [(&str, &str); 5] = [
@@ -26,21 +26,34 @@ const SECRET_FILES: [(&str, &str); 5] = [
 
 impl Loading {
     pub(super) fn read_variables(&mut self, environment: &[(OsString, OsString)]) {
-        for Variable { name, key, value } in environment::variables(environment) {
+        let mut variables = environment::variables(environment);
+        if variables.iter().any(Variable::is_bitnami) {
+            let warning = "read as by Bitnami's image, but without its mounted files and its directories under /bitnami";
+            let place = Place::named(format!("{BITNAMI_PREFIX}*"));
+            self.warnings.push(place.locate(warning.to_owned()));
+        }
+        let of_images = ImageVariables::take_from(&mut variables);
+        for variable in variables {
+            let origin = match variable.is_bitnami() {
+                true => Origin::Kafka,
+                false => Origin::Variable,
+            };
+            let Variable { name, key, value } = variable;
             let here = Place::named(&name);
             let secret_file = SECRET_FILES.iter().find(|(alias, _)| *alias == key);
             if let (Some((_, key)), Some(file)) = (secret_file, &value) {
                 self.read_secret_file(key, &Path::new(SECRETS_DIRECTORY).join(file), here);
                 continue;
             }
-            if setting_of(&key).is_none() && !providers::is_parameter(&key) {
-                self.unknown_variable(&key, here);
+            if !is_setting(&key) {
+                self.unknown_key(&key, here, origin);
                 continue;
             }
             self.accept(&key, here, |setting| {
                 value.ok_or_else(|| Problem::unusable(setting.name, "is not valid UTF-8"))
             });
         }
+        self.read_image_variables(&of_images);
         // A fixed id would defeat the check that keeps the data of two clusters apart.
         if environment.iter().any(|(name, _)| name == "CLUSTER_ID") {
             let warning = "has no effect: a cluster generates its id when it forms".to_owned();
@@ -63,28 +76,6 @@ impl Loading {
                 self.warnings.push(here.locate(warning));
             }
         }
-    }
-
-    /// Other programs use the prefix too, so a name is an error only if it was clearly meant as a setting.
-    fn unknown_variable(&mut self, key: &str, here: Place) {
-        let bitnami_key = key.strip_prefix("cfg.").and_then(table::broker_setting);
-        let problem = match (bitnami_key, unknown(key)) {
-            (Some(setting), _) => Problem::unusable(
-                setting.name,
-                "is set by a variable without CFG_ in its name; rename this one",
-            ),
-            (None, Problem::UnknownKey { nearest, .. })
-                if nearest
-                    .is_none_or(|it| strsim::damerau_levenshtein(key, it) > TYPO_DISTANCE_MAX) =>
-            {
-                let hint = nearest.map(|it| format!("; did you mean `{it}`?"));
-                let hint = hint.unwrap_or_default();
-                let warning = format!("ignored, because `{key}` is no setting{hint}");
-                return self.warnings.push(here.locate(warning));
-            }
-            (None, problem) => problem,
-        };
-        self.problem(Some(here), problem);
     }
 
     /// As in Kafka's image, a broker that is given no `listeners` binds all interfaces.

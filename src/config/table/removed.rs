@@ -4,7 +4,8 @@
 pub fn removed(name: &str) -> Option<&'static str> {
     let advice = match name {
         _ if name.starts_with("zookeeper.") => {
-            "ZooKeeper is gone since Kafka 4.0; remove the key, metadata lives in the data directory"
+            "ZooKeeper is gone since Kafka 4.0; nodes keep the metadata themselves, and one without \
+             `controller.quorum.*` settings runs alone"
         }
         _ if name.starts_with("password.encoder.") => "gone since Kafka 4.0; remove the key",
         "host.name" | "port" => "gone since Kafka 3.0; use `listeners`",
@@ -29,7 +30,18 @@ pub fn removed(name: &str) -> Option<&'static str> {
         "controlled.shutdown.max.retries" | "controlled.shutdown.retry.backoff.ms" => {
             "gone since Kafka 4.0; remove the key"
         }
-        "leader.imbalance.per.broker.percentage" => "gone since Kafka 4.0; remove the key",
+        "auto.include.jmx.reporter"
+        | "delegation.token.master.key"
+        | "eligible.leader.replicas.enable"
+        | "group.coordinator.new.enable"
+        | "group.share.enable"
+        | "group.share.max.groups"
+        | "internal.metadata.max.fetch.size.in.bytes"
+        | "leader.imbalance.per.broker.percentage"
+        | "metadata.log.segment.min.bytes" => "Kafka 4.4 no longer has it; remove the key",
+        "quota.consumer.default" | "quota.producer.default" => {
+            "gone since Kafka 3.0; use `ringmain quota set`"
+        }
         _ => return None,
     };
     Some(advice)

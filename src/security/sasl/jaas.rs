@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 use super::Mechanism;
-use crate::config::security::SecuritySettings;
+use crate::config::security::{OAUTH_MODULE, PLAIN_MODULE, SecuritySettings};
 use crate::security::SecurityError;
 
 pub(super) const KEY: &str = "sasl.jaas.config";
@@ -14,11 +14,9 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 pub(super) fn login_module(mechanism: Mechanism) -> &'static str {
     match mechanism {
-        Mechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
+        Mechanism::Plain => PLAIN_MODULE,
         Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule",
-        Mechanism::OAuthBearer => {
-            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
-        }
+        Mechanism::OAuthBearer => OAUTH_MODULE,
     }
 }
 

@@ -1,0 +1,181 @@
+//! Variables that the start scripts of Bitnami's image and of ZooKeeper-era images turn into settings.
+
+use super::unknown::Origin;
+use super::variables::{ADVERTISED, LISTENERS};
+use super::{Loading, Place};
+use crate::config::environment::Variable;
+use crate::config::error::Problem;
+use crate::config::layers::BrokerSettings;
+use crate::config::listeners;
+use crate::config::security::{PLAIN_MODULE, jaas_entry};
+
+const BIND_KEYS: [&str; 2] = ["host.name", "port"];
+const ADVERTISED_KEYS: [&str; 2] = ["advertised.host.name", "advertised.port"];
+const BITNAMI_KEYS: [&str; 7] = [
+    "client.passwords",
+    "client.users",
+    "controller.password",
+    "controller.user",
+    "inter.broker.password",
+    "inter.broker.user",
+    "tls.client.auth",
+];
+
+/// The variables that [`Loading::read_image_variables`] reads, after all others.
+pub(super) struct ImageVariables(Vec<Variable>);
+
+impl ImageVariables {
+    pub fn take_from(variables: &mut Vec<Variable>) -> Self {
+        let is_bitnami = variables.iter().any(Variable::is_bitnami);
+        let is_taken = |it: &mut Variable| {
+            let key = it.key.as_str();
+            BIND_KEYS.contains(&key)
+                || ADVERTISED_KEYS.contains(&key)
+                || (is_bitnami && BITNAMI_KEYS.contains(&key))
+        };
+        Self(variables.extract_if(.., is_taken).collect())
+    }
+
+    fn find(&self, key: &str) -> Option<&Variable> {
+        self.0.iter().rfind(|it| it.key == key)
+    }
+
+    fn get(&self, key: &str) -> Option<&str> {
+        self.find(key)?.value.as_deref().filter(|it| !it.is_empty())
+    }
+
+    fn list(&self, key: &str) -> Vec<&str> {
+        let items = self.get(key).unwrap_or_default().split([',', ';']);
+        items.map(str::trim).filter(|it| !it.is_empty()).collect()
+    }
+
+    /// The user and password of `inter.broker` or `controller`.
+    fn account(&self, role: &str) -> Option<(&str, &str)> {
+        self.get(&format!("{role}.user"))
+            .zip(self.get(&format!("{role}.password")))
+    }
+
+    fn first_place(&self, keys: &[&str]) -> Option<Place> {
+        keys.iter()
+            .find_map(|key| Some(Place::named(&self.find(key)?.name)))
+    }
+}
+
+impl Loading {
+    pub(super) fn read_image_variables(&mut self, variables: &ImageVariables) {
+        self.read_host_and_port(variables);
+        self.read_bitnami_users(variables);
+        if let Some((value, place)) = variables
+            .get("tls.client.auth")
+            .zip(variables.first_place(&["tls.client.auth"]))
+        {
+            self.set_unless_given("ssl.client.auth", value.to_owned(), &place);
+        }
+    }
+
+    /// Until Kafka 3.0, these described one PLAINTEXT listener where the lists of listeners did not.
+    fn read_host_and_port(&mut self, variables: &ImageVariables) {
+        let Some(place) = variables.first_place(&[ADVERTISED_KEYS, BIND_KEYS].concat()) else {
+            return;
+        };
+        let settings = BrokerSettings::from_static(self.entries.clone());
+        let is_open =
+            !self.entries.contains_key(ADVERTISED) && !listeners::asks_for_security(&settings);
+        let binds = is_open && !self.entries.contains_key(LISTENERS);
+        let advertises = binds || (is_open && variables.first_place(&ADVERTISED_KEYS).is_some());
+        let (host, port) = (
+            variables.get("host.name"),
+            variables.get("port").unwrap_or("9092"),
+        );
+        if binds {
+            let listener = format!("PLAINTEXT://{}:{port}", host.unwrap_or_default());
+            self.set_unless_given(LISTENERS, listener, &place);
+        }
+        if advertises {
+            let host = host.filter(|it| *it != "0.0.0.0");
+            let host = variables
+                .get("advertised.host.name")
+                .or(host)
+                .unwrap_or("localhost");
+            let port = variables.get("advertised.port").unwrap_or(port);
+            self.set_unless_given(ADVERTISED, format!("PLAINTEXT://{host}:{port}"), &place);
+        }
+        for (keys, is_read, setting) in [
+            (BIND_KEYS, binds, LISTENERS),
+            (ADVERTISED_KEYS, advertises, ADVERTISED),
+        ] {
+            for Variable { name, key, .. } in keys.iter().filter_map(|it| variables.find(it)) {
+                if is_read {
+                    let warning = format!(
+                        "`{key}` is gone since Kafka 3.0, and is read as part of `{setting}`"
+                    );
+                    self.warnings.push(Place::named(name).locate(warning));
+                } else {
+                    self.unknown_key(key, Place::named(name), Origin::Variable);
+                }
+            }
+        }
+    }
+
+    /// Unlike the image, this has no default user.
+    fn read_bitnami_users(&mut self, variables: &ImageVariables) {
+        let keys = ["client.users", "inter.broker.user", "controller.user"];
+        let Some(place) = variables.first_place(&keys) else {
+            return;
+        };
+        let (names, passwords) = (
+            variables.list("client.users"),
+            variables.list("client.passwords"),
+        );
+        if names.len() != passwords.len() {
+            let sentence = "must have one password for each name in KAFKA_CLIENT_USERS";
+            return self.problem(None, Problem::unusable("KAFKA_CLIENT_PASSWORDS", sentence));
+        }
+        let mut users: Vec<(&str, &str)> = names.into_iter().zip(passwords).collect();
+        let own = variables.account("inter.broker");
+        if let Some(own) = own.filter(|own| users.iter().all(|it| it.0 != own.0)) {
+            users.push(own);
+        }
+        let mechanisms = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned();
+        self.set_unless_given("sasl.enabled.mechanisms", mechanisms, &place);
+        if !users.is_empty() {
+            self.set_unless_given("sasl.jaas.config", plain_entry(own, &users), &place);
+            let credentials = users.iter().flat_map(|(name, password)| {
+                [256, 512].map(|bits| {
+                    format!(r#"SCRAM-SHA-{bits}=[name="{name}",password="{password}"]"#)
+                })
+            });
+            let credentials = credentials.collect::<Vec<_>>().join(";");
+            self.set_unless_given("ringmain.scram.initial.users", credentials, &place);
+        }
+        let names = self.entries.get("controller.listener.names");
+        let listener = names.and_then(|it| it.split(',').next());
+        if let Some((own, listener)) = variables.account("controller").zip(listener) {
+            let prefix = format!("listener.name.{}", listener.trim().to_ascii_lowercase());
+            let key = format!("{prefix}.plain.sasl.jaas.config");
+            self.set_unless_given(&key, plain_entry(Some(own), &[own]), &place);
+            let key = format!("{prefix}.sasl.enabled.mechanisms");
+            self.set_unless_given(&key, "PLAIN".to_owned(), &place);
+        }
+    }
+
+    fn set_unless_given(&mut self, key: &str, value: String, place: &Place) {
+        if !self.entries.contains_key(key) {
+            self.accept(key, place.clone(), |_| Ok(value));
+        }
+    }
+}
+
+/// `own` is the account with which the node logs in to others.
+fn plain_entry(own: Option<(&str, &str)>, users: &[(&str, &str)]) -> String {
+    let own = own.into_iter().flat_map(|(name, password)| {
+        [
+            ("username".to_owned(), name),
+            ("password".to_owned(), password),
+        ]
+    });
+    let users = users
+        .iter()
+        .map(|(name, password)| (format!("user_{name}"), *password));
+    jaas_entry(PLAIN_MODULE, own.chain(users))
+}
