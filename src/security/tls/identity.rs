@@ -12,7 +12,7 @@ use x509_parser::certificate::X509Certificate;
 use super::certificate::parse;
 use super::signatures::PrivateKey;
 use super::store::{self, Content, Origin};
-use super::{der, pem, pkcs12, usage};
+use super::{der, jks, pem, pkcs12, usage};
 use crate::base::compact::SortCompact;
 use crate::config::security::SecuritySettings;
 use crate::security::SecurityError;
@@ -21,6 +21,7 @@ const CHAIN: &str = "ssl.keystore.certificate.chain";
 const INLINE_KEY: &str = "ssl.keystore.key";
 const KEY_PASSWORD: &str = "ssl.key.password";
 const STORE_PASSWORD: &str = "ssl.keystore.password";
+const SEVERAL_KEYS: &str = "has several private keys; only the first is used";
 const EXPIRY_WARNING_SECONDS: i64 = 14 * 86_400;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,7 +92,7 @@ fn read(
             let name = name.unwrap_or(STORE_PASSWORD);
             let mut archive = pkcs12::open(bytes, settings.get(name), &settings.name_of(name))?;
             if archive.keys.len() > 1 {
-                origin.warn("has several private keys; only the first is used");
+                origin.warn(SEVERAL_KEYS);
             }
             // The certificates of key entries go before others for the same key.
             archive
@@ -103,10 +104,37 @@ fn read(
                 archive.certs.iter().map(pkcs12::certificate).collect(),
             )
         }
+        Content::Jks(bytes) => read_jks(settings, bytes, origin)?,
     };
     let key =
         key.ok_or("has no private key; a key store needs the key and its certificate chain")?;
     certify(&key, &certificates, matches!(content, Content::Pem(_)))
+}
+
+fn read_jks(
+    settings: &SecuritySettings,
+    bytes: &[u8],
+    origin: &Origin,
+) -> Result<(Option<PrivateKeyDer<'static>>, Vec<CertificateDer<'static>>), String> {
+    let store_password = settings.get(STORE_PASSWORD);
+    let entries = jks::open(bytes, store_password, &settings.name_of(STORE_PASSWORD))?;
+    let mut keys = entries
+        .into_iter()
+        .filter_map(|it| Some((it.key?, it.chain)));
+    let Some((encrypted, chain)) = keys.next() else {
+        return Ok((None, Vec::new()));
+    };
+    if keys.next().is_some() {
+        origin.warn(SEVERAL_KEYS);
+    }
+    let password = settings.get(KEY_PASSWORD).or(store_password);
+    let key = jks::decrypt_key(encrypted, password.unwrap_or_default()).ok_or_else(|| {
+        format!(
+            "has a private key that the password does not decrypt; set `{}` to the key's own",
+            settings.name_of(KEY_PASSWORD)
+        )
+    })?;
+    Ok((Some(PrivateKeyDer::Pkcs8(key.into())), chain))
 }
 
 /// Finds the key's certificate, and from it the chain of issuers. A PEM file is one chain, whereas PKCS12 may also

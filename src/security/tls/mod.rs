@@ -9,6 +9,7 @@ mod certificate;
 mod der;
 mod https;
 mod identity;
+mod jks;
 mod mapping;
 mod pem;
 mod pkcs12;

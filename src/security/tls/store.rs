@@ -12,6 +12,7 @@ use crate::security::SecurityError;
 pub(super) enum Content {
     Pem(String),
     Pkcs12(Vec<u8>),
+    Jks(Vec<u8>),
 }
 
 /// The key and the file of a store, for messages.
@@ -44,7 +45,7 @@ pub(super) fn read(
         .unwrap_or("JKS")
         .to_ascii_uppercase();
     if !["PEM", "PKCS12", "JKS", "JCEKS"].contains(&&*kind) {
-        return Err(Origin::of_setting(settings, &type_key).error("must be PEM or PKCS12"));
+        return Err(Origin::of_setting(settings, &type_key).error("must be PEM, PKCS12 or JKS"));
     }
     let location_key_shown = settings.name_of(&location_key);
     let inline = Origin::of_setting(settings, inline_key);
@@ -68,24 +69,24 @@ pub(super) fn read(
     let bytes =
         read_file(path).map_err(|error| origin.error(format!("cannot be read: {error}")))?;
     let content = match bytes[..] {
-        [0xfe, 0xed, 0xfe, 0xed, ..] => return Err(origin.error(conversion(path, "JKS"))),
-        [0xce, 0xce, 0xce, 0xce, ..] => return Err(origin.error(conversion(path, "JCEKS"))),
+        [0xfe, 0xed, 0xfe, 0xed, ..] => Content::Jks(bytes),
+        [0xce, 0xce, 0xce, 0xce, ..] => return Err(origin.error(jceks_conversion(path))),
         // A sequence with a long length; as text, it would not be UTF-8.
         [0x30, 0x80..=0x84, ..] => Content::Pkcs12(bytes),
         _ => match String::from_utf8_lossy(&bytes) {
             text if text.contains(pem::BEGIN) => Content::Pem(text.into_owned()),
-            _ => return Err(origin.error("is empty, or neither PEM nor PKCS12")),
+            _ => return Err(origin.error("is empty, or neither PEM nor PKCS12 nor JKS")),
         },
     };
     Ok(Some((origin, content)))
 }
 
-fn conversion(path: &str, format: &str) -> String {
+fn jceks_conversion(path: &str) -> String {
     let quoted = |path: &str| format!("'{}'", path.replace('\'', r"'\''"));
-    let target = format!("{}.p12", path.trim_end_matches(".jks"));
+    let target = format!("{}.p12", path.trim_end_matches(".jceks"));
     format!(
-        "is in Java's {format} format, which is not supported; convert it with `keytool -importkeystore -srckeystore {} \
-         -srcstoretype {format} -destkeystore {} -deststoretype PKCS12` and name the new file",
+        "is in Java's JCEKS format, which is not supported; convert it with `keytool -importkeystore -srckeystore {} \
+         -srcstoretype JCEKS -destkeystore {} -deststoretype PKCS12` and name the new file",
         quoted(path),
         quoted(&target)
     )

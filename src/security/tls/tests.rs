@@ -281,6 +281,12 @@ fn the_stores_of_openssl_keytool_and_bouncy_castle_work() {
         ("openssl.p12", "keytool-trust.p12", (VERSIONS, "TLSv1.3")),
         ("bouncy-castle.p12", "bouncy-castle-trust.p12", REQUIRED),
         (
+            "keytool.jks",
+            "trust.jks",
+            ("ssl.key.password", "schlüssel"),
+        ),
+        ("openssl.p12", "trust.jks", ("ssl.truststore.password", "")),
+        (
             "openssl-legacy.p12",
             "openssl-trust.p12",
             (VERSIONS, "TLSv1.2"),
@@ -370,10 +376,18 @@ fn unusable_settings_name_the_key_and_what_to_do() {
         ("", "ca.pem", REQUIRED, "not a regular file"),
         ("generate.sh", "ca.pem", REQUIRED, "neither PEM nor PKCS12"),
         (
-            "trust.jks",
+            "trust.jceks",
             "ca.pem",
             REQUIRED,
             "keytool -importkeystore -srckeystore '",
+        ),
+        ("trust.jks", "ca.pem", REQUIRED, "has no private key"),
+        ("keytool.jks", "ca.pem", REQUIRED, "set `ssl.key.password`"),
+        (
+            "openssl.p12",
+            "trust.jks",
+            ("ssl.truststore.password", "geheim"),
+            "does not open with `ssl.truststore.password`",
         ),
         ("ca.pem", "ca.pem", REQUIRED, "has no private key"),
         (

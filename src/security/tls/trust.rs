@@ -20,7 +20,7 @@ use super::certificate::{
 };
 use super::identity::Role;
 use super::store::{self, Content, Origin};
-use super::{pem, pkcs12, subject, usage};
+use super::{jks, pem, pkcs12, subject, usage};
 use crate::base::compact::SortCompact;
 use crate::base::text::{printable, shortened};
 use crate::config::security::SecuritySettings;
@@ -85,6 +85,10 @@ impl Trust {
             Content::Pkcs12(bytes) => {
                 pkcs12::open(&bytes, settings.get(password), &settings.name_of(password))
                     .map(|it| pkcs12::trusted(&it))
+            }
+            Content::Jks(bytes) => {
+                jks::open(&bytes, settings.get(password), &settings.name_of(password))
+                    .map(jks::trusted)
             }
         };
         let certificates = certificates.map_err(|it| origin.error(it))?;
