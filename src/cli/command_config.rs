@@ -13,8 +13,8 @@ const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct CommandConfigArgs {
-    /// Kafka client properties for TLS and SASL: security.protocol, ssl.*, sasl.*, and also client.id
-    /// and bootstrap.servers
+    /// Client properties for TLS and SASL, by the names of Kafka or librdkafka: security.protocol, ssl.*,
+    /// sasl.*, and also client.id and bootstrap.servers
     #[arg(
         long,
         value_name = "FILE",

@@ -37,8 +37,17 @@ pub struct Cluster {
     known: Vec<String>,
 }
 
+/// As in Kafka's clients, an address may start with a listener's name, which says nothing about the protocol.
+fn bootstrap_addresses(bootstrap: &str) -> Vec<&str> {
+    let items = bootstrap.split(',').map(str::trim);
+    let items = items.filter(|it| !it.is_empty());
+    items
+        .map(|it| it.split_once("://").map_or(it, |(_, address)| address))
+        .collect()
+}
+
 impl Cluster {
-    /// Connects to the first of `HOST:PORT[,HOST:PORT...]` that answers.
+    /// Connects to the first of `HOST:PORT[,HOST:PORT...]` that answers. A `NAME://` before one is ignored.
     ///
     /// # Errors
     /// None does; the error is the first's.
@@ -69,12 +78,13 @@ impl Cluster {
         connector: &Connector,
     ) -> Result<Self, ClientError> {
         let mut failure = None;
-        for address in bootstrap.split(',') {
-            match connector.connect(address.trim()) {
+        let addresses = bootstrap_addresses(bootstrap);
+        for address in &addresses {
+            match connector.connect(address) {
                 Ok(home) => {
                     return Ok(Self {
                         connector: connector.clone(),
-                        bootstrap: bootstrap.to_owned(),
+                        bootstrap: addresses.join(","),
                         home,
                         others: BTreeMap::new(),
                         known: Vec::new(),

@@ -42,10 +42,11 @@ impl Connector {
         let sasl = protocol
             .has_sasl()
             .then(|| SaslClient::load(&settings, "sasl.mechanism"));
+        let renamed = |error: SecurityError| SecurityError(properties.in_written_names(&error.0));
         Ok(Self {
             options: ConnectOptions::default(),
-            tls: tls.transpose()?.map(Arc::new),
-            sasl: sasl.transpose()?.map(Arc::new),
+            tls: tls.transpose().map_err(renamed)?.map(Arc::new),
+            sasl: sasl.transpose().map_err(renamed)?.map(Arc::new),
             dialer: None,
         })
     }

@@ -1,4 +1,6 @@
-//! Kafka's client properties, as its tools take them with `--command-config`.
+//! Kafka's client properties, as its tools take them with `--command-config`, and librdkafka's.
+
+mod librdkafka;
 
 use std::fs::File;
 use std::io::Read;
@@ -49,10 +51,18 @@ impl ClientProperties {
         let properties = properties::parse(text).map_err(|line| {
             format!("line {line} has a malformed \\uXXXX escape; write \\\\ for a backslash")
         })?;
+        let lines: Vec<&str> = text.lines().collect();
         let mut entries = Entries::new();
         for property in properties {
             check_key(&property.key).map_err(|it| format!("line {}: {it}", property.line))?;
-            entries.insert(property.key, property.value);
+            let line = lines.get(property.line.saturating_sub(1));
+            let value = match line.and_then(|it| it.split_once('=')) {
+                Some((key, literal)) if librdkafka::is_literal(key.trim_ascii()) => {
+                    literal.trim_ascii().to_owned()
+                }
+                _ => property.value,
+            };
+            entries.insert(property.key, value);
         }
         let protocol = match entries.get("security.protocol") {
             None => SecurityProtocol::Plaintext,
@@ -62,6 +72,7 @@ impl ClientProperties {
                 )
             })?,
         };
+        librdkafka::translate(&mut entries, protocol)?;
         Ok(Self { protocol, entries })
     }
 
@@ -69,6 +80,11 @@ impl ClientProperties {
     pub fn get(&self, key: &str) -> Option<&str> {
         let value = self.entries.get(key).map(String::as_str);
         value.filter(|it| !it.is_empty())
+    }
+
+    /// An error about [`Self::security_settings`], with the names that the file has.
+    pub fn in_written_names(&self, message: &str) -> String {
+        librdkafka::in_written_names(&self.entries, message)
     }
 
     pub fn security_settings(&self) -> SecuritySettings {
@@ -80,7 +96,10 @@ impl ClientProperties {
 fn check_key(key: &str) -> Result<(), String> {
     let is_security = |key: &str| SECURITY_PREFIXES.iter().any(|it| key.starts_with(it));
     let shared = table::broker_settings().map(|it| it.name);
-    let known = shared.filter(|it| is_security(it)).chain(CLIENT_KEYS);
+    let known = shared
+        .filter(|it| is_security(it))
+        .chain(CLIENT_KEYS)
+        .chain(librdkafka::keys());
     let normalized = key.to_ascii_lowercase().replace(['_', '-'], ".");
     let nearest = known
         .filter(|it| it.len().abs_diff(key.len()) <= TYPOS_MAX)
@@ -90,7 +109,7 @@ fn check_key(key: &str) -> Result<(), String> {
         Some((_, name)) if name == key => Ok(()),
         Some((..=TYPOS_MAX, name)) => Err(format!("`{key}` is unknown; did you mean `{name}`?")),
         _ if is_security(key) => Err(format!(
-            "`{key}` is unknown; use the keys of Kafka's Java client, such as ssl.truststore.location and sasl.jaas.config"
+            "`{key}` is unknown or not supported; remove it, or use the keys of Kafka's Java client"
         )),
         _ => Ok(()),
     }
@@ -109,14 +128,53 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_librdkafka_become_those_of_java() {
+        let text = r#"
+            metadata.broker.list=a:1
+            security.protocol=sasl_ssl
+            sasl.mechanisms=PLAIN
+            sasl.username=alice
+            sasl.password=a\t"b
+            ssl.ca.location=/ca.pem
+            ssl.endpoint.identification.algorithm=none"#;
+        let properties = ClientProperties::parse(text).unwrap();
+        for (key, expected) in [
+            ("bootstrap.servers", Some("a:1")),
+            ("sasl.mechanism", Some("PLAIN")),
+            ("ssl.truststore.location", Some("/ca.pem")),
+            ("ssl.endpoint.identification.algorithm", None),
+        ] {
+            assert_eq!(properties.get(key), expected, "{key}");
+        }
+        let entry = properties.get("sasl.jaas.config").unwrap();
+        assert!(
+            entry.ends_with(r#""username"="alice" "password"="a\\t\"b";"#),
+            "{entry}"
+        );
+        assert_eq!(
+            properties.in_written_names("`ssl.truststore.location` is empty"),
+            "`ssl.ca.location` is empty"
+        );
+    }
+
+    #[test]
     fn mistakes_in_security_keys_are_refused_without_their_values() {
         for (text, expected) in [
             ("secuirty.protocol=SSL", "did you mean `security.protocol`"),
             ("SECURITY_PROTOCOL=SSL", "did you mean `security.protocol`"),
             ("ssl.key.pasword=hunter2", "did you mean `ssl.key.password`"),
             (
-                "\nsasl.password=hunter2",
-                "line 2: `sasl.password` is unknown",
+                "\nssl.crl.location=hunter2",
+                "line 2: `ssl.crl.location` is unknown",
+            ),
+            ("sasl.pasword=hunter2", "did you mean `sasl.password`"),
+            (
+                "security.protocol=sasl_ssl\nsasl.password=hunter2",
+                "must be set together",
+            ),
+            (
+                "security.protocol=ssl\nssl.key.location=/hunter2",
+                "`ssl.key.location` names no readable file",
             ),
             ("security.protocol=TLS", "use PLAINTEXT, SSL"),
             ("security.protocol=", "use PLAINTEXT, SSL"),

@@ -259,6 +259,32 @@ fn long_running_commands_reauthenticate() {
 }
 
 #[test]
+fn the_properties_of_librdkafka_log_in_at_an_address_with_a_scheme() {
+    let secured = Secured::start("");
+    let file = secured.authority.directory().join("kcat.conf");
+    let text = format!(
+        "bootstrap.servers=SASL_SSL://{}\nsecurity.protocol=sasl_ssl\nsasl.mechanisms=SCRAM-SHA-256\n\
+         sasl.username=admin\nsasl.password=admin-secret\nssl.ca.location={}\n",
+        secured.broker.bootstrap(),
+        secured.authority.truststore().display()
+    );
+    fs::write(&file, text).unwrap();
+    let mut command = runner::command(
+        "",
+        &[
+            "topic",
+            "create",
+            "a",
+            "--command-config",
+            file.to_str().unwrap(),
+        ],
+    );
+    command.env_remove("RINGMAIN_BOOTSTRAP");
+    let ended = crate::support::run_to_end(command);
+    assert!(ended.stdout.starts_with("created topic `a`"), "{ended:?}");
+}
+
+#[test]
 fn mistakes_are_refused_before_connecting() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "security.protcol=SSL\n").unwrap();

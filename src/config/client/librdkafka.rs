@@ -1,0 +1,134 @@
+//! librdkafka's names of client settings, as in the files of kcat and of Confluent's clients.
+
+use std::path::Path;
+
+use crate::config::layers::Entries;
+use crate::config::providers;
+use crate::config::security::{OAUTH_MODULE, PLAIN_MODULE, SecurityProtocol, jaas_entry};
+
+const JAAS: &str = "sasl.jaas.config";
+const USERNAME: &str = "sasl.username";
+const PASSWORD: &str = "sasl.password";
+const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
+const ISSUER_CA: &str = "https.ca.location";
+
+/// librdkafka's name, and Java's.
+const RENAMED: [(&str, &str); 8] = [
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+    (
+        "sasl.oauthbearer.client.id",
+        "sasl.oauthbearer.client.credentials.client.id",
+    ),
+    (
+        "sasl.oauthbearer.client.secret",
+        "sasl.oauthbearer.client.credentials.client.secret",
+    ),
+    ("ssl.ca.location", "ssl.truststore.location"),
+    ("ssl.ca.pem", "ssl.truststore.certificates"),
+    ("ssl.certificate.pem", "ssl.keystore.certificate.chain"),
+    ("ssl.key.pem", "ssl.keystore.key"),
+];
+/// A file's setting, and Java's for its content.
+const FILES: [(&str, &str); 2] = [
+    ("ssl.certificate.location", "ssl.keystore.certificate.chain"),
+    ("ssl.key.location", "ssl.keystore.key"),
+];
+/// Other settings decide the same, or they are about Kerberos or Windows.
+const IGNORED: [&str; 6] = [
+    "sasl.kerberos.keytab",
+    "sasl.kerberos.principal",
+    "sasl.oauthbearer.grant.type",
+    "sasl.oauthbearer.method",
+    "ssl.ca.certificate.stores",
+    "ssl.providers",
+];
+
+pub(super) fn keys() -> impl Iterator<Item = &'static str> {
+    let renamed = RENAMED.into_iter().chain(FILES).map(|it| it.0);
+    renamed
+        .chain(IGNORED)
+        .chain([USERNAME, PASSWORD, EXTENSIONS])
+}
+
+/// Whether a backslash in the value is literal, as in all of librdkafka's files.
+pub(super) fn is_literal(key: &str) -> bool {
+    [USERNAME, PASSWORD, "sasl.oauthbearer.client.secret"].contains(&key)
+}
+
+/// Adds Java's keys for librdkafka's. Where a file has both, Java's counts.
+pub(super) fn translate(entries: &mut Entries, protocol: SecurityProtocol) -> Result<(), String> {
+    // It stands for the system's authorities, which are the default.
+    entries.retain(|key, value| !(key.ends_with(".ca.location") && value == "probe"));
+    if let Some(algorithm) = entries.get_mut("ssl.endpoint.identification.algorithm")
+        && algorithm.eq_ignore_ascii_case("none")
+    {
+        algorithm.clear();
+    }
+    for (key, java) in RENAMED {
+        if let Some(value) = entries.get(key).cloned() {
+            entries.entry(java.to_owned()).or_insert(value);
+        }
+    }
+    for (key, java) in FILES {
+        if let Some(path) = entries
+            .get(key)
+            .filter(|it| protocol.has_tls() && !it.is_empty())
+        {
+            let text = providers::read_text(Path::new(path))
+                .map_err(|reason| format!("`{key}` names no readable file: {reason}"))?;
+            entries.entry(java.to_owned()).or_insert(text);
+        }
+    }
+    if protocol.has_sasl()
+        && !entries.contains_key(JAAS)
+        && let Some(entry) = login(entries)?
+    {
+        entries.insert(JAAS.to_owned(), entry);
+    }
+    Ok(())
+}
+
+/// The JAAS entry for the credentials, if there are any.
+fn login(entries: &Entries) -> Result<Option<String>, String> {
+    let get = |key: &str| {
+        entries
+            .get(key)
+            .map(String::as_str)
+            .filter(|it| !it.is_empty())
+    };
+    if get("sasl.mechanism").is_some_and(|it| it.eq_ignore_ascii_case("OAUTHBEARER")) {
+        let mut options = Vec::new();
+        for pair in get(EXTENSIONS).into_iter().flat_map(|it| it.split(',')) {
+            let (name, value) = pair
+                .split_once('=')
+                .ok_or_else(|| format!("write `{EXTENSIONS}` as NAME=VALUE,NAME=VALUE"))?;
+            options.push((format!("extension_{}", name.trim()), value.trim()));
+        }
+        options.extend(get(ISSUER_CA).map(|it| ("ssl.truststore.location".to_owned(), it)));
+        return Ok(Some(jaas_entry(OAUTH_MODULE, options.into_iter())));
+    }
+    match (get(USERNAME), get(PASSWORD)) {
+        (None, None) => Ok(None),
+        // This module serves SCRAM too.
+        (Some(user), Some(password)) => {
+            let options = [
+                ("username".to_owned(), user),
+                ("password".to_owned(), password),
+            ];
+            Ok(Some(jaas_entry(PLAIN_MODULE, options.into_iter())))
+        }
+        _ => Err(format!(
+            "`{USERNAME}` and `{PASSWORD}` must be set together"
+        )),
+    }
+}
+
+/// A message about Java's keys, with the names that the file has.
+pub(super) fn in_written_names(entries: &Entries, message: &str) -> String {
+    let pairs = RENAMED.into_iter().chain(FILES);
+    let written = pairs.filter(|(key, _)| entries.contains_key(*key));
+    written.fold(message.to_owned(), |message, (key, java)| {
+        message.replace(java, key)
+    })
+}
