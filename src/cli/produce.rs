@@ -50,7 +50,7 @@ With --format json each line is an object with any of key, value, headers, parti
 as `ringmain consume --json` prints it:
   {\"key\":\"a\",\"value\":\"b\",\"headers\":[{\"key\":\"h\",\"value\":\"1\"}],\"timestamp\":1796119200000}
 A string is stored as its text, {\"base64\":\"/wA=\"} as those bytes, and any other JSON as written.
-Headers can also be a map: {\"h\":\"1\"}.")]
+Headers can also be a map: {\"h\":\"1\"}. The output of `kcat -C -J` is valid input too.")]
 pub struct ProduceArgs {
     /// Destination topic; create it with `ringmain topic create`
     topic: String,

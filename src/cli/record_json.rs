@@ -6,10 +6,13 @@
 //! ```
 //! Bytes that are UTF-8 are a string, all others an object with their base64, and null is null. So
 //! whatever a record holds comes back as it was. On input, any other JSON value stands for its own
-//! text, and headers can also be a map.
+//! text, and headers can also be a map. [`kcat`] reads the lines of that tool.
+
+mod kcat;
 
 use std::borrow::Cow;
 use std::fmt;
+use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -69,13 +72,38 @@ pub struct ReadRecord<'a> {
     pub value: JsonBytes<'a>,
     #[serde(default, borrow)]
     pub headers: ReadHeaders<'a>,
+    #[serde(default, deserialize_with = "integer")]
     pub partition: Option<i32>,
+    #[serde(default, deserialize_with = "integer")]
     pub timestamp: Option<i64>,
     /// Where it was read from, which does not count.
     #[serde(default, rename = "topic")]
     _topic: serde::de::IgnoredAny,
     #[serde(default, rename = "offset")]
     _offset: serde::de::IgnoredAny,
+}
+
+impl<'a> ReadRecord<'a> {
+    /// From a line of ours or of `kcat -J`.
+    pub fn parse(line: &'a [u8]) -> serde_json::Result<Self> {
+        let has = |field: &[u8]| memchr::memmem::find(line, field).is_some();
+        match serde_json::from_slice(line) {
+            Err(ours) if has(br#""payload""#) => {
+                kcat::read(line).map_err(|theirs| if has(br#""tstype""#) { theirs } else { ours })
+            }
+            outcome => outcome,
+        }
+    }
+}
+
+/// What an error about [`integer`] starts with.
+pub(super) const NO_INTEGER: &str = "expected an integer";
+
+/// With or without quotes, which converters from CSV put around everything.
+fn integer<'de, D: Deserializer<'de>, T: FromStr>(deserializer: D) -> Result<Option<T>, D::Error> {
+    let json = Option::<&RawValue>::deserialize(deserializer)?;
+    let number = json.map(|it| it.get().trim_matches('"').parse());
+    number.transpose().map_err(|_| D::Error::custom(NO_INTEGER))
 }
 
 #[derive(Debug, Deserialize)]
@@ -191,7 +219,7 @@ mod tests {
     use crate::protocol::contents::BatchContents;
 
     fn read(line: &str) -> Result<ReadRecord<'_>, String> {
-        serde_json::from_str(line).map_err(|error| error.to_string())
+        ReadRecord::parse(line.as_bytes()).map_err(|error| error.to_string())
     }
 
     proptest! {
@@ -243,6 +271,24 @@ mod tests {
     }
 
     #[test]
+    fn a_line_of_kcat_keeps_its_bytes_headers_and_time() {
+        let start = br#"{"topic":"t","partition":2,"offset":1,"tstype":"create","ts":1798331824382,"broker":1,"headers":["a","1","b",null],"key":null,"payload":"\u0000"#;
+        let line = [&start[..], b"\xff\"}"].concat();
+        let record = ReadRecord::parse(&line).unwrap();
+        assert_eq!(
+            (record.partition, record.timestamp),
+            (Some(2), Some(1_798_331_824_382))
+        );
+        assert_eq!(record.key.0, None);
+        assert_eq!(record.value.0.as_deref(), Some(&b"\0\xff"[..]));
+        let headers = record.headers.0.iter();
+        let headers: Vec<_> = headers
+            .map(|it| (&*it.key, it.value.0.as_deref()))
+            .collect();
+        assert_eq!(headers, [("a", Some(&b"1"[..])), ("b", None)]);
+    }
+
+    #[test]
     fn a_line_that_is_no_record_is_told_with_its_reason() {
         let table = [
             ("hello", "expected value"),
@@ -251,7 +297,13 @@ mod tests {
             ("{\"value\":{\"base64\":\"?\"}}", "`?` is no base64"),
             ("{\"valeu\":\"a\"}", "unknown field `valeu`"),
             ("{\"headers\":[{\"value\":\"a\"}]}", "missing field `key`"),
-            ("{\"partition\":\"0\"}", "expected i32"),
+            (r#"{"partition":"first"}"#, NO_INTEGER),
+            (r#"{"partition":4294967296}"#, NO_INTEGER),
+            (r#"{"value":"a","payload":"b"}"#, "unknown field `payload`"),
+            (
+                r#"{"tstype":"create","headers":["a"],"payload":"b"}"#,
+                "header has no value",
+            ),
         ];
         for (line, reason) in table {
             let error = read(line).unwrap_err();

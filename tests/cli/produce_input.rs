@@ -89,6 +89,12 @@ fn json_input_takes_any_value_and_can_be_repartitioned() {
                 br#"{"headers":{"z":"1","a":null,"z":2}}"#,
                 &["-|-|z=1,a=-,z=2"],
             ),
+            (&json, br#"{"partition":"0","value":"a"}"#, &["-|a|"]),
+            (
+                &json,
+                br#"{"topic":"t","partition":0,"offset":3,"broker":1,"headers":["h","1"],"key":"k","payload":"v"}"#,
+                &["k|v|h=1"],
+            ),
         ],
     );
 
@@ -105,6 +111,16 @@ fn json_input_takes_any_value_and_can_be_repartitioned() {
     let sent = run(&at, &["produce", &topic, "--json", "--repartition"], input).ok();
     // Kafka's hash of the key is 479,470,107.
     assert_eq!(sent.json()["partitions"][0]["partition"], 3);
+
+    let seconds = "{\"timestamp\":1767225600}\n".repeat(2);
+    let sent = run(&at, &["produce", &topic, "--json"], seconds.as_bytes());
+    assert_eq!(sent.json()["acknowledged"], 2);
+    assert_eq!(
+        sent.stderr.matches("looks like seconds").count(),
+        1,
+        "{}",
+        sent.stderr
+    );
 
     let table: [(&[&str], &[u8], i32, &str); 8] = [
         (&["--repartition"], b"", 2, "--repartition is for JSON"),

@@ -1,16 +1,20 @@
 //! Lines of standard input as records.
 
 use std::io::BufRead;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::lines::{Decoding, Lines, ReadError};
 use crate::base::TimestampMs;
 use crate::cli::output::{is_watched, tell};
-use crate::cli::record_json::ReadRecord;
+use crate::cli::record_json::{NO_INTEGER, ReadRecord};
 use crate::client::producer::{OutgoingRecord, Producer, SendError};
 
 /// The last millisecond of the year 9999: beyond it differences of times could overflow.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
+
+/// As seconds, these are the years 1973 to 5138; as milliseconds, 1970 to 1973.
+const LIKELY_SECONDS: Range<i64> = 100_000_000..100_000_000_000;
 
 const ENCODING_ADVICE: &str = "to convert text, give its --encoding, such as windows-1252";
 
@@ -58,8 +62,17 @@ pub(super) fn send_lines(
     let mut lines = Lines::new(input, decoding)?;
     let mut line = Vec::new();
     let mut checks_utf8 = is_watched() && matches!(decoding, Decoding::Text(_));
+    let mut checks_seconds = true;
     while let Some(number) = lines.next(&mut line)? {
-        send_line(&line, number, format, defaults, producer)?;
+        let timestamp = send_line(&line, number, format, defaults, producer)?;
+        if let Some(time) = timestamp.filter(|it| checks_seconds && LIKELY_SECONDS.contains(it)) {
+            checks_seconds = false;
+            tell(&format!(
+                "warning: line {number}: timestamp {time} looks like seconds, but is stored as milliseconds, which is \
+                 {} days after 1 January 1970; retention may delete such records at once, so multiply by 1000",
+                time / 86_400_000
+            ));
+        }
         if checks_utf8 && str::from_utf8(&line).is_err() {
             checks_utf8 = false;
             tell(&format!(
@@ -71,13 +84,15 @@ pub(super) fn send_lines(
     Ok(())
 }
 
+/// Returns the timestamp that the line gives.
 fn send_line(
     line: &[u8],
     number: u64,
     format: &LineFormat,
     defaults: &Defaults,
     producer: &Producer,
-) -> Result<(), InputError> {
+) -> Result<Option<i64>, InputError> {
+    let mut given_timestamp = None;
     let wrong = |reason: String| InputError::Line {
         line: number,
         reason,
@@ -94,7 +109,7 @@ fn send_line(
                 None => (default_key, line),
                 Some(separator) => match cut(line, separator.as_bytes()) {
                     Some((key, value)) => (Some(key), value),
-                    None if is_blank(line) => return Ok(()),
+                    None if is_blank(line) => return Ok(None),
                     None => {
                         return Err(wrong(format!(
                             "it has no `{separator}` between key and value"
@@ -114,8 +129,9 @@ fn send_line(
         // Blank lines between JSON documents mean nothing.
         LineFormat::Json { .. } if is_blank(line) => Ok(()),
         LineFormat::Json { repartition } => {
-            let record: ReadRecord<'_> =
-                serde_json::from_slice(line).map_err(|error| wrong(json_reason(line, &error)))?;
+            let record =
+                ReadRecord::parse(line).map_err(|error| wrong(json_reason(line, &error)))?;
+            given_timestamp = record.timestamp;
             let timestamp = match record.timestamp {
                 Some(time @ -1..=TIMESTAMP_MS_MAX) => TimestampMs(time),
                 Some(time) => {
@@ -138,7 +154,7 @@ fn send_line(
             })
         }
     };
-    sent.map_err(|error| match error {
+    sent.map(|()| given_timestamp).map_err(|error| match error {
         SendError::Stopped => InputError::Stopped,
         SendError::NoPartition { .. } if defaults.partition.is_none() => {
             wrong(format!("{error}, or partition by key with --repartition"))
@@ -179,7 +195,7 @@ fn json_reason(line: &[u8], error: &serde_json::Error) -> String {
         "it is an array; write one object per line, as `jq -c '.[]'` does".to_owned()
     } else if !line.trim_ascii_start().starts_with(b"{") {
         "it is not a JSON object; to send each line as a value, give --format text".to_owned()
-    } else if reason.contains("expected i32") || reason.contains("expected i64") {
+    } else if reason.starts_with(NO_INTEGER) {
         format!("{reason}; `partition` and `timestamp` (milliseconds) must be integers")
     } else if error.is_eof() {
         format!("{reason}; write each object on one line, as `jq -c .` does")
