@@ -16,6 +16,7 @@ use crate::base::compact::CollectCompact;
 use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
 use crate::client::{ClusterInfo, TopicInfo};
+use crate::config::flush::RelaxedFlush;
 use admin_client::{AdminClient, locate};
 use cores::{AdminOffline, Node};
 pub(super) use placement::TopicCores;
@@ -30,6 +31,7 @@ mod disks;
 mod placement;
 mod reassignments;
 mod recover;
+mod relaxed_flush;
 mod replication;
 mod scaling;
 mod voters;
@@ -124,6 +126,7 @@ struct Report {
     topic_count: usize,
     partition_count: usize,
     disk_problems: Vec<DiskProblem>,
+    relaxed_flush: RelaxedFlush,
     offline_partitions: Vec<Trouble>,
     under_replicated_partitions: Vec<Trouble>,
     /// None if the broker cannot list them.
@@ -192,6 +195,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     };
     let mut report = report(&info, node, offline, running.as_ref());
     report.nodes = nodes;
+    report.relaxed_flush = relaxed_flush::find(&mut cluster, &info);
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
@@ -280,6 +284,7 @@ fn report(
             .map(|(partition, reason)| Trouble { partition, reason })
             .collect(),
         disk_problems: Vec::new(),
+        relaxed_flush: RelaxedFlush::default(),
         under_replicated_partitions: under_replicated,
         reassignments: None,
         node,
@@ -339,6 +344,9 @@ impl Report {
         }
         if let Some(replication) = &self.replication {
             text.push_str(&replication.text());
+        }
+        for notice in self.relaxed_flush.notices() {
+            text.push_str(&format!("\n\n{}", printable(&notice)));
         }
         text.push_str(&disks::text(&self.disk_problems));
         for (title, troubles) in [

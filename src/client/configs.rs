@@ -158,6 +158,36 @@ impl Client {
         })
     }
 
+    /// The topics that have a value of their own for one setting, with that value. Those that the user may not describe
+    /// are left out.
+    pub(crate) fn topic_overrides(
+        &mut self,
+        topics: &[&str],
+        name: &str,
+    ) -> Result<Vec<(String, String)>, ClientError> {
+        const TOPICS_PER_REQUEST: usize = 500;
+        let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
+        let mut overrides = Vec::new();
+        for topics in topics.chunks(TOPICS_PER_REQUEST) {
+            let resources = topics.iter().map(|topic| {
+                DescribeConfigsResource::default()
+                    .with_resource_type(Resource::Topic(topic).kind())
+                    .with_resource_name(text(topic))
+                    .with_configuration_keys(Some(vec![text(name)]))
+            });
+            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+            let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
+            let results = read_resources(&body, version)
+                .map_err(|source| self.unreadable(ApiKey::DescribeConfigs, source))?;
+            for (topic, configs) in results {
+                let mut configs = configs.into_iter().flatten();
+                let own = configs.find(|it| it.name == name && it.source == ConfigSource::Topic);
+                overrides.extend(own.and_then(|it| Some((topic, it.value?))));
+            }
+        }
+        Ok(overrides)
+    }
+
     /// Changes settings of a topic, all or none. Ask the controller.
     pub fn alter_topic_configs(
         &mut self,
@@ -209,23 +239,26 @@ impl Client {
 /// An error code and the broker's words.
 type Refusal = (i16, Option<String>);
 
+type Described = Result<Vec<DescribedConfig>, Refusal>;
+
 /// DescribeConfigs 1 to 4, of one resource.
-fn read_configs(
-    body: &[u8],
-    version: i16,
-) -> Result<Result<Vec<DescribedConfig>, Refusal>, WireError> {
+fn read_configs(body: &[u8], version: i16) -> Result<Described, WireError> {
+    let last = read_resources(body, version)?.pop();
+    Ok(last.map_or(Ok(Vec::new()), |(_, described)| described))
+}
+
+/// DescribeConfigs 1 to 4, with each resource's name.
+fn read_resources(body: &[u8], version: i16) -> Result<Vec<(String, Described)>, WireError> {
     let flexible = version >= 4;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
-    let mut entries = Vec::new();
+    let mut resources = Vec::new();
     for _ in 0..reader.read_count(flexible, 6)? {
         let code = reader.read_i16()?;
         let message = reader.read_nullable_string(flexible)?.map(str::to_owned);
-        if code != 0 {
-            return Ok(Err((code, message)));
-        }
         reader.read_i8()?;
-        reader.read_string(flexible)?;
+        let resource = reader.read_string(flexible)?.to_owned();
+        let mut entries = Vec::new();
         for _ in 0..reader.read_count(flexible, 6)? {
             let name = reader.read_string(flexible)?.to_owned();
             let value = reader.read_nullable_string(flexible)?.map(str::to_owned);
@@ -253,9 +286,15 @@ fn read_configs(
             });
         }
         reader.skip_tagged_fields(flexible)?;
+        entries.sort_compact_by(|a, b| a.name.cmp(&b.name));
+        let described = if code == 0 {
+            Ok(entries)
+        } else {
+            Err((code, message))
+        };
+        resources.push((resource, described));
     }
-    entries.sort_compact_by(|a, b| a.name.cmp(&b.name));
-    Ok(Ok(entries))
+    Ok(resources)
 }
 
 /// IncrementalAlterConfigs 0 and 1, of one resource.

@@ -22,7 +22,8 @@ use super::layers::{BrokerSettings, Entries};
 use super::table::Setting;
 use super::value::{InvalidValue, Kind};
 use super::{
-    bootstrap, cluster, families, listener_keys, per_core, providers, replicas, secrets, units,
+    bootstrap, cluster, families, flush, listener_keys, per_core, providers, replicas, secrets,
+    units,
 };
 
 pub(crate) use files::read_bytes;
@@ -376,6 +377,9 @@ impl Loading {
                 }
                 self.warn_of_cluster_settings(&config);
                 self.warn_of_security_settings(&config);
+                let interval = config.settings.static_entries.get(flush::BROKER_KEY);
+                let warning = interval.and_then(|it| flush::warning(flush::BROKER_KEY, it));
+                self.warn_of(flush::BROKER_KEY, warning);
                 Ok((config, self.warnings))
             }
             Ok(_) => Err(ConfigError {

@@ -25,6 +25,7 @@ mod environment;
 mod error;
 pub(crate) mod families;
 mod file;
+pub(crate) mod flush;
 pub(crate) mod group_overrides;
 mod groups;
 pub(crate) mod java_regex;

@@ -10,7 +10,7 @@ use crate::base::TopicId;
 use crate::base::sync::lock;
 use crate::cluster::{ControllerContext, Defaults, MetadataImage};
 use crate::config::network::ConnectionLimits;
-use crate::config::{BrokerConfig, BrokerSettings, Entries, TopicDefaults, alter};
+use crate::config::{BrokerConfig, BrokerSettings, Entries, TopicDefaults, alter, flush};
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::protocol::versions;
 use crate::shard::broker_config;
@@ -72,9 +72,16 @@ impl InForce {
         let layers = settings.layers();
         let missing = layers.iter().flat_map(|it| settings.missing_cores(it.1));
         let excess = config.memory_excess(&self.config);
+        // Loading has warned of a static value.
+        let dynamic = [
+            &settings.dynamic_broker_entries,
+            &settings.dynamic_default_entries,
+        ];
+        let interval = dynamic.into_iter().find_map(|it| it.get(flush::BROKER_KEY));
         let warnings: Vec<String> = missing
             .map(|it| format!("{it}; the key applies only to the cores that exist, and `ringmain config unset` removes it"))
             .chain(excess.map(|it| format!("{it}; lower the dynamic ones with `ringmain config set`")))
+            .chain(interval.and_then(|it| flush::warning(flush::BROKER_KEY, it)))
             .collect();
         let mut logged = lock(&self.warnings);
         for warning in warnings.iter().filter(|it| !logged.contains(it)) {

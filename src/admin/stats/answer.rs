@@ -12,6 +12,7 @@ use crate::admin::disk_problems::DiskProblem;
 use crate::admin::{AdminState, Status, placement};
 use crate::base::TimestampMs;
 use crate::base::compact::SortCompact;
+use crate::config::flush;
 use crate::net::console_link::User;
 use crate::observability::histogram::{BOUNDS_NS, BUCKETS};
 use crate::observability::process::resident_bytes;
@@ -142,6 +143,9 @@ fn symptoms(
             .collect(),
         damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
         is_disk_full: shards.iter().any(|it| it.is_disk_full()),
+        is_flush_relaxed: (state.config())
+            .and_then(|it| it.settings.value(flush::BROKER_KEY)?.as_integer())
+            .is_some_and(|it| it > 1),
         disk_problems: DiskProblem::all(state),
         saturated_cores: cores()
             .filter(|(shard, _)| samples.is_saturated(*shard))

@@ -105,6 +105,8 @@ pub(crate) struct Symptoms {
     pub offline_partitions: Vec<(String, String)>,
     pub damaged_replicas: u64,
     pub is_disk_full: bool,
+    /// Whether topics acknowledge before fsync by default.
+    pub is_flush_relaxed: bool,
     pub disk_problems: Vec<DiskProblem>,
     pub saturated_cores: Vec<usize>,
     /// The cores that stalled in the last two minutes, each with its last stall.

@@ -13,6 +13,7 @@ use crate::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds}
 use crate::base::compact::{CollectCompact, SortCompact};
 use crate::base::{NodeId, TimestampMs};
 use crate::cluster::MetadataImage;
+use crate::config::flush::{self, RelaxedFlush};
 use crate::console::{ApiError, Json, Query, Session};
 use crate::security::acl::{Operation, ResourceType};
 
@@ -38,6 +39,8 @@ pub(super) struct Overview {
     nodes: Vec<NodeSummary>,
     dedicated_controllers: Vec<ControllerSummary>,
     problems: Vec<Problem>,
+    /// What the operator should know, and may have chosen. It does not affect `health`.
+    notices: Vec<String>,
     history: History,
     hot_topics: Vec<HotTopic>,
 }
@@ -118,6 +121,7 @@ pub(super) async fn get(
         nodes: nodes(&image, &cluster, &reports),
         dedicated_controllers: controllers(&cluster),
         problems,
+        notices: relaxed_flush(&image, &reports, |it| may_see(ResourceType::Topic, it)).notices(),
         history: History::merge(steps, &latency_bounds_seconds(), answered()),
         hot_topics: hot_topics(answered(), |topic| {
             image.topic(topic).is_some() && may_see(ResourceType::Topic, topic)
@@ -136,6 +140,24 @@ fn controllers(cluster: &ClusterStatus) -> Vec<ControllerSummary> {
             is_controller: cluster.quorum.controller == Some(it.id),
         });
     summaries.collect()
+}
+
+fn relaxed_flush(
+    image: &MetadataImage,
+    reports: &Reports,
+    is_shown: impl Fn(&str) -> bool,
+) -> RelaxedFlush {
+    let brokers = reports
+        .iter()
+        .filter(|(_, report)| report.as_ref().is_ok_and(|it| it.symptoms.is_flush_relaxed));
+    let topics = image.topics().filter(|topic| {
+        let own = topic.overrides.get(flush::TOPIC_KEY);
+        own.is_some_and(|it| flush::is_relaxed(it)) && is_shown(&topic.name)
+    });
+    RelaxedFlush {
+        brokers: brokers.map(|(id, _)| *id).collect(),
+        topics: topics.map(|it| it.name.to_string()).collect(),
+    }
 }
 
 fn nodes(image: &MetadataImage, cluster: &ClusterStatus, reports: &Reports) -> Vec<NodeSummary> {

@@ -72,6 +72,7 @@ export interface Overview {
   partitions: number;
   nodes: NodeSummary[];
   problems: Problem[];
+  notices: string[];
   history: History;
   /** The ten with most traffic. */
   hot_topics: { topic: string; in_bytes_per_second: number; out_bytes_per_second: number }[];

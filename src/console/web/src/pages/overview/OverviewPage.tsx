@@ -6,7 +6,9 @@ import { usePoll } from "../../lib/usePoll";
 import type { Overview } from "../../types";
 import { Segmented } from "../../ui/Field";
 import { Loaded } from "../../ui/Loaded";
+import { Notice } from "../../ui/Notice";
 import { PageHeader } from "../../ui/PageHeader";
+import { Prose } from "../../ui/Prose";
 import { Stat, Stats } from "../../ui/Stats";
 import { Nodes } from "../nodes/Nodes";
 import { Charts } from "./Charts";
@@ -69,6 +71,11 @@ export function OverviewPage() {
         {(data) => (
           <>
             <Summary overview={data} />
+            {data.notices.map((notice) => (
+              <Notice key={notice} tone="warning">
+                <Prose value={notice} />
+              </Notice>
+            ))}
             <Problems problems={data.problems} />
             <Charts history={data.history} />
             <Nodes nodes={data.nodes} />

@@ -1,0 +1,66 @@
+//! What operators are told where records are acknowledged before fsync. A Kafka file may ask for that in passing: there,
+//! any value of these keys means more fsyncs than the default, and here any value above 1 means fewer.
+
+use serde::Serialize;
+
+pub(crate) const BROKER_KEY: &str = "log.flush.interval.messages";
+pub(crate) const TOPIC_KEY: &str = "flush.messages";
+
+const CONSEQUENCE: &str = "records are acknowledged before fsync, and a power cut can lose them";
+const TOPICS_NAMED_MAX: usize = 5;
+
+/// For a value of either key.
+pub(crate) fn is_relaxed(value: &str) -> bool {
+    value.trim().parse::<i64>().is_ok_and(|it| it > 1)
+}
+
+/// `None` unless this setting of a broker or topic turns off fsync before acknowledgement.
+pub(crate) fn warning(key: &str, value: &str) -> Option<String> {
+    ([BROKER_KEY, TOPIC_KEY].contains(&key) && is_relaxed(value)).then(|| {
+        format!(
+            "`{key}` is {}, so {CONSEQUENCE}; the default of 1 fsyncs before every acknowledgement",
+            value.trim()
+        )
+    })
+}
+
+/// Where a cluster acknowledges before fsync.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct RelaxedFlush {
+    /// By their default for topics.
+    pub brokers: Vec<i32>,
+    /// By a setting of their own.
+    pub topics: Vec<String>,
+}
+
+impl RelaxedFlush {
+    pub fn notices(&self) -> Vec<String> {
+        let mut notices = Vec::new();
+        let plural = |count: usize| if count == 1 { "" } else { "s" };
+        if !self.brokers.is_empty() {
+            let ids: Vec<String> = self.brokers.iter().map(i32::to_string).collect();
+            notices.push(format!(
+                "on broker{} {}, `{BROKER_KEY}` is above 1, so {CONSEQUENCE}; to fsync first, run \
+                 `ringmain config set {BROKER_KEY}=1`",
+                plural(ids.len()),
+                ids.join(", ")
+            ));
+        }
+        if !self.topics.is_empty() {
+            let (named, others) = self
+                .topics
+                .split_at(self.topics.len().min(TOPICS_NAMED_MAX));
+            let more = match others.len() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            notices.push(format!(
+                "in topic{} {}{more}, `{TOPIC_KEY}` is above 1, so {CONSEQUENCE}; to fsync first, run \
+                 `ringmain topic alter TOPIC --config {TOPIC_KEY}=1`",
+                plural(self.topics.len()),
+                named.join(", ")
+            ));
+        }
+        notices
+    }
+}
