@@ -3,6 +3,7 @@
 mod get;
 mod log_level;
 pub(super) mod placement;
+pub(super) mod surprises;
 
 use std::collections::BTreeMap;
 
@@ -144,7 +145,9 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
                 .map(|name| ConfigChange::Unset((*name).to_owned())),
         )
         .collect();
-    cluster.alter_broker_configs(scope, &changes)?;
+    let altered = cluster.alter_broker_configs(scope, &changes);
+    surprises::warn_of_broker_settings(&mut cluster, set, altered.is_ok());
+    altered?;
     cluster.await_broker_configs(scope, &brokers, &changes);
 
     for name in absent {

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use super::Failure;
 use super::cluster::TopicCores;
 use super::config::placement::warn_of_topic;
+use super::config::surprises::warn_of_topic_settings;
 use super::options::{ConnectArgs, distinct, parse_topic_setting};
 use super::output::{
     Column, Listing, confirm, counted, print_json, print_line, print_lines, printable,
@@ -249,6 +250,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     let topic = cluster.new_topic(name)?;
     if !exists {
         warn_of_topic(&mut cluster, &topic, &args.config);
+        warn_of_topic_settings(&mut cluster, &args.config);
     }
     if args.json {
         return print_json(&Summary::new(&topic));
@@ -449,6 +451,7 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
         let controller = cluster.controller()?;
         controller.alter_topic_configs(name, &changes)?;
         warn_of_topic(&mut cluster, &topic, &args.config);
+        warn_of_topic_settings(&mut cluster, &args.config);
         done.push(format!(
             "changed {}",
             counted(changes.len() as u64, "setting")

@@ -22,7 +22,7 @@ fn family_of(key: &str) -> Option<&'static Family> {
 }
 
 /// The row of any broker key.
-pub(super) fn setting_of(key: &str) -> Option<&'static Setting> {
+pub(crate) fn setting_of(key: &str) -> Option<&'static Setting> {
     table::broker_setting(key).or_else(|| member_setting(key))
 }
 

@@ -2,8 +2,68 @@
 
 use serde_json::json;
 
-use crate::runner::run;
-use crate::support::Broker;
+use crate::runner::{PATIENCE, run};
+use crate::support::{Broker, Settings, eventually};
+
+#[test]
+fn inert_keys_and_relaxed_flushing_are_not_silent() {
+    let broker = Settings::default()
+        .config("log.flush.interval.messages = 10000")
+        .start();
+    let command = |line: &str| {
+        run(
+            &broker.bootstrap(),
+            &line.split(' ').collect::<Vec<_>>(),
+            b"",
+        )
+    };
+    for (line, warning) in [
+        (
+            "config set num.io.threads=4",
+            "inert setting: `num.io.threads` has no effect",
+        ),
+        (
+            "topic create a --config cleanup.policy=compact --config max.decompressed.message.bytes=1MiB",
+            "inert setting: `max.decompressed",
+        ),
+        (
+            "topic alter a --config flush.messages=50",
+            "`flush.messages` is 50, so records are acknowledged before fsync",
+        ),
+    ] {
+        let ended = command(line);
+        assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+        assert!(ended.stderr.contains(warning), "{}", ended.stderr);
+    }
+    eventually("the warning at startup", PATIENCE, || {
+        broker.stderr().contains(
+            "`log.flush.interval.messages` is 10000, so records are acknowledged before fsync",
+        )
+    });
+    let status = format!("cluster status --admin {}", broker.ready().admin);
+    let text = command(&status).ok().text().to_owned();
+    let overview =
+        || serde_json::from_str::<serde_json::Value>(&broker.admin_get("/v1/overview").1).unwrap();
+    for (index, notice) in ["on broker 1, `log.flush", "in topic a, `flush.messages`"]
+        .into_iter()
+        .enumerate()
+    {
+        assert!(text.contains(notice), "{text}");
+        eventually("the console's notice", PATIENCE, || {
+            overview()["notices"][index]
+                .as_str()
+                .is_some_and(|it| it.starts_with(notice))
+        });
+    }
+
+    command("config set log.flush.interval.messages=1").ok();
+    let status = command(&format!("{status} --json")).ok().json();
+    assert_eq!(
+        status["relaxed_flush"],
+        json!({"brokers": [], "topics": ["a"]})
+    );
+    assert_eq!(status["is_healthy"], true);
+}
 
 #[test]
 fn a_brokers_value_overrides_the_cluster_default_until_it_is_unset() {
