@@ -11,10 +11,11 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 use tracing::{info, warn};
 
 use super::Failure;
+use super::output::{print_line, tell};
 use super::sizing::{Fitted, Host};
 use crate::cluster::quorum::is_single_node;
 use crate::config::load::ExtraSources;
-use crate::config::{BrokerConfig, ConfigError, Overrides};
+use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};
 use crate::io::open_files::OpenFiles;
 use crate::io::{blocks, memlock, probe};
 use crate::node::{Node, NodeError};
@@ -34,6 +35,7 @@ const PANIC_REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
   ringmain serve --data-dir /var/lib/ringmain --listen 10.0.0.5:9092
   ringmain serve --config broker.toml --cores 0-3
   ringmain serve --config server.properties --override log.dirs=/var/lib/ringmain
+  ringmain serve --config server.properties --check
   KAFKA_NUM_PARTITIONS=12 ringmain serve --kafka-env
   ringmain serve --profile ringmain-profile.toml      # settings from `ringmain tune profile`")]
 pub struct ServeArgs {
@@ -63,6 +65,10 @@ pub struct ServeArgs {
     /// many as the control group's limits allow]
     #[arg(long, value_name = "LIST")]
     cores: Option<String>,
+    /// Validate the configuration, its key stores and its data directories without starting or writing anything.
+    /// Prints one problem per line; the exit code is 0 if there are only warnings, and otherwise 2
+    #[arg(long)]
+    check: bool,
     /// Stop when the parent process, which has this id, ends
     #[arg(long, value_name = "PID", hide = true)]
     stop_with_parent: Option<i32>,
@@ -87,8 +93,11 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         environment: std::env::vars_os().collect(),
         reads_environment: args.kafka_env,
     };
-    let (config, warnings) =
-        BrokerConfig::load_with(overrides, &extra, is_single_node).map_err(one_line)?;
+    let loaded = BrokerConfig::load_with(overrides, &extra, is_single_node);
+    if args.check {
+        return check(loaded);
+    }
+    let (config, warnings) = loaded.map_err(one_line)?;
     logging::init_with(config.log_format());
     for warning in warnings {
         warn!("{warning}");
@@ -99,6 +108,36 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     }
     logging::flush();
     ended
+}
+
+fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<(), Failure> {
+    let mut problems = Vec::new();
+    match loaded {
+        Err(error) => problems.extend(error.problems.iter().map(ToString::to_string)),
+        Ok((config, warnings)) => {
+            for warning in warnings {
+                tell(&format!("warning: {warning}"));
+            }
+            let fitted = Host::look(&config).and_then(|host| match config.has_broker_role() {
+                true => Ok(host.fit(&config)?.warning),
+                false => Ok(None),
+            });
+            match fitted {
+                Ok(Some(warning)) => tell(&format!("warning: {warning}")),
+                Err(Failure::Told { message, .. }) => problems.push(message),
+                _ => {}
+            }
+            // Loading a key store logs its warnings, such as of a certificate that expires.
+            logging::init_with(config.log_format());
+            problems.extend(Node::problems(config));
+            logging::flush();
+        }
+    }
+    let Some(last) = problems.pop() else {
+        return print_line("the configuration is valid");
+    };
+    problems.iter().for_each(|it| tell(it));
+    Err(Failure::usage(last))
 }
 
 fn run_node(config: &BrokerConfig) -> Result<(), Failure> {

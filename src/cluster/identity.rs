@@ -105,6 +105,20 @@ pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDi
         read_identity(path)?;
     }
     let lock = lock_checked(path)?;
+    check_node(path, node_id)?;
+    Ok(lock)
+}
+
+/// What [`lock_for_node`] refuses by reading alone.
+pub(crate) fn check_for_node(path: &Path, node_id: NodeId) -> Result<(), DataDirectoryError> {
+    check_directory(path)?;
+    match path.is_dir() {
+        true => check_node(path, node_id),
+        false => Ok(()),
+    }
+}
+
+fn check_node(path: &Path, node_id: NodeId) -> Result<(), DataDirectoryError> {
     if let Some(identity) = read_identity(path)?
         && identity.node_id != node_id
     {
@@ -114,7 +128,7 @@ pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDi
             configured: node_id,
         });
     }
-    Ok(lock)
+    Ok(())
 }
 
 /// Creates and locks a directory that the caller has checked.

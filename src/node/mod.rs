@@ -85,6 +85,21 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// What [`Self::open`] would refuse, as far as reading files can tell. It works beside a running node.
+    pub fn problems(mut config: BrokerConfig) -> Vec<String> {
+        let message = |(NodeError::Config(message) | NodeError::Run(message)): NodeError| message;
+        let mut problems = Vec::from_iter(BindNames::new(&config).err().map(message));
+        match HeldDirs::check(&config) {
+            Ok(metadata_dir) => config.data_dir = metadata_dir,
+            Err(problem) => problems.push(problem),
+        }
+        match stored_config(&config) {
+            Ok(stored) => problems.extend(NodeSecurity::load(&stored).err().map(|it| it.0)),
+            Err(error) => problems.push(message(error)),
+        }
+        problems
+    }
+
     /// Blocks while a name does not resolve or an OAuth issuer is down. `None` if a signal ends that wait.
     pub fn open(mut config: BrokerConfig, cores: Vec<usize>) -> Result<Option<Self>, NodeError> {
         let names = BindNames::new(&config)?;

@@ -123,3 +123,49 @@ fn a_broker_that_cannot_join_its_bootstrap_server_runs_alone_only_on_its_own_dat
     let (_, _, log) = start(home.path(), &mut serve(home.path(), &broker_only));
     assert!(log.contains("holds a cluster of one node"), "{log}");
 }
+
+#[test]
+fn check_prints_one_problem_a_line_and_starts_nothing() {
+    let home = temp_dir();
+    let check = |properties: &str| {
+        let mut command = serve(home.path(), properties);
+        command.arg("--check");
+        run_to_end(command)
+    };
+    let inherited = format!("{PROPERTIES}inter.broker.protocol.version=3.6\nlogs.dir=logs\n");
+    let ended = check(&inherited);
+    assert_eq!(
+        (ended.code, &*ended.stdout),
+        (Some(0), "the configuration is valid\n"),
+        "{ended:?}"
+    );
+    for warning in [
+        ":10: `inter.broker.protocol.version` has no",
+        ":11: `logs.dir` has no",
+    ] {
+        assert!(ended.stderr.contains(warning), "{ended:?}");
+    }
+    assert!(!home.path().join("data").exists());
+
+    start(home.path(), &mut serve(home.path(), &inherited));
+    let table: [(&str, &[&str]); 2] = [
+        (
+            "num.partitions=0\nmin.insync.replica=2",
+            &[":1: Invalid value 0", ":2: unknown setting"],
+        ),
+        (
+            "node.id=6\nlisteners=SSL://localhost:1\nssl.keystore.location=/missing.jks",
+            &["node.id", "(/missing.jks) cannot be read"],
+        ),
+    ];
+    for (properties, problems) in table {
+        let ended = check(properties);
+        assert_eq!((ended.code, &*ended.stdout), (Some(2), ""), "{ended:?}");
+        let lines = ended.stderr.lines().filter(|it| !it.contains("warning: "));
+        let lines: Vec<&str> = lines.collect();
+        assert_eq!(lines.len(), problems.len(), "{ended:?}");
+        for (line, problem) in lines.iter().zip(problems) {
+            assert!(line.contains(problem), "{ended:?}");
+        }
+    }
+}

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use super::NodeError;
 use crate::base::sync::lock;
-use crate::cluster::identity::{DataDirectoryError, lock_checked, lock_for_node};
+use crate::cluster::identity::{DataDirectoryError, check_for_node, lock_checked, lock_for_node};
 use crate::cluster::log_dirs::file::StoredDirs;
 use crate::cluster::log_dirs::survey::{Content, Role};
 use crate::config::BrokerConfig;
@@ -86,6 +86,14 @@ impl HeldDirs {
             ));
         }
         Ok(held)
+    }
+
+    /// The checks of [`Self::open`] that write and lock nothing. Returns the directory of the metadata.
+    pub fn check(config: &BrokerConfig) -> Result<PathBuf, String> {
+        config.check_cordoned_dirs()?;
+        let metadata_dir = checks::inspect(config)?.metadata_dir.clone();
+        check_for_node(&metadata_dir, config.node_id).map_err(|it| it.to_string())?;
+        Ok(metadata_dir)
     }
 }
 
