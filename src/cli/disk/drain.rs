@@ -33,7 +33,7 @@ pub(super) struct DrainArgs {
     #[command(flatten)]
     selection: DiskSelection,
     /// Move only to this disk; can be repeated
-    #[arg(long, value_name = "DISK")]
+    #[arg(long, value_name = "DISK", allow_hyphen_values = true)]
     to: Vec<String>,
     /// Bytes per second that the broker copies, such as 50MB, or `off`
     #[arg(long, value_name = "RATE", value_parser = throttle::parse)]

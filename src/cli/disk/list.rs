@@ -16,6 +16,9 @@ pub(super) struct ListArgs {
     /// Only this broker
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
+    /// No effect, since a listing changes nothing
+    #[arg(long = "dry-run")]
+    _dry_run: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
