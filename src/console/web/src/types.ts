@@ -65,12 +65,20 @@ export interface NodeSummary {
 }
 
 /** GET /v1/overview?window_seconds=900 (at most 3600). With `node`, `history` and `hot_topics` are that node's. */
+export interface ControllerSummary {
+  id: number;
+  address: string;
+  state: "active" | "fenced";
+  is_controller: boolean;
+}
+
 export interface Overview {
   cluster_id: string;
   health: "healthy" | "degraded" | "critical";
   topics: number;
   partitions: number;
   nodes: NodeSummary[];
+  dedicated_controllers: ControllerSummary[];
   problems: Problem[];
   notices: string[];
   history: History;

@@ -3,6 +3,7 @@ import { usePoll } from "../../lib/usePoll";
 import type { Overview } from "../../types";
 import { Loaded } from "../../ui/Loaded";
 import { PageHeader } from "../../ui/PageHeader";
+import { Controllers } from "./Controllers";
 import { Nodes } from "./Nodes";
 
 export function NodesPage() {
@@ -10,7 +11,14 @@ export function NodesPage() {
   return (
     <>
       <PageHeader title="Nodes" note="Select a node to see its settings and traffic." />
-      <Loaded resource={overview}>{({ nodes }) => <Nodes nodes={nodes} />}</Loaded>
+      <Loaded resource={overview}>
+        {(data) => (
+          <>
+            <Nodes nodes={data.nodes} />
+            <Controllers controllers={data.dedicated_controllers} />
+          </>
+        )}
+      </Loaded>
     </>
   );
 }

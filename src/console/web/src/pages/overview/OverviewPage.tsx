@@ -10,6 +10,7 @@ import { Notice } from "../../ui/Notice";
 import { PageHeader } from "../../ui/PageHeader";
 import { Prose } from "../../ui/Prose";
 import { Stat, Stats } from "../../ui/Stats";
+import { Controllers } from "../nodes/Controllers";
 import { Nodes } from "../nodes/Nodes";
 import { Charts } from "./Charts";
 import { HotTopics } from "./HotTopics";
@@ -79,6 +80,7 @@ export function OverviewPage() {
             <Problems problems={data.problems} />
             <Charts history={data.history} />
             <Nodes nodes={data.nodes} />
+            <Controllers controllers={data.dedicated_controllers} />
             <HotTopics topics={data.hot_topics} />
           </>
         )}
