@@ -37,7 +37,7 @@ mod when;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::client::ClientError;
 
@@ -125,7 +125,20 @@ impl From<ClientError> for Failure {
 
 /// Runs the command that the process was called with.
 pub fn main() -> ExitCode {
-    let result = Cli::try_parse()
+    run(Cli::command())
+}
+
+/// Like [`main`], with the source's commit in `--version`. The binary supplies it, so that a new commit does not
+/// recompile the library.
+pub fn main_at_commit(commit: &str) -> ExitCode {
+    let version: &'static str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
+    run(Cli::command().version(version))
+}
+
+fn run(definition: clap::Command) -> ExitCode {
+    let result = definition
+        .try_get_matches()
+        .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches))
         .map_err(bad_command_line)
         .and_then(|cli| match cli.command {
             Command::Serve(args) => serve::run(args),
