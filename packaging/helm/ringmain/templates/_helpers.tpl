@@ -1,0 +1,105 @@
+{{/* Short enough for the labels that a StatefulSet derives from its name. */}}
+{{- define "ringmain.name" -}}
+{{- $default := ternary .Release.Name (printf "%s-ringmain" .Release.Name) (contains "ringmain" .Release.Name) -}}
+{{- $name := .Values.fullnameOverride | default $default -}}
+{{- if gt (len $name) 40 -}}
+{{- $name = printf "%s-%s" (trunc 33 $name) (sha256sum $name | trunc 6) -}}
+{{- end -}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]*$" $name) -}}
+{{- fail (printf "%s cannot be the name of a service; set fullnameOverride" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end }}
+
+{{- define "ringmain.nodesDomain" -}}
+{{ include "ringmain.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "ringmain.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{- define "ringmain.selector" -}}
+app.kubernetes.io/name: ringmain
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "ringmain.labels" -}}
+{{ include "ringmain.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{/* A map of labels or annotations, whose values must be strings. */}}
+{{- define "ringmain.strings" -}}
+{{- range $key, $value := . }}
+{{ $key | quote }}: {{ $value | toString | quote }}
+{{- end }}
+{{- end }}
+
+{{/* What differs between the StatefulSets, by component. */}}
+{{- define "ringmain.components" -}}
+{{- $name := include "ringmain.name" . }}
+broker:
+  name: {{ $name }}
+  values: brokers
+  firstNodeId: 0
+  listeners: [CLIENT:9092, CONTROLLER:9093, INTERNAL:9094{{ if .Values.external.enabled }}, EXTERNAL:9095{{ end }}]
+{{- if .Values.controllers.enabled }}
+controller:
+  name: {{ $name }}-controller
+  values: controllers
+  firstNodeId: 1000
+  listeners: [CONTROLLER:9093]
+{{- end }}
+{{- end }}
+
+{{/* controller.quorum.voters */}}
+{{- define "ringmain.voters" -}}
+{{- $components := include "ringmain.components" . | fromYaml -}}
+{{- $set := $components.controller | default $components.broker -}}
+{{- $count := ternary .Values.controllers.replicas (min 3 .Values.brokers.replicas) .Values.controllers.enabled -}}
+{{- $voters := list -}}
+{{- range until (int $count) -}}
+{{- $voters = append $voters (printf "%d@%s-%d.%s:9093" (add $set.firstNodeId .) $set.name . (include "ringmain.nodesDomain" $)) -}}
+{{- end -}}
+{{- join "," $voters -}}
+{{- end }}
+
+{{- define "ringmain.protocol" -}}
+{{- if .Values.sasl.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end -}}
+{{- end }}
+
+{{/* Refuses values that the schema cannot. */}}
+{{- define "ringmain.validate" -}}
+{{- $brokers := int .Values.brokers.replicas -}}
+{{- $external := .Values.external -}}
+{{- if and (eq $brokers 2) (not .Values.controllers.enabled) -}}
+{{- fail "brokers.replicas=2 gives two voters, which tolerate no failure; use 1 or at least 3, or set controllers.enabled" -}}
+{{- end -}}
+{{- if and (eq .Values.tls.clientAuth "required") (not .Values.tls.secretName) -}}
+{{- fail "tls.clientAuth=required needs tls.secretName" -}}
+{{- end -}}
+{{- if and .Values.sasl.superUsers (not .Values.sasl.secretName) -}}
+{{- fail "sasl.superUsers needs sasl.secretName" -}}
+{{- end -}}
+{{- if $external.enabled -}}
+{{- if and $external.hosts $external.domain -}}
+{{- fail "set only one of external.hosts and external.domain" -}}
+{{- end -}}
+{{- if and $external.hosts (lt (len $external.hosts) $brokers) -}}
+{{- fail (printf "external.hosts needs a host for each of the %d brokers" $brokers) -}}
+{{- end -}}
+{{- if and (eq $external.type "LoadBalancer") (not $external.hosts) (not $external.domain) -}}
+{{- fail "external.type=LoadBalancer needs external.hosts or external.domain, which the brokers advertise" -}}
+{{- end -}}
+{{- end -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "ringmain.name" .) -}}
+{{- $before := dig "data" "voters" "" $installed -}}
+{{- $after := include "ringmain.voters" . -}}
+{{- $growsFromOne := and (not .Values.controllers.enabled) (hasPrefix (printf "%s," $before) $after) -}}
+{{- if and $before (ne $before $after) (not $growsFromOne) -}}
+{{- fail (printf "these values would change the voters from %s to %s; keep controllers.enabled, controllers.replicas and the first three brokers" $before $after) -}}
+{{- end -}}
+{{- end }}

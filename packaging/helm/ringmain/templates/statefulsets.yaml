@@ -1,0 +1,199 @@
+{{- $name := include "ringmain.name" . }}
+{{- range $component, $set := include "ringmain.components" . | fromYaml }}
+{{- $own := get $.Values $set.values }}
+{{- $isBroker := eq $component "broker" }}
+{{- $isExternal := and $isBroker $.Values.external.enabled }}
+{{- /* It is never safe to stop the only broker, or the only controller. */}}
+{{- $wait := ternary (int $.Values.preStop.timeoutSeconds) 0 (gt (int $own.replicas) 1) }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $set.name }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "ringmain.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: {{ $component }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ $own.replicas }}
+  # No node is ready before the other voters run. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  selector:
+    matchLabels:
+      {{- include "ringmain.selector" $ | nindent 6 }}
+      app.kubernetes.io/component: {{ $component }}
+  template:
+    metadata:
+      labels:
+        {{- include "ringmain.selector" $ | nindent 8 }}
+        app.kubernetes.io/component: {{ $component }}
+        {{- include "ringmain.strings" $.Values.podLabels | indent 8 }}
+      annotations:
+        checksum/config: {{ print (include "ringmain.properties" (dict "root" $ "set" $set)) ($.Files.Get "files/start") (ternary $.Values.external.hosts list $isExternal) | sha256sum | quote }}
+        {{- include "ringmain.strings" $.Values.podAnnotations | indent 8 }}
+    spec:
+      # After the pre-stop hook, a node hands over its partitions for up to 35 s, and then flushes them.
+      terminationGracePeriodSeconds: {{ add $wait 120 }}
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext: {{ toJson $.Values.podSecurityContext }}
+      {{- with $.Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- with $.Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with $.Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- range $key, $value := pick $own "affinity" "nodeSelector" "tolerations" "topologySpreadConstraints" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      {{- if not $own.affinity }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "ringmain.selector" $ | nindent 20 }}
+                    app.kubernetes.io/component: {{ $component }}
+      {{- end }}
+      containers:
+        - name: ringmain
+          image: {{ include "ringmain.image" $ | quote }}
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          command: [bash, /etc/ringmain/chart/start]
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - {name: COMPONENT, value: {{ $component }}}
+            - {name: FIRST_NODE_ID, value: "{{ $set.firstNodeId }}"}
+            - {name: NODES_DOMAIN, value: {{ include "ringmain.nodesDomain" $ | quote }}}
+            - {name: LISTENERS, value: {{ join " " $set.listeners | quote }}}
+            {{- if not $.Values.controllers.enabled }}
+            - {name: BROKER_VOTERS, value: "3"}
+            {{- end }}
+            {{- if $isBroker }}
+            - {name: RINGMAIN_COMMAND_CONFIG, value: /run/ringmain/client.properties}
+            {{- end }}
+            {{- with $own.rackLabel }}
+            - name: RACK
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}}
+            {{- end }}
+            {{- if $isExternal }}
+            - name: HOST_IP
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            - {name: EXTERNAL_DOMAIN, value: {{ $.Values.external.domain | quote }}}
+            {{- if eq $.Values.external.type "NodePort" }}
+            - {name: EXTERNAL_FIRST_PORT, value: "{{ $.Values.external.firstNodePort }}"}
+            {{- else }}
+            - {name: EXTERNAL_PORT, value: "{{ $.Values.external.port }}"}
+            {{- end }}
+            {{- end }}
+            {{- range $.Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            {{- range $set.listeners }}
+            {{- $listener := splitList ":" . }}
+            - {name: {{ first $listener | lower }}, containerPort: {{ last $listener }}}
+            {{- end }}
+            - {name: admin, containerPort: 9644}
+          # /healthz succeeds during recovery and while the node waits for others, so neither restarts it.
+          startupProbe:
+            httpGet: {path: /healthz, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: admin}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          {{- if $wait }}
+          lifecycle:
+            preStop:
+              exec:
+                command: [bash, /etc/ringmain/chart/pre-stop, "{{ $wait }}"]
+          {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{ toJson $own.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+            seccompProfile:
+              type: {{ $.Values.seccomp.type }}
+              {{- if eq $.Values.seccomp.type "Localhost" }}
+              localhostProfile: {{ $.Values.seccomp.localhostProfile | quote }}
+              {{- end }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ringmain}
+            - {name: run, mountPath: /run/ringmain}
+            - {name: chart, mountPath: /etc/ringmain/chart, readOnly: true}
+            {{- if $.Values.tls.secretName }}
+            - {name: tls, mountPath: /etc/ringmain/tls, readOnly: true}
+            {{- end }}
+            {{- if $.Values.sasl.secretName }}
+            - {name: sasl, mountPath: /etc/ringmain/sasl, readOnly: true}
+            {{- end }}
+            {{- range $.Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      volumes:
+        # In memory, because it gets the private key and the passwords.
+        - name: run
+          emptyDir: {medium: Memory, sizeLimit: 4Mi}
+        - name: chart
+          configMap: {name: {{ $name }}}
+        {{- with $.Values.tls.secretName }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            items:
+              - {key: tls.crt, path: tls.crt}
+              - {key: tls.key, path: tls.key}
+              - {key: ca.crt, path: ca.crt}
+        {{- end }}
+        {{- with $.Values.sasl.secretName }}
+        - name: sasl
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            items:
+              - {key: admin-password, path: admin-password}
+              - {key: node-password, path: node-password}
+        {{- end }}
+        {{- range $.Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $own.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ $own.storage.size | quote }}}
+{{- end }}

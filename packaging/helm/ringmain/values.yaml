@@ -1,0 +1,123 @@
+# docs/kubernetes.md is the guide to this chart.
+
+# Replaces RELEASE-ringmain in the names of all objects.
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+image:
+  # No image is published. Build packaging/Containerfile and push it to your registry.
+  repository: ringmain
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+# Settings of all nodes, by their names in docs/configuration.md. For example, log.retention.ms: 3d
+config: {}
+
+brokers:
+  # Without dedicated controllers: 1, or at least 3. The first three are then the voters.
+  replicas: 3
+  # Settings of the brokers only.
+  config: {}
+  # A node runs one shard for each whole CPU of its limit, and fits its budgets to the memory limit.
+  resources:
+    requests: {cpu: 2, memory: 4Gi}
+    limits: {cpu: 2, memory: 4Gi}
+  storage:
+    size: 100Gi
+    # Default: the cluster's default class. It must give ext4 or XFS.
+    className: ""
+  # The pod label whose value becomes broker.rack, such as topology.kubernetes.io/zone.
+  rackLabel: ""
+  # Default: prefer a different machine for each pod.
+  affinity: {}
+  nodeSelector: {}
+  tolerations: []
+  topologySpreadConstraints: []
+
+# Dedicated controllers. Neither `enabled` nor `replicas` can change after the installation.
+controllers:
+  enabled: false
+  replicas: 3
+  config: {}
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+    limits: {memory: 1Gi}
+  storage:
+    size: 10Gi
+    className: ""
+  affinity: {}
+  nodeSelector: {}
+  tolerations: []
+  topologySpreadConstraints: []
+
+tls:
+  # A secret with tls.crt, tls.key and ca.crt. It turns on TLS for clients and between nodes.
+  secretName: ""
+  # Whether clients need a certificate of that authority: none or required.
+  clientAuth: none
+
+sasl:
+  # A secret with admin-password and node-password. It turns on SCRAM for clients, and ACLs.
+  secretName: ""
+  # Further principals that no ACL restricts, such as User:operator.
+  superUsers: []
+
+# A listener for clients outside Kubernetes, with a service for each broker.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # The advertised host of each broker, in order. Or set `domain` to advertise POD.DOMAIN.
+  # With neither, NodePort advertises the address of the pod's machine.
+  hosts: []
+  domain: ""
+  # NodePort: broker N gets this port plus N.
+  firstNodePort: 31090
+  # LoadBalancer: the port, and the client networks that may connect.
+  port: 9095
+  sourceRanges: []
+  annotations: {}
+
+# The default profiles of container runtimes block io_uring.
+seccomp:
+  # Localhost uses files/seccomp.json. Unconfined filters no system calls.
+  type: Localhost
+  # The profile's path below the kubelet's seccomp directory.
+  localhostProfile: ringmain.json
+  # A DaemonSet that copies the profile there on each machine. It needs a hostPath volume.
+  installer:
+    enabled: true
+    kubeletDirectory: /var/lib/kubelet
+
+preStop:
+  # How long a pod waits until it can be stopped safely, before it stops anyway. 0 turns the wait off.
+  timeoutSeconds: 600
+
+disruptionBudget:
+  enabled: true
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+
+# For the pods of all nodes.
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+serviceAccountName: ""
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # Otherwise the kubelet visits every segment at each start.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
