@@ -179,7 +179,8 @@ class Pod:
             connection.close()
 
     def passes(self, probe: str) -> bool:
-        assert self.process.poll() is None, f"{self.name} ended with code {self.process.returncode}"
+        for it in self.cluster.pods.values():
+            assert it.process.poll() is None, f"{it.name} ended with code {it.process.returncode}"
         rule = self.container[probe]
         return self.get(rule["httpGet"]["port"], rule["httpGet"]["path"], rule["timeoutSeconds"]) is not None
 
