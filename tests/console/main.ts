@@ -2,18 +2,21 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { parseArgs } from "node:util";
 import type { Browser } from "playwright-core";
+import { administration } from "./steps/administration";
 import { failures } from "./steps/failures";
 import { groups } from "./steps/groups";
 import { login, securedSettings } from "./steps/login";
 import { monitoring } from "./steps/monitoring";
 import { operations } from "./steps/operations";
 import { records } from "./steps/records";
+import { security } from "./steps/security";
 import { shell } from "./steps/shell";
 import { topics } from "./steps/topics";
 import { launch, Tab } from "./support/browser";
 import { type Cluster, startCluster } from "./support/cluster";
 import { stopAll } from "./support/processes";
 import type { Steps } from "./support/step";
+import { writeCertificate } from "./support/tls";
 import { startWorkload } from "./support/workload";
 
 const { values: options } = parseArgs({
@@ -56,16 +59,21 @@ async function main(): Promise<void> {
     ...records,
     ...groups,
     ...monitoring,
+    ...administration,
     ...shell,
     ...operations,
     ...failures,
   });
   stopAll();
-  await runSteps(
-    browser,
-    await startCluster(options.binary, `${directory}/secured`, 1, securedSettings(directory)),
-    login,
+  const { certificate, keystore } = writeCertificate(directory);
+  const secured = await startCluster(
+    options.binary,
+    `${directory}/secured`,
+    1,
+    securedSettings(directory, keystore),
+    certificate,
   );
+  await runSteps(browser, secured, { ...login, ...security });
   stopAll();
   await browser.close();
 }

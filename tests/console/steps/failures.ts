@@ -10,6 +10,10 @@ export const failures: Steps = {
     await tab.see(/node 3/i, tab.page.getByRole("region", { name: "Problems" }));
     await tab.screenshot("overview-degraded");
 
+    await tab.follow("Node 3");
+    await tab.see("Could not load this");
+    await tab.screenshot("node-down");
+
     await tab.go("/cores");
     await tab.see("No data from this node", tab.page.getByRole("region", { name: "Node 3" }));
     await tab.see("Core 0", tab.page.getByRole("region", { name: "Node 2" }));

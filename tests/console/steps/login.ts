@@ -1,12 +1,15 @@
 import assert from "node:assert/strict";
 import type { Tab } from "../support/browser";
+import type { Cluster } from "../support/cluster";
 import { tokenFor, writeKeySet } from "../support/oauth";
 import type { Steps } from "../support/step";
 import { kcat } from "../support/workload";
 
-export const securedSettings = (directory: string) => ({
-  "listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT",
-  "sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER",
+export const securedSettings = (directory: string, keystore: string) => ({
+  "listener.security.protocol.map": "CLIENT:SASL_SSL,CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT",
+  "ssl.keystore.type": "PEM",
+  "ssl.keystore.location": keystore,
+  "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER",
   "sasl.oauthbearer.jwks.endpoint.url": writeKeySet(directory),
   "listener.name.client.plain.sasl.jaas.config":
     'org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin-secret" user_alice="alice-secret";',
@@ -15,14 +18,16 @@ export const securedSettings = (directory: string) => ({
   "ringmain.admin.security.listener": "CLIENT",
 });
 
-const AS_ADMIN = [
-  "security.protocol=SASL_PLAINTEXT",
-  "sasl.mechanism=PLAIN",
-  "sasl.username=admin",
-  "sasl.password=admin-secret",
-].flatMap((setting) => ["-X", setting]);
+export const saslOptions = (cluster: Cluster, mechanism: string, user: string, password: string) =>
+  [
+    "security.protocol=SASL_SSL",
+    `ssl.ca.location=${cluster.certificate}`,
+    `sasl.mechanism=${mechanism}`,
+    `sasl.username=${user}`,
+    `sasl.password=${password}`,
+  ].flatMap((setting) => ["-X", setting]);
 
-async function logIn(tab: Tab, user: string, password: string): Promise<void> {
+export async function logIn(tab: Tab, user: string, password: string): Promise<void> {
   await tab.fill("User", user);
   await tab.fill("Password", password);
   await tab.page.keyboard.press("Enter");
@@ -60,7 +65,7 @@ export const login: Steps = {
     await tab.dialog.getByRole("alert").waitFor();
     await tab.screenshot("denied-change");
     await tab.click("Cancel");
-    const listing = await kcat(cluster, ["-L", ...AS_ADMIN]);
+    const listing = await kcat(cluster, ["-L", ...saslOptions(cluster, "PLAIN", "admin", "admin-secret")]);
     assert.match(listing, /"secrets"/);
     assert.doesNotMatch(listing, /"mine"/);
   },

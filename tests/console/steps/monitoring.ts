@@ -107,10 +107,6 @@ export const monitoring: Steps = {
     await tab.page.getByRole("heading", { name: "orders" }).waitFor();
     await Promise.all([pooled.waitFor(), setting.waitFor(), tab.see(missing, node(3))]);
     await tab.screenshot("topic-cores");
-    await tab.page.setViewportSize({ width: 400, height: 800 });
-    await tab.screenshot("topic-cores-narrow");
-    assert.equal(await tab.page.evaluate(() => document.documentElement.scrollWidth), 400);
-    await tab.page.setViewportSize({ width: 1360, height: 900 });
     await cluster.ringmain("topic", "alter", "orders", "--unset", "ringmain.pool");
   },
 

@@ -61,6 +61,9 @@ export const topics: Steps = {
     await tab.click("Next");
     await tab.see("51–52 of 52");
     assert.equal(await tab.rows("Partitions").count(), 2);
+    await tab.click("Partition");
+    await tab.see("1–50 of 52");
+    assert.equal(await tab.rows("Partitions").locator("td").first().innerText(), "51");
   },
 
   async "a topic is deleted only once its name is typed"(tab, cluster) {

@@ -1,10 +1,14 @@
 import assert from "node:assert/strict";
 import { type Browser, chromium, type Locator, type Page } from "playwright-core";
+import { eventually } from "./processes";
 
 export interface Options {
   screenshots?: string;
   assets?: string;
 }
+
+const DESKTOP = { width: 1360, height: 900 };
+const PHONE = { width: 400, height: 800 };
 
 export function launch(): Promise<Browser> {
   return chromium.launch({
@@ -32,9 +36,11 @@ export class Tab {
   static async open(browser: Browser, origin: string, options: Options): Promise<Tab> {
     // The zone is not UTC, so that a confusion of the two shows.
     const page = await browser.newPage({
-      viewport: { width: 1360, height: 900 },
+      viewport: DESKTOP,
       timezoneId: "Asia/Kolkata",
       reducedMotion: "reduce",
+      // The certificate of the secured node is self-signed.
+      ignoreHTTPSErrors: true,
     });
     page.setDefaultTimeout(30_000);
     const tab = new Tab(page, origin, options);
@@ -117,14 +123,38 @@ export class Tab {
     return this.page.locator(`table[aria-label="${table}"] > tbody > tr`);
   }
 
-  /** Saves the page in both themes, if screenshots were asked for. */
+  /**
+   * Checks that at a phone's width nothing is off the screen, scrolls sideways or is cut off at its side. If screenshots
+   * were asked for, saves the page at that width, and at the desktop's in both themes.
+   */
   async screenshot(name: string): Promise<void> {
+    const save = async (suffix: string, fullPage: boolean) => {
+      await this.page.waitForTimeout(150);
+      await this.page.screenshot({ path: `${this.options.screenshots}/${name}-${suffix}.png`, fullPage });
+    };
+    await this.page.setViewportSize(PHONE);
+    if (this.options.screenshots) await save("narrow", (await this.dialog.count()) === 0);
+    // Charts follow the new width a moment later.
+    await eventually(async () => assert.deepEqual(await this.page.evaluate(findOverflow), [], `${name} at 400 px`));
+    await this.page.setViewportSize(DESKTOP);
     if (!this.options.screenshots) return;
     for (const colorScheme of ["dark", "light"] as const) {
       await this.page.emulateMedia({ colorScheme });
       await this.page.locator(`html[data-theme=${colorScheme}]`).waitFor({ state: "attached" });
-      await this.page.waitForTimeout(150);
-      await this.page.screenshot({ path: `${this.options.screenshots}/${name}-${colorScheme}.png` });
+      await save(colorScheme, false);
     }
   }
+}
+
+/** Runs in the page. */
+function findOverflow(): string[] {
+  const width = document.documentElement.clientWidth;
+  const found = document.documentElement.scrollWidth > width ? ["the page"] : [];
+  for (const element of document.querySelectorAll("body *:not(input, select, textarea, .visually-hidden, .chart *)")) {
+    const { left, right } = element.getBoundingClientRect();
+    const clips = getComputedStyle(element).overflowX !== "visible" && element.scrollWidth > element.clientWidth + 1;
+    if (left < -1 || right > width + 1 || clips)
+      found.push(`${element.localName}.${element.className}: ${element.textContent?.slice(0, 80)}`);
+  }
+  return found.slice(0, 5);
 }

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createWriteStream, readFileSync } from "node:fs";
+import * as http from "node:http";
+import * as https from "node:https";
 import { type AddressInfo, createServer } from "node:net";
 import { eventually, run, start } from "./processes";
 
@@ -15,6 +17,8 @@ export interface Node {
 export interface Cluster {
   nodes: [Node, ...Node[]];
   bootstrap: string;
+  /** The path of the nodes' certificate, if they have TLS. */
+  certificate?: string;
   ringmain(...args: string[]): Promise<string>;
 }
 
@@ -32,12 +36,19 @@ function twoCores(): string {
   return range ? `${first},${Number(first) + 1}` : `${first}`;
 }
 
+async function statusOf(url: string, certificate?: string): Promise<number | undefined> {
+  const request = certificate ? https.get(url, { ca: readFileSync(certificate) }) : http.get(url);
+  const [response] = (await once(request, "response")) as [http.IncomingMessage];
+  return response.resume().statusCode;
+}
+
 /** The nodes' data is in `prefix-ID`, and their logs in `prefix-ID.log`. */
 export async function startCluster(
   binary: string,
   prefix: string,
   size: number,
   settings: Record<string, string>,
+  certificate?: string,
 ): Promise<Cluster> {
   const ports = await freePorts(4 * size);
   const ids = Array.from({ length: size }, (_, index) => index + 1);
@@ -67,11 +78,17 @@ export async function startCluster(
     const child = start(binary, ["serve", "--cores", twoCores(), ...overrides]);
     child.stdout.resume();
     child.stderr.pipe(createWriteStream(`${dataDir}.log`));
-    return { id, port: port(id, 0), admin: `http://${address(id, 3)}`, dataDir, kill: () => child.kill("SIGKILL") };
+    return {
+      id,
+      port: port(id, 0),
+      admin: `${certificate ? "https" : "http"}://${address(id, 3)}`,
+      dataDir,
+      kill: () => child.kill("SIGKILL"),
+    };
   }) as Cluster["nodes"];
 
   for (const node of nodes)
-    await eventually(async () => assert.equal((await fetch(`${node.admin}/readyz`)).status, 200));
+    await eventually(async () => assert.equal(await statusOf(`${node.admin}/readyz`, certificate), 200));
   const bootstrap = ids.map((id) => address(id, 0)).join();
-  return { nodes, bootstrap, ringmain: (...args) => run(binary, [...args, "--bootstrap", bootstrap]) };
+  return { nodes, bootstrap, certificate, ringmain: (...args) => run(binary, [...args, "--bootstrap", bootstrap]) };
 }

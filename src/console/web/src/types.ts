@@ -64,7 +64,6 @@ export interface NodeSummary {
   } | null;
 }
 
-/** GET /v1/overview?window_seconds=900 (at most 3600). With `node`, `history` and `hot_topics` are that node's. */
 export interface ControllerSummary {
   id: number;
   address: string;
@@ -72,6 +71,7 @@ export interface ControllerSummary {
   is_controller: boolean;
 }
 
+/** GET /v1/overview?window_seconds=900 (at most 3600). With `node`, `history` and `hot_topics` are that node's. */
 export interface Overview {
   cluster_id: string;
   health: "healthy" | "degraded" | "critical";

@@ -1,17 +1,28 @@
+import { nodeLink } from "../../lib/url";
 import type { ControllerSummary } from "../../types";
 import { Badge } from "../../ui/Badge";
 import { Card } from "../../ui/Card";
 import { type Column, Table } from "../../ui/Table";
 import { Name } from "../../ui/Text";
 
+export function ControllerState({ node: { state, is_controller } }: { node: ControllerSummary }) {
+  return (
+    <>
+      {state === "active" ? <Badge tone="good">Active</Badge> : <Badge tone="critical">Down</Badge>}
+      {is_controller && <Badge>Controller</Badge>}
+    </>
+  );
+}
+
 const COLUMNS: Column<ControllerSummary>[] = [
   {
     title: "Node",
-    cell: ({ id, state, is_controller }) => (
+    cell: (node) => (
       <span class="inline">
-        <span class="name node-name">Node {id}</span>
-        {state === "active" ? <Badge tone="good">Up</Badge> : <Badge tone="critical">Down</Badge>}
-        {is_controller && <Badge>Controller</Badge>}
+        <a class="name node-name" href={nodeLink(node.id)}>
+          Node {node.id}
+        </a>
+        <ControllerState node={node} />
       </span>
     ),
   },

@@ -2,9 +2,11 @@ import { count, duration, percent, plural, rate, size } from "../../lib/format";
 import { choiceParam, useRoute } from "../../lib/router";
 import { nodeLink, url } from "../../lib/url";
 import { usePoll } from "../../lib/usePoll";
-import type { NodeConfigs, NodeSummary, Overview } from "../../types";
+import type { ControllerSummary, NodeConfigs, NodeSummary, Overview, Problem } from "../../types";
+import { Card } from "../../ui/Card";
 import { Loaded } from "../../ui/Loaded";
 import { Missing } from "../../ui/Missing";
+import { Empty } from "../../ui/Notice";
 import { PageHeader } from "../../ui/PageHeader";
 import { Stat, Stats } from "../../ui/Stats";
 import { Tabs } from "../../ui/Tabs";
@@ -13,6 +15,7 @@ import { Configs } from "../configs/Configs";
 import { Charts } from "../overview/Charts";
 import { HotTopics } from "../overview/HotTopics";
 import { Problems } from "../overview/Problems";
+import { ControllerState } from "./Controllers";
 import { NodeState } from "./Nodes";
 
 const TABS = { settings: "Settings", traffic: "Traffic" };
@@ -58,28 +61,46 @@ function Settings({ id }: { id: number }) {
   );
 }
 
+const PARENT = { title: "Nodes", href: "#/nodes" };
+
+function ControllerPage({ node, problems }: { node: ControllerSummary; problems: Problem[] }) {
+  return (
+    <>
+      <PageHeader title={`Node ${node.id}`} parent={PARENT} note={<Text value={node.address} />}>
+        <ControllerState node={node} />
+      </PageHeader>
+      <Problems problems={problems} />
+      <Card>
+        <Empty title="This node is a dedicated controller">
+          It has no partitions and no clients. Its settings are in its configuration file, and its figures at{" "}
+          <code>/metrics</code> on its admin address.
+        </Empty>
+      </Card>
+    </>
+  );
+}
+
 /** The figures and the settings need different permissions, so each is shown without the other. */
 export function NodePage({ id }: { id: number }) {
   const tab = choiceParam(useRoute().params, "tab", ["settings", "traffic"]);
   const overview = usePoll<Overview>(url("/v1/overview", { node: id }), 2000);
   const node = overview.data?.nodes.find((node) => node.id === id);
+  const problems = overview.data?.problems.filter(({ node_id }) => node_id === id) ?? [];
+  const controller = overview.data?.dedicated_controllers.find((node) => node.id === id);
+  if (controller) return <ControllerPage node={controller} problems={problems} />;
   return (
     <>
-      <PageHeader
-        title={`Node ${id}`}
-        parent={{ title: "Nodes", href: "#/nodes" }}
-        note={<Text value={node ? describe(node) : "\u00a0"} />}
-      >
+      <PageHeader title={`Node ${id}`} parent={PARENT} note={<Text value={node ? describe(node) : "\u00a0"} />}>
         {node && <NodeState node={node} />}
       </PageHeader>
       {overview.error?.status !== 403 && (
         <Loaded resource={overview}>
-          {({ problems }) =>
+          {() =>
             node && (
               <>
                 <Missing errors={node.error === null ? [] : [node.error]} />
                 <Summary node={node} />
-                <Problems problems={problems.filter(({ node_id }) => node_id === id)} />
+                <Problems problems={problems} />
               </>
             )
           }

@@ -18,9 +18,14 @@ import { Problems } from "./Problems";
 
 const HEALTH = { healthy: ["good", "Healthy"], degraded: ["warning", "Degraded"], critical: ["critical", "Critical"] };
 
-function Summary({ overview: { health, nodes, problems, history, topics, partitions } }: { overview: Overview }) {
+function Summary({
+  overview: { health, nodes, dedicated_controllers, problems, history, topics, partitions },
+}: {
+  overview: Overview;
+}) {
   const [tone, title] = HEALTH[health];
-  const up = nodes.filter((node) => node.state !== "fenced").length;
+  const all = [...nodes, ...dedicated_controllers];
+  const up = all.filter((node) => node.state !== "fenced").length;
   return (
     <Stats>
       <Stat label="Health" note={problems.length > 0 ? plural(problems.length, "problem") : "No problems"}>
@@ -33,7 +38,7 @@ function Summary({ overview: { health, nodes, problems, history, topics, partiti
           "core",
         )}
       >
-        {up} of {nodes.length}
+        {up} of {all.length}
       </Stat>
       <Stat label="Topics, with internal" note={plural(partitions, "partition")}>
         {count(topics)}
