@@ -92,6 +92,7 @@ impl BrokerConfig {
         loading.resolve_placeholders(&extra.environment);
         if extra.reads_environment && overrides.listen.is_none() {
             loading.apply_container_listeners();
+            loading.advertise_host_name(&extra.environment);
         }
         loading.finish(overrides, is_single_node)
     }

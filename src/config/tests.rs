@@ -303,7 +303,7 @@ fn the_configuration_goes_before_the_profile_and_each_is_named_in_what_is_wrong(
     let (config, _) = load(profile, "\nringmain.tail.cache.bytes = 2000").unwrap();
     assert_eq!(config.poll, Duration::from_micros(40));
     assert_eq!(config.tail_cache_bytes, 2000);
-    let error = load("ringmain.pol.us = 1", "a = 1\nringmain.poll.us = \"x\"").unwrap_err();
+    let error = load("ringmain.pol.us = 1", "ssl.a = 1\nringmain.poll.us = \"x\"").unwrap_err();
     let places: Vec<String> = error
         .to_string()
         .lines()

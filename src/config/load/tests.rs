@@ -324,6 +324,18 @@ fn the_listeners_default_to_those_of_kafkas_image() {
         ("", &[][..], ":9092", "localhost:9092"),
         ("", &[advertised], "0.0.0.0:29092", "broker:29092"),
         (
+            "listeners=PLAINTEXT://:1",
+            &[("KAFKA_BROKER_ID", "-1")],
+            ":1",
+            "localhost:1",
+        ),
+        (
+            "advertised.listeners=PLAINTEXT://:2",
+            &[("HOSTNAME", "pod")],
+            "0.0.0.0:2",
+            "pod:2",
+        ),
+        (
             "listeners=PLAINTEXT://a:1",
             &[advertised],
             "a:1",

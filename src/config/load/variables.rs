@@ -6,6 +6,7 @@ use std::path::Path;
 use super::images::ImageVariables;
 use super::unknown::{Origin, is_setting};
 use super::{Loading, Place, Warning};
+use crate::config::endpoint::parse_listeners;
 use crate::config::environment::{self, BITNAMI_PREFIX, Variable};
 use crate::config::error::Problem;
 use crate::config::families::setting_of;
@@ -40,6 +41,10 @@ impl Loading {
             };
             let Variable { name, key, value } = variable;
             let here = Place::named(&name);
+            // It asked ZooKeeper for any id.
+            if key == "broker.id" && value.as_deref() == Some("-1") {
+                continue;
+            }
             let secret_file = SECRET_FILES.iter().find(|(alias, _)| *alias == key);
             if let (Some((_, key)), Some(file)) = (secret_file, &value) {
                 self.read_secret_file(key, &Path::new(SECRETS_DIRECTORY).join(file), here);
@@ -103,6 +108,52 @@ impl Loading {
             self.places
                 .extend(place.map(|it| (LISTENERS.to_owned(), it)));
         }
+    }
+
+    /// As in Kafka, a client listener without a host is advertised under the host's name.
+    pub(super) fn advertise_host_name(&mut self, environment: &[(OsString, OsString)]) {
+        let text = |key: &str| self.entries.get(key).map_or("", String::as_str);
+        let (Ok(bound), Ok(mut advertised)) = (
+            parse_listeners(text(LISTENERS)),
+            parse_listeners(text(ADVERTISED)),
+        ) else {
+            return;
+        };
+        let controllers = text("controller.listener.names");
+        for listener in bound.into_iter().filter(|it| it.endpoint.host.is_empty()) {
+            let is_controller = controllers
+                .split(',')
+                .any(|it| it.trim().eq_ignore_ascii_case(&listener.name));
+            if !is_controller && advertised.iter().all(|it| it.name != listener.name) {
+                advertised.push(listener);
+            }
+        }
+        if advertised.iter().all(|it| !it.endpoint.host.is_empty()) {
+            return;
+        }
+        let host = environment.iter().find(|(name, _)| name == "HOSTNAME");
+        let host = host
+            .and_then(|(_, value)| value.to_str())
+            .filter(|it| !it.is_empty());
+        let mut entries = Vec::new();
+        for mut listener in advertised {
+            if listener.endpoint.host.is_empty() {
+                host.unwrap_or("localhost")
+                    .clone_into(&mut listener.endpoint.host);
+            }
+            entries.push(format!("{}://{}", listener.name, listener.endpoint));
+        }
+        let list = entries.join(",");
+        let key = if self.places.contains_key(ADVERTISED) {
+            ADVERTISED
+        } else {
+            LISTENERS
+        };
+        let warning = format!(
+            "a listener has no host, so clients are told {list}; set `{ADVERTISED}` if they cannot reach that"
+        );
+        self.warn_of(key, Some(warning));
+        self.entries.insert(ADVERTISED.to_owned(), list);
     }
 
     pub(super) fn warn_of_unread_variables(&mut self, environment: &[(OsString, OsString)]) {

@@ -453,7 +453,10 @@ fn unusable_settings_name_the_key_and_what_to_do() {
         ),
         (("ssl.keystore.key", ""), "must be set together"),
         ((KEY_STORE, "/a"), "both set"),
-        (("ssl.keystore.type", "PKCS11"), "must be PEM or PKCS12"),
+        (
+            ("ssl.keystore.type", "PKCS11"),
+            "must be PEM, PKCS12 or JKS",
+        ),
         ((TRUSTED, ""), "ssl.truststore.location` is not set"),
         ((TRUSTED, "geheim"), "has no certificate"),
         ((VERSIONS, "TLSv1,TLSv1.1"), "no supported version"),
