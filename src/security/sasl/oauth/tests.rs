@@ -190,6 +190,8 @@ fn claims_are_checked() {
     }
     let unexpected = load(&issuer, &[]).unwrap().validate(&key.sign(&good));
     assert!(unexpected.unwrap_err().contains("expected.audience"));
+    let any_audience = load(&issuer, &[("allow.unverified.audience", "true")]).unwrap();
+    assert!(any_audience.validate(&key.sign(&good)).is_ok());
     let any_issuer = load(&issuer, &[]).unwrap();
     for value in [json!(["me"]), json!(7), json!(true)] {
         let token = key.sign(&json!({"sub": "x", "iss": value, "exp": now + 60}));
