@@ -100,6 +100,9 @@ impl AdminState {
     pub fn new(metrics: Arc<MetricsRegistry>, config: &BrokerConfig, cluster_id: &str) -> Self {
         let state = Self::of(config.node_id, metrics, cluster_id);
         state.0.config.get_or_init(|| config.clone());
+        if !config.has_broker_role() {
+            state.0.health.set(BROKER, "the controller is starting");
+        }
         state
     }
 
@@ -136,7 +139,11 @@ impl AdminState {
 
     /// The broker is about to end: no new clients should be sent here.
     pub fn set_stopping(&self) {
-        self.0.health.set(BROKER, "the broker is stopping");
+        let reason = match self.has_broker_role() {
+            true => "the broker is stopping",
+            false => "the controller is stopping",
+        };
+        self.0.health.set(BROKER, reason);
     }
 
     /// Where other parts report what keeps them from being ready.

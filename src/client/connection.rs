@@ -168,6 +168,15 @@ impl Client {
                 return Ok(version);
             }
         }
+        let has = |api: ApiKey| self.versions.contains_key(&(api as i16));
+        if has(ApiKey::DescribeQuorum) && !has(ApiKey::Metadata) {
+            return Err(ClientError::Refused {
+                what: format!("cannot use {}", self.address),
+                code: kafka_protocol::ResponseError::MismatchedEndpointType.code(),
+                reason: "it is a controller listener; give the client listener of a broker"
+                    .to_owned(),
+            });
+        }
         Err(ClientError::Version {
             address: self.address.clone(),
             api,

@@ -45,7 +45,7 @@ fn three_controllers_run_a_cluster_without_serving_clients() {
     assert_eq!(broker_ids(&cluster[1]), [1, 2]);
     cluster.create("t", &[1, 2], &[]);
     cluster.write("t", "first");
-    assert_refused(&cluster, "topic create wide --replication-factor 3", "2");
+    assert_refused(&cluster, "topic create wide --replicas 3", "2");
 
     let node = &cluster[3];
     let entries = fs::read_dir(&node.data_dir).unwrap().map(Result::unwrap);
@@ -242,6 +242,11 @@ fn the_controller_listener_serves_the_requests_of_kafkas_quorum_tool() {
         voters(&mut wire).len() == 2
     });
 
+    let list = format!(
+        "topic list --bootstrap {}",
+        cluster[1].address(CONTROLLER_PORT)
+    );
+    assert_refused(&cluster, &list, "it is a controller listener");
     wire.send(12, &MetadataRequest::default());
     assert!(wire.is_closed_within(PATIENCE));
     cluster[1].wait_log(&["point it at a client listener"]);
