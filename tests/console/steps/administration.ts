@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import type { Overview } from "../../../src/console/web/src/types";
+import type { Group, Overview } from "../../../src/console/web/src/types";
 import type { Tab } from "../support/browser";
 import { eventually } from "../support/processes";
 import type { Steps } from "../support/step";
@@ -32,7 +32,9 @@ export const administration: Steps = {
     await tab.go("/topics/invoices?tab=consumers");
     await seeOrder(tab, "Groups", 1, ["billing"]);
     assert.equal(await tab.rows("Groups").count(), 1);
-    await tab.see(/^5$/, tab.rows("Groups"));
+    const { offsets } = await tab.api<Group>("/v1/group?id=billing");
+    assert.ok(offsets[0]?.lag);
+    await seeOrder(tab, "Groups", 5, [String(offsets[0].lag)]);
     await tab.screenshot("consumers");
     await tab.go("/topics/samples?tab=consumers");
     await tab.see("No consumer groups");

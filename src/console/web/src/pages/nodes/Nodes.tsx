@@ -74,10 +74,10 @@ const COLUMNS: Column<NodeSummary>[] = [
     cell: ({ stats }) => rate(stats?.out_bytes_per_second),
   },
   {
-    title: "Leaders / replicas",
+    title: "Leaders",
     kind: "number",
     sort: ({ leaders }) => leaders,
-    cell: (node) => `${count(node.leaders)} / ${count(node.replicas)}`,
+    cell: (node) => `${count(node.leaders)} of ${count(node.replicas)}`,
   },
   {
     title: "Connections",
