@@ -132,7 +132,8 @@ class Load:
                 self.writer.join()
                 self.producer.stdin.close()
                 assert self.producer.wait(120) == 0, "records were not delivered"
-                stored = sorted(map(int, run(*self.kcat, "-C", "-t", "orders", "-e", "-q").split()))
+                # With -E it retries while the bootstrap name still has a former address.
+                stored = sorted(map(int, run(*self.kcat, "-C", "-E", "-t", "orders", "-e", "-q").split()))
                 assert stored == list(range(self.sent)), f"{len(stored)} records are stored, of {self.sent}"
                 step(f"each of {self.sent} records is stored once")
         finally:
@@ -229,7 +230,7 @@ def certificate(home: Path, key: list[str]) -> dict[str, str]:
 
 
 def secrets(home: Path) -> dict:
-    passwords = {"admin-password": f"{PASSWORD}\n", "node-password": 'with "quotes"\\'}
+    passwords = {"admin-password": f"\ufeff{PASSWORD}\r\n", "node-password": 'with "quotes"\\'}
     return {"tls": certificate(home, ["-newkey", "rsa:2048"]), "sasl": passwords}
 
 
