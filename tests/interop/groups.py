@@ -2,6 +2,7 @@
 
 import glob
 import os
+import re
 import subprocess
 import time
 
@@ -96,8 +97,10 @@ def feature_command(broker, kafka):
         )
 
     def level():
-        line = next(line for line in command("describe").splitlines() if "group.version" in line)
-        return line.split("FinalizedVersionLevel:")[1].split()[0]
+        text = command("describe")
+        finalized = dict(re.findall(r"Feature: (\S+).*FinalizedVersionLevel: (\S+)", text))
+        assert finalized["metadata.version"] == "4.4-IV2", text
+        return finalized["group.version"]
 
     levels = [level()]
     for change, wanted in [("downgrade", 0), ("upgrade", 1)]:

@@ -1,0 +1,36 @@
+"""What tools conclude about the broker's version, and what they say of the features that it lacks."""
+
+import os
+import re
+import subprocess
+
+from broker import Broker
+from clients import Go
+from java import Kafka
+from nodes import Cluster
+
+
+def franz_go_guess(broker: Broker | Cluster, kafka: Kafka) -> None:
+    """The guess names the newest release whose every API the broker has."""
+    command = Go(os.path.dirname(kafka.jars)).command(["franzguess"])
+    guesses = subprocess.check_output([*command, broker.bootstrap], text=True, timeout=60).splitlines()
+    assert len(guesses) == broker.nodes, guesses
+    assert all(re.match(r"(between |at least )?v4\.", guess) for guess in guesses), guesses
+    print(f"  franz-go guesses: {guesses[0]}")
+
+
+def absent_features(broker: Broker | Cluster, kafka: Kafka) -> None:
+    """kafka-delegation-tokens and kafka-client-metrics fail with the cause."""
+
+    def failure(tool: str, *words: str) -> str:
+        command = [*kafka.java, f"org.apache.kafka.tools.{tool}", "--bootstrap-server", broker.bootstrap]
+        done = subprocess.run([*command, *words], capture_output=True, text=True, timeout=180, check=False)
+        assert done.returncode != 0, done.stdout
+        return done.stdout + done.stderr
+
+    text = failure("DelegationTokenCommand", "--command-config", os.devnull, "--describe")
+    assert "Delegation Token requests are not allowed on PLAINTEXT" in text, text
+    if not broker.foreign:
+        text = failure("ClientMetricsCommand", "--alter", "--name", "all", "--interval", "1000")
+        assert "Ringmain does not support client metrics" in text, text
+    print("  kafka-delegation-tokens, kafka-client-metrics")
