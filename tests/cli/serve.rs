@@ -348,9 +348,15 @@ fn a_bad_command_line_is_one_line_and_exit_code_2() {
     assert_eq!((help.code, help.stderr.as_str()), (Some(0), ""));
     assert!(help.stdout.contains("serve"));
     let version = run(&["--version"]);
-    assert_eq!(
-        version.stdout.trim(),
-        concat!("ringmain ", env!("CARGO_PKG_VERSION"))
+    let commit = version
+        .stdout
+        .strip_prefix(concat!("ringmain ", env!("CARGO_PKG_VERSION"), " ("))
+        .and_then(|it| it.strip_suffix(")\n"));
+    let is_hash = |it: &str| it.len() >= 7 && it.bytes().all(|it| it.is_ascii_hexdigit());
+    assert!(
+        commit.is_some_and(|it| is_hash(it) || it == "unknown commit"),
+        "{}",
+        version.stdout
     );
 }
 

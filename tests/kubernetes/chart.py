@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import tomllib
 from pathlib import Path
 
 import yaml
@@ -69,6 +70,9 @@ def check() -> None:
     for values, reason in REFUSED:
         done = helm("template", RELEASE, values=values)
         assert done.returncode != 0 and reason in done.stderr, f"{values}: {done.stderr}"
+
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["version"]
+    assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == version, "update Chart.yaml"
 
     objects = render(EVERYTHING)
     for name in (NAME, f"{NAME}-controller"):
