@@ -169,7 +169,8 @@ fn a_replica_stays_if_its_target_fills_hangs_or_fails_and_can_leave_a_full_disk(
     };
     let wait_given_up = |word: &str| {
         wait_until("the move is given up", || {
-            let reason = &node.status()["disks"][0]["failed_moves"][0]["reason"];
+            let listed = cluster.json("disk list --node 2");
+            let reason = &listed[0]["failed_moves"][0]["reason"];
             reason.as_str().is_some_and(|it| it.contains(word))
         });
         wait_settled(&mut node.wire(), TOPIC, 0, first);

@@ -116,7 +116,7 @@ mod tests {
             files.create_dir_all(&home.join("metadata")).unwrap();
             files.sync_dir(home).unwrap();
             write_id(&files, "old").unwrap();
-            let at = Some(files.operations() + 1 + seed % 6);
+            let at = Some(1 + seed % 6);
             files.set_faults(Faults {
                 full_at: at,
                 sync_fails_at: at,

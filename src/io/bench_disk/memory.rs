@@ -1,7 +1,7 @@
 //! The buffers of a measurement.
 //!
 //! A device is faster with pages that are physically adjacent, since it gets fewer segments. Whether ordinary pages
-//! are is chance, and it moved a virtual disk's rate by a third. So each trial maps its own, and the chance averages out.
+//! are is chance, and a virtual disk's rate can double with it.
 
 use std::io;
 use std::ptr::NonNull;
@@ -34,9 +34,6 @@ pub(super) struct Memory {
     start: NonNull<Block>,
     len_bytes: usize,
 }
-
-// SAFETY: nothing else refers to the mapping.
-unsafe impl Send for Memory {}
 
 impl Memory {
     pub fn new(len_bytes: usize, has_huge_pages: bool) -> io::Result<Self> {

@@ -15,6 +15,7 @@ use core_affinity::CoreId;
 
 use super::{Access, Device, Memory, Pieces, Scratch, Span, Transfer, panicked};
 use crate::base::compact::SortCompact;
+use crate::base::limits::DISK_BLOCK_BYTES;
 
 /// How a trial loads the device. Each writer, or reader, is a thread with its own ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,8 @@ const DURABLE: [Shape; 5] = [
 const FSYNCS: [Shape; 3] = [shape(4, 1, 1), shape(4, 1, 4), shape(4, 1, 16)];
 /// One at a time, so that the kernel merges none of them.
 const SMALL: [Shape; 1] = [shape(4, 1, 32)];
+
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 
 /// So many shapes run again, for so many trials each.
 const FINALISTS: usize = 2;
@@ -127,6 +130,7 @@ impl Scratch {
             scratch: self,
             plan,
             on_progress,
+            memory: Memory::new(2 * IN_FLIGHT_BYTES_MAX, false)?,
             position: 0,
             began: Instant::now(),
             trials: Vec::new(),
@@ -167,6 +171,8 @@ struct Runner<'a> {
     scratch: &'a Scratch,
     plan: SweepPlan,
     on_progress: &'a dyn Fn(f64),
+    /// Trials use its end. The kernel hands out recently freed pages first, and those are the least adjacent.
+    memory: Memory,
     /// Each trial continues where the last ended, so that a cache sees the whole file.
     position: u64,
     began: Instant,
@@ -228,16 +234,19 @@ impl Runner<'_> {
             depth: shape.depth,
         };
         let (file_bytes, core) = (self.scratch.written_bytes, self.plan.core);
-        let writers = (0..shape.writers).map(|_| {
-            let memory = Memory::new(shape.block_bytes * shape.depth, has_huge_pages)?;
-            Ok((Device::new(&self.scratch.file)?, memory))
-        });
+        let mut huge_pages = has_huge_pages
+            .then(|| Memory::new(shape.bytes_in_flight(), true))
+            .transpose()?;
+        let memory = huge_pages.as_mut().unwrap_or(&mut self.memory).blocks();
+        let buffers = memory.rchunks_exact_mut(shape.block_bytes * shape.depth / DISK_BLOCK_BYTES);
+        let file = &self.scratch.file;
+        let writers = (buffers.take(shape.writers)).map(|it| Ok((Device::new(file)?, it)));
         let writers = writers.collect::<io::Result<Vec<_>>>()?;
         let ready = Barrier::new(shape.writers);
         let (ready, position) = (&ready, self.position);
         let parts = std::thread::scope(|scope| {
             let mut threads = Vec::new();
-            for (writer, (mut device, mut memory)) in (0..).zip(writers) {
+            for (writer, (mut device, memory)) in (0..).zip(writers) {
                 let span = Span {
                     access,
                     file_bytes,
@@ -252,7 +261,7 @@ impl Runner<'_> {
                     }
                     ready.wait();
                     let began = Instant::now();
-                    let transfer = device.transfer(pieces, &span, memory.blocks())?;
+                    let transfer = device.transfer(pieces, &span, memory)?;
                     Ok::<_, io::Error>((began, transfer))
                 }));
             }
@@ -286,7 +295,7 @@ mod tests {
     #[test]
     fn every_shape_fits_64_mebibytes_and_the_ring() {
         for shape in STREAMING.iter().chain(&DURABLE).chain(&FSYNCS) {
-            assert!(shape.bytes_in_flight() <= 64 << 20, "{shape:?}");
+            assert!(shape.bytes_in_flight() <= IN_FLIGHT_BYTES_MAX, "{shape:?}");
             assert!(shape.depth <= super::super::DEPTH_MAX, "{shape:?}");
         }
     }
