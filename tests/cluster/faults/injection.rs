@@ -13,6 +13,7 @@ use crate::harness::disk::{FIRST_RECORD, flip};
 use crate::harness::network::Network;
 use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
 use crate::harness::{Cluster, wait_for, wait_until};
+use crate::support::backlog::is_marked;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
@@ -273,14 +274,20 @@ fn change_voters(cluster: &mut Cluster, random: &mut StdRng) {
     });
 }
 
-/// Returns when the rebuild has begun. The stop puts all records into the segments.
+/// Returns when the rebuild has begun.
 fn damage_segment(cluster: &mut Cluster, nodes: &[i32]) {
     let folder = format!("{EVENTS}-0");
     let id = nodes
         .iter()
         .find(|id| cluster[**id].data_dir.join(&folder).exists());
+    let mut write_back = cluster.command("log write-back");
     let node = &mut cluster[*id.expect("a replica")];
     node.stop();
+    // The stop puts all other records into the segments.
+    if is_marked(&node.data_dir.join(&folder)) {
+        let output = write_back.arg(&node.data_dir).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
     let rebuilds = |log: String| log.matches("rebuilding a damaged replica").count();
     let before = rebuilds(node.log());
     flip(&node.segments(&folder)[0], FIRST_RECORD);

@@ -42,6 +42,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("replica.lag.time.max.ms", "2000"),
     ("ringmain.console.allow.remote", "true"),
     ("ringmain.scrub.bytes.per.second", "134217728"),
+    // A pass leaves out a partition that is moving between cores.
+    ("ringmain.scrub.interval.ms", "5000"),
     ("group.consumer.heartbeat.interval.ms", "500"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.session.timeout.ms", "6000"),
