@@ -19,6 +19,7 @@ use super::core::Shard;
 use super::messages::{PartitionKey, ShardDisk};
 use super::partitions::{OTHER_RESERVE_BYTES, Store};
 use crate::base::time::monotonic_now;
+use crate::cluster::log_dirs::failure::is_last_copy;
 use crate::cluster::log_dirs::moves::{Claim, Move, Progress};
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::config::dir_moves::MOVE_RATE;
@@ -121,6 +122,12 @@ impl Mover {
         MovePaths::new(&claim.get().topic, claim.key, path(source), path(target))
     }
 
+    fn is_failed_last_copy(&self, key: PartitionKey) -> bool {
+        let partitions = self.shard.partitions();
+        (self.dir_of(key)).is_some_and(|dir| self.dirs.get(dir).failure().is_some())
+            && is_last_copy(&partitions.image(), key, partitions.config().node_id)
+    }
+
     /// Gives each move a future folder in its destination, and none elsewhere.
     async fn keep_folders(&self) {
         loop {
@@ -131,8 +138,12 @@ impl Mover {
             let (known, current) = (claim.get(), self.dir_of(claim.key));
             match (known.future_in, known.destination(current)) {
                 (Some(dir), destination) if destination != Some(dir) => {
-                    let paths = self.paths(&claim, dir);
-                    if let Err(error) = paths.discard_future(&self.dirs.disk(dir)).await {
+                    let (paths, disk) = (self.paths(&claim, dir), self.dirs.disk(dir));
+                    let ended = match self.is_failed_last_copy(claim.key) {
+                        true => paths.keep_future(&disk).await,
+                        false => paths.discard_future(&disk).await,
+                    };
+                    if let Err(error) = ended {
                         warn!(%error, dir = %paths.future.display(), "cannot remove the copy of a replica that does not move; remove it");
                     }
                     claim.set_future_in(None);

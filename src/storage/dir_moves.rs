@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tracing::warn;
 use uuid::Uuid;
 
 use super::log_manager::PartitionKey;
@@ -95,6 +96,22 @@ impl MovePaths {
         target.sync_dir(&self.target).await?;
         target.remove_dir_all(&marked).await
     }
+
+    /// Leaves what was copied to the operator, because the original is a last copy on a failed disk.
+    pub async fn keep_future<D: Disk>(&self, target: &D) -> io::Result<()> {
+        if target.list_dir(&self.future).await?.is_empty() {
+            return self.discard_future(target).await;
+        }
+        target.rename(&self.future, &stray_of(&self.future)).await?;
+        target.sync_dir(&self.target).await
+    }
+}
+
+/// The new name of a future folder that is kept. Tells the operator.
+pub(crate) fn stray_of(future: &Path) -> PathBuf {
+    let stray = renamed_aside(future, "-stray");
+    warn!(dir = %stray.display(), "a last copy is on a failed disk, so the part that a move had copied is kept; `ringmain log dump` reads it; remove it when it is not needed");
+    stray
 }
 
 fn renamed_aside(folder: &Path, suffix: &str) -> PathBuf {

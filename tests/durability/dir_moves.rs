@@ -319,6 +319,30 @@ fn a_committed_move_is_finished_by_a_start_without_its_source() {
 }
 
 #[test]
+fn the_copied_part_of_a_last_copy_stays_when_its_disk_fails() {
+    for is_running in [true, false] {
+        let Some((mut broker, [a, b])) = start(&format!("{MOVE_RATE} = 1000")) else {
+            return;
+        };
+        create_in(&broker, &b, &[]);
+        fill(&broker, 2);
+        assert_eq!(move_to(&mut broker.wire(), TOPIC, 0, &a), 0);
+        wait_until("a part is copied", || {
+            disk_json(&broker, &["list"])[1]["moves"][0]["copied_bytes"].as_u64() > Some(0)
+        });
+        if is_running {
+            fs::remove_file(b.join("ringmain.json")).unwrap();
+        } else {
+            broker.kill();
+            fs::remove_dir_all(&b).unwrap();
+            broker.start_again();
+        }
+        wait_until("the copy is put aside", || has_entry(&a, "-stray"));
+        broker.kill();
+    }
+}
+
+#[test]
 fn a_cancelled_drain_leaves_the_replicas_and_lifts_the_cordon() {
     let Some((broker, [a, b])) = start("") else {
         return;

@@ -86,6 +86,7 @@ impl HeldDirs {
         let (identity, image) = (&joined.identity, joined.image);
         let dirs = self.bind_cores(joined);
         let mut replicas = self.known_replicas(joined);
+        unfinished_moves::keep_partial_copies(&dirs, &replicas, image, identity.node_id);
         let resumed = unfinished_moves::settle(&dirs, &replicas, image);
         let strays = reconcile(&dirs, &mut replicas, image, identity.node_id)?;
         let shard_count = joined.cores.len() as u16;

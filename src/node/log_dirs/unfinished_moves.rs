@@ -8,11 +8,43 @@ use std::path::Path;
 use tracing::info;
 
 use super::preparing::attempt;
+use crate::base::NodeId;
 use crate::cluster::MetadataImage;
+use crate::cluster::log_dirs::failure::is_last_copy;
 use crate::cluster::log_dirs::{DirIndex, LogDir, ReplicaDirs};
-use crate::storage::dir_moves::{Listing, Repair, key_of_future, plan_repairs};
+use crate::storage::dir_moves::{Listing, Repair, key_of_future, plan_repairs, stray_of};
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::truncation::TRUNCATION;
+
+/// Puts aside what was copied of last copies whose directory has failed. [`settle`] would delete it.
+pub(super) fn keep_partial_copies(
+    dirs: &[LogDir],
+    replicas: &ReplicaDirs,
+    image: &MetadataImage,
+    node: NodeId,
+) {
+    let at_risk = replicas.iter().filter(|(key, dir)| {
+        dirs[usize::from(dir.0)].failure().is_some() && is_last_copy(image, *key, node)
+    });
+    let at_risk: BTreeSet<PartitionKey> = at_risk.map(|(key, _)| key).collect();
+    if at_risk.is_empty() {
+        return;
+    }
+    for dir in dirs {
+        let at_risk = at_risk.clone();
+        attempt(dir, move |dir| {
+            for name in list(dir)?.names {
+                let future = dir.join(&name);
+                if key_of_future(&name).is_some_and(|key| at_risk.contains(&key))
+                    && fs::read_dir(&future)?.next().is_some()
+                {
+                    fs::rename(&future, stray_of(&future))?;
+                }
+            }
+            Ok(())
+        });
+    }
+}
 
 /// Returns the moves that begin again, with their targets. An error fails its directory.
 pub(super) fn settle(
