@@ -343,6 +343,19 @@ fn the_copied_part_of_a_last_copy_stays_when_its_disk_fails() {
 }
 
 #[test]
+fn a_drain_also_takes_a_replica_that_is_on_its_way_to_the_disk() {
+    let Some((broker, [a, b])) = start(&format!("{MOVE_RATE} = 1000")) else {
+        return;
+    };
+    create_in(&broker, &a, &[]);
+    fill(&broker, 2);
+    assert_eq!(move_to(&mut broker.wire(), TOPIC, 0, &b), 0);
+    let path = b.to_str().unwrap();
+    disk_json(&broker, &["drain", path, "--throttle", "4MB"]);
+    assert_eq!(places(&mut broker.wire(), TOPIC, 0), [Some(a), None]);
+}
+
+#[test]
 fn a_cancelled_drain_leaves_the_replicas_and_lifts_the_cordon() {
     let Some((broker, [a, b])) = start("") else {
         return;

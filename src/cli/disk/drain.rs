@@ -253,7 +253,7 @@ impl Drain<'_> {
         Ok(own.and_then(|it| it.value))
     }
 
-    /// Returns the disk when nothing moves off it any more.
+    /// Returns the disk when nothing moves off it or to it any more.
     fn watch(&mut self, planned: &mut Plan) -> Result<Disk, Failure> {
         let bar = progress_bar();
         let interrupted = bar.clone();
@@ -269,7 +269,12 @@ impl Drain<'_> {
             let source = disks.iter().position(|it| it.dir.path == self.path);
             let source = source.ok_or_else(|| Failure::run("the disk has left log.dirs"))?;
             let running = running(&disks, source);
-            if running.is_empty() {
+            // A cordon stops no move that has begun. Such a replica is moved off again when it has arrived.
+            let arriving = match disks[source].is_cordoned {
+                true => disks[source].dir.futures.len(),
+                false => 0,
+            };
+            if running.is_empty() && arriving == 0 {
                 let is_new = |name| !planned.contains_key(name);
                 if !disks[source].is_cordoned || !disks[source].dir.replicas.keys().any(is_new) {
                     bar.finish_and_clear();
@@ -288,7 +293,7 @@ impl Drain<'_> {
             planned.extend(running.clone());
             let (total, left) = (
                 total_bytes(planned),
-                counted(running.len() as u64, "replica"),
+                counted((running.len() + arriving) as u64, "replica"),
             );
             let done = total.saturating_sub(missing);
             if bar.is_hidden() && told_at.elapsed() >= LINE_INTERVAL {
