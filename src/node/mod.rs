@@ -94,7 +94,7 @@ impl Node {
             Err(problem) => problems.push(problem),
         }
         match stored_config(&config) {
-            Ok(stored) => problems.extend(NodeSecurity::load(&stored).err().map(|it| it.0)),
+            Ok(stored) => problems.extend(NodeSecurity::problems(&stored)),
             Err(error) => problems.push(message(error)),
         }
         problems

@@ -45,13 +45,14 @@ pub(crate) struct Loaded {
 }
 
 impl ListenerSecurity {
-    /// Blocks to read files. [`Self::reach_issuer`] must follow.
+    /// Blocks to read files. [`Self::reach_issuer`] must follow. The result must not serve if it adds to `problems`.
     pub fn load(
         settings: &BrokerSettings,
         name: &str,
         peer_mechanism_key: Option<&'static str>,
         credentials: CredentialLookup,
-    ) -> Result<Self, SecurityError> {
+        problems: &mut Vec<SecurityError>,
+    ) -> Self {
         let this = Self {
             name: name.to_owned(),
             protocol: security_protocol(settings, name),
@@ -62,11 +63,13 @@ impl ListenerSecurity {
         if this.protocol != SecurityProtocol::Plaintext {
             this.replace(this.with_settings(settings));
         }
-        this.update_tls()?;
-        if let Some(loaded) = this.with_new_sasl(&this.current())? {
-            this.replace(loaded);
+        problems.extend(this.update_tls().err());
+        match this.with_new_sasl(&this.current()) {
+            Ok(Some(loaded)) => this.replace(loaded),
+            Ok(None) => {}
+            Err(problem) => problems.push(problem),
         }
-        Ok(this)
+        this
     }
 
     /// Makes one attempt to get the OAuth keys, and this node's own token, that are still missing. Blocks.
@@ -302,8 +305,15 @@ mod tests {
     #[test]
     fn a_certificate_is_reloaded_while_sasl_cannot_be_and_only_once() {
         let settings = with_new_certificate("SCRAM-SHA-256");
-        let listener =
-            ListenerSecurity::load(&settings, "SASL_SSL", None, Arc::new(|_, _| None)).unwrap();
+        let mut problems = Vec::new();
+        let listener = ListenerSecurity::load(
+            &settings,
+            "SASL_SSL",
+            None,
+            Arc::new(|_, _| None),
+            &mut problems,
+        );
+        assert!(problems.is_empty(), "{problems:?}");
         let first = listener.current();
 
         // PLAIN has no users.

@@ -70,29 +70,57 @@ impl std::fmt::Debug for NodeSecurity {
 impl NodeSecurity {
     /// Blocks to read files. [`Self::reach_issuers`] must succeed before a client is served.
     pub fn load(config: &BrokerConfig) -> Result<Self, SecurityError> {
+        let (this, problems) = Self::load_with_problems(config);
+        problems.into_iter().next().map_or(Ok(this), Err)
+    }
+
+    /// All that [`Self::load`] would refuse. What several listeners share is named once.
+    pub fn problems(config: &BrokerConfig) -> Vec<String> {
+        let mut distinct = Vec::new();
+        for SecurityError(problem) in Self::load_with_problems(config).1 {
+            if !distinct.contains(&problem) {
+                distinct.push(problem);
+            }
+        }
+        distinct
+    }
+
+    /// What has a problem is left unsecured, so the result must then not serve.
+    fn load_with_problems(config: &BrokerConfig) -> (Self, Vec<SecurityError>) {
         let (settings, cluster) = (&config.settings, config.cluster());
         let unprefixed = SecuritySettings::of_client(settings.static_entries.clone());
         let initial_users = unprefixed.get("ringmain.scram.initial.users");
+        let mut problems = Vec::new();
         let mut this = Self {
-            authorizer: Authorizer::from_settings(settings)?,
-            initial_users: initial_users
-                .map(parse_initial_users)
-                .transpose()?
-                .unwrap_or_default()
-                .into(),
             quota_buckets: QuotaBuckets::new(settings),
             ..Self::default()
         };
+        match Authorizer::from_settings(settings) {
+            Ok(authorizer) => this.authorizer = authorizer,
+            Err(problem) => problems.push(problem),
+        }
+        match initial_users.map(parse_initial_users) {
+            Some(Ok(users)) => this.initial_users = users.into(),
+            Some(Err(problem)) => problems.push(problem),
+            None => {}
+        }
         let credentials = this.credential_lookup();
-        let load = |name: &str, key| {
-            ListenerSecurity::load(settings, name, key, Arc::clone(&credentials)).map(Arc::new)
+        let mut load = |name: &str, key| {
+            let credentials = Arc::clone(&credentials);
+            Arc::new(ListenerSecurity::load(
+                settings,
+                name,
+                key,
+                credentials,
+                &mut problems,
+            ))
         };
         for (index, listener) in config.client_listeners().iter().enumerate() {
             let takes_peers = cluster.is_clustered() && index == cluster.inter_broker_listener;
             let listener = load(
                 &listener.name,
                 takes_peers.then_some("sasl.mechanism.inter.broker.protocol"),
-            )?;
+            );
             if takes_peers {
                 this.inter_broker = Arc::clone(&listener);
             }
@@ -102,20 +130,20 @@ impl NodeSecurity {
             .controller_listener
             .and(config.controller_listener_name())
         {
-            this.controller = load(&name, Some("sasl.mechanism.controller.protocol"))?;
+            this.controller = load(&name, Some("sasl.mechanism.controller.protocol"));
         }
         if let Some(name) = unprefixed.get(ADMIN_LISTENER) {
             let controller = (!cluster.has_broker_role).then_some(&this.controller);
             let mut candidates = this.listeners.iter().chain(controller);
             let found = candidates.find(|it| it.name().eq_ignore_ascii_case(name));
-            let unknown = || {
-                SecurityError(format!(
+            this.admin = found.cloned();
+            if this.admin.is_none() {
+                problems.push(SecurityError(format!(
                     "set `{ADMIN_LISTENER}` to the name of a client listener"
-                ))
-            };
-            this.admin = Some(Arc::clone(found.ok_or_else(unknown)?));
+                )));
+            }
         }
-        Ok(this)
+        (this, problems)
     }
 
     /// Makes one attempt to get the OAuth keys and tokens that are still missing. Blocks.

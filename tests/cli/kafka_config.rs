@@ -148,7 +148,7 @@ fn check_prints_one_problem_a_line_and_starts_nothing() {
     assert!(!home.path().join("data").exists());
 
     start(home.path(), &mut serve(home.path(), &inherited));
-    let table: [(&str, &[&str]); 2] = [
+    let table: [(&str, &[&str]); 3] = [
         (
             "num.partitions=0\nmin.insync.replica=2",
             &[":1: Invalid value 0", ":2: unknown setting"],
@@ -156,6 +156,11 @@ fn check_prints_one_problem_a_line_and_starts_nothing() {
         (
             "node.id=6\nlisteners=SSL://localhost:1\nssl.keystore.location=/missing.jks",
             &["node.id", "(/missing.jks) cannot be read"],
+        ),
+        (
+            "node.id=6\nlisteners=SSL://localhost:1,SASL_SSL://localhost:2\nsasl.enabled.mechanisms=PLAIN\n\
+             ssl.keystore.location=/a.jks\nlistener.name.sasl_ssl.ssl.keystore.location=/b.jks",
+            &["node.id", "(/a.jks)", "(/b.jks)", "PLAIN has no users"],
         ),
     ];
     for (properties, problems) in table {
