@@ -48,21 +48,13 @@ impl ClientProperties {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let properties = properties::parse(text).map_err(|line| {
+        let properties = properties::parse(&librdkafka::escape_literals(text)).map_err(|line| {
             format!("line {line} has a malformed \\uXXXX escape; write \\\\ for a backslash")
         })?;
-        let lines: Vec<&str> = text.lines().collect();
         let mut entries = Entries::new();
         for property in properties {
             check_key(&property.key).map_err(|it| format!("line {}: {it}", property.line))?;
-            let line = lines.get(property.line.saturating_sub(1));
-            let value = match line.and_then(|it| it.split_once('=')) {
-                Some((key, literal)) if librdkafka::is_literal(key.trim_ascii()) => {
-                    literal.trim_ascii().to_owned()
-                }
-                _ => property.value,
-            };
-            entries.insert(property.key, value);
+            entries.insert(property.key, property.value);
         }
         let protocol = match entries.get("security.protocol") {
             None => SecurityProtocol::Plaintext,
@@ -155,6 +147,14 @@ mod tests {
             properties.in_written_names("`ssl.truststore.location` is empty"),
             "`ssl.ca.location` is empty"
         );
+    }
+
+    #[test]
+    fn a_backslash_in_a_password_of_librdkafka_is_no_escape() {
+        let text = "sasl.password=a\\user\\\r\nsecurity.protocol=sasl_ssl\nsasl.username=b";
+        let properties = ClientProperties::parse(text).unwrap();
+        assert_eq!(properties.get("sasl.password"), Some("a\\user\\"));
+        assert_eq!(properties.get("security.protocol"), Some("sasl_ssl"));
     }
 
     #[test]

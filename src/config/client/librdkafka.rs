@@ -51,9 +51,16 @@ pub(super) fn keys() -> impl Iterator<Item = &'static str> {
         .chain([USERNAME, PASSWORD, EXTENSIONS])
 }
 
-/// Whether a backslash in the value is literal, as in all of librdkafka's files.
-pub(super) fn is_literal(key: &str) -> bool {
-    [USERNAME, PASSWORD, "sasl.oauthbearer.client.secret"].contains(&key)
+/// Doubles the backslashes in credentials, which are literal, as in all of librdkafka's files.
+pub(super) fn escape_literals(text: &str) -> String {
+    let literals = [USERNAME, PASSWORD, "sasl.oauthbearer.client.secret"];
+    let lines = text
+        .split_inclusive('\n')
+        .map(|line| match line.split_once('=') {
+            Some((key, _)) if literals.contains(&key.trim_ascii()) => line.replace('\\', r"\\"),
+            _ => line.to_owned(),
+        });
+    lines.collect()
 }
 
 /// Adds Java's keys for librdkafka's. Where a file has both, Java's counts.
