@@ -72,12 +72,14 @@ pub(super) fn canonical(key: &str) -> String {
     ListenerKey::parse(key).map_or_else(|| key.to_owned(), |it| it.canonical())
 }
 
+pub(super) fn is_connection_limit(key: &str) -> bool {
+    split(key).is_some_and(|(_, setting)| setting.name.starts_with("max.connection"))
+}
+
 fn advice(key: &str) -> &'static str {
-    match split(key) {
-        Some((_, setting)) if setting.name.starts_with("max.connection") => {
-            "connection limits of single listeners are not supported yet; remove the key"
-        }
-        _ => {
+    match is_connection_limit(key) {
+        true => "connection limits of single listeners are not supported yet; remove the key",
+        false => {
             "is no setting of a listener; `listener.name.NAME.` can precede `ssl.*`, `sasl.*`, \
              `connections.max.reauth.ms` and `principal.builder.class`"
         }

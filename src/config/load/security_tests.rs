@@ -87,7 +87,6 @@ fn mistakes_in_security_settings_are_errors_or_warnings() {
             "listener.name.ssl.ssl.client.auth=yes",
             "configuration listener.name.ssl.ssl.client.auth",
         ),
-        ("listener.name.ssl.max.connections=5", "not supported yet"),
         ("listener.name.ssl.log.dirs=/a", "no setting of a listener"),
         ("super.users=admin", "expects principals"),
         (
@@ -114,6 +113,7 @@ fn mistakes_in_security_settings_are_errors_or_warnings() {
         ("authorizer.class.name=", "every client may do everything"),
         ("sasl.kerberos.min.time.before.relogin=1", "Kerberos"),
         ("security.protocol=SSL", "a setting of clients"),
+        ("listener.name.ssl.max.connections=5", "the whole node"),
         (
             "listeners=A://a:1,CONTROLLER://a:9093\nlistener.security.protocol.map=A:PLAINTEXT",
             "so that listener is PLAINTEXT",

@@ -6,10 +6,11 @@ use strsim::damerau_levenshtein;
 use super::{Loading, Place};
 use crate::config::error::Problem;
 use crate::config::table::{self, Support};
-use crate::config::{families, providers, secrets};
+use crate::config::{families, listener_keys, providers, secrets};
 
 /// Kafka ignores these settings of clients, so they are common in brokers' files.
-const CLIENT_KEYS: [&str; 3] = [
+const CLIENT_KEYS: [&str; 4] = [
+    "bootstrap.servers",
     "sasl.mechanism",
     "sasl.oauthbearer.header.urlencode",
     "security.protocol",
@@ -157,6 +158,9 @@ fn judge(written: &str, origin: Origin) -> Result<String, Problem> {
 fn why_ignored(key: &str) -> Option<&'static str> {
     match key {
         _ if CLIENT_KEYS.contains(&key) => Some("it is a setting of clients"),
+        _ if listener_keys::is_connection_limit(key) => {
+            Some("connection limits apply to the whole node; set it without `listener.name.NAME.`")
+        }
         "logs.dir" => {
             Some("Bitnami's chart sets it, and Kafka ignores it too; the data is in `log.dirs`")
         }
@@ -194,8 +198,12 @@ fn near_miss(key: &str) -> Option<&'static str> {
         let mut names = table::broker_settings().map(|it| it.name);
         names.find(|it| (it.starts_with(&start) || it.ends_with(&end)) && is_critical(it))
     };
+    if let Some(setting) = key.strip_prefix("kafka.").and_then(table::broker_setting) {
+        return Some(setting.name);
+    }
     match key {
-        "min.isr" => Some("min.insync.replicas"),
+        "min.isr" | "minimum.insync.replicas" => Some("min.insync.replicas"),
+        "log.directory" | "log.directories" => Some("log.dirs"),
         _ => table::nearest_broker_setting(key)
             .filter(is_meant)
             .or_else(|| key.contains('.').then(lacks_words).flatten()),
@@ -220,6 +228,9 @@ mod tests {
             "group.share.enable",
             "delegation.token.master.key",
             "logs.dir",
+            "bootstrap.servers",
+            "listener.name.external.max.connections",
+            "listener.name.external.max.connection.creation.rate",
             "foo",
             "confluent.balancer.topic.replication.factor",
             "confluent.license.topic.replication.factor",
@@ -258,6 +269,9 @@ mod tests {
             ("log.flush.interval.message", "log.flush.interval.messages"),
             ("retention.ms", "log.retention.ms"),
             ("logs.dirs", "log.dirs"),
+            ("log.directory", "log.dirs"),
+            ("kafka.ssl.client.auth", "ssl.client.auth"),
+            ("kafka.authorizer.class.name", "authorizer.class.name"),
             ("ringmian.cores", "ringmain.cores"),
         ] {
             let error = judge(key, Origin::Kafka).expect_err(key).to_string();
