@@ -192,7 +192,7 @@ fn is_sensitive(setting: &Setting) -> bool {
 /// Kafka drops entries until one bears the asked name. Where that would hide a value that the
 /// operator set (`log.retention.hours` behind `retention.ms`), Ringmain keeps it, so that the
 /// source reported is the true one.
-fn broker_chain(broker: &BrokerSettings, name: &'static str) -> Vec<DescribedSynonym> {
+pub(super) fn broker_chain(broker: &BrokerSettings, name: &'static str) -> Vec<DescribedSynonym> {
     let family: Vec<&'static Setting> = table::broker_synonyms(name)
         .into_iter()
         .filter_map(table::broker_setting)

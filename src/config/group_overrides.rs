@@ -5,10 +5,10 @@
 //! and its `max` counterpart. As in Kafka, the bounds apply when configs are altered.
 
 use super::alter::{self, AlterError, Altered, Change, Operation};
-use super::describe::{DescribedSetting, DescribedSynonym, described, is_wanted};
+use super::describe::{DescribedSetting, DescribedSynonym, broker_chain, described, is_wanted};
 use super::layers::{BrokerSettings, Entries, Source};
 use super::table::group::ROWS;
-use super::table::{Setting, is_internal};
+use super::table::{Setting, broker_setting, is_internal};
 use super::value::Value;
 
 /// AlterConfigs: the given entries replace all that the group has.
@@ -39,24 +39,34 @@ pub(crate) fn alter(
     validate(broker, entries)
 }
 
-/// The values in force, all with the source "default": the caller marks the overrides.
+/// The values in force, with the broker's settings as synonyms. A group's own value is the first synonym and has
+/// the source "default": the caller marks it.
 pub(crate) fn describe(
     broker: &BrokerSettings,
     overrides: &Entries,
     names: Option<&[String]>,
 ) -> Vec<DescribedSetting> {
+    let is_set =
+        |name: &str| overrides.contains_key(name) || broker.is_explicit(&format!("group.{name}"));
     let wanted = ROWS
         .iter()
         .filter(|row| is_wanted(row.name, names))
-        .filter(|row| !is_internal(row.name) || overrides.contains_key(row.name));
+        .filter(|row| !is_internal(row.name) || is_set(row.name));
     let describe = |row: &'static Setting| {
         let value = effective(broker, overrides, row.name);
-        let synonym = DescribedSynonym {
-            name: row.name,
-            value: value.as_ref().map(Value::to_string),
-            source: Source::Default,
+        let mut synonyms = match broker_setting(&format!("group.{}", row.name)) {
+            Some(setting) => broker_chain(broker, setting.name),
+            None => Vec::new(),
         };
-        described(row, value.as_ref(), vec![synonym], false)
+        if synonyms.is_empty() || overrides.contains_key(row.name) {
+            let own = DescribedSynonym {
+                name: row.name,
+                value: value.as_ref().map(Value::to_string),
+                source: Source::Default,
+            };
+            synonyms.insert(0, own);
+        }
+        described(row, value.as_ref(), synonyms, false)
     };
     wanted.map(describe).collect()
 }

@@ -39,7 +39,7 @@ pub(super) fn edit(config: Arc<BrokerConfig>, wish: Wish) -> ConfigEdit {
 pub(super) fn mark_override(
     mut config: DescribeConfigsResourceResult,
 ) -> DescribeConfigsResourceResult {
-    for synonym in &mut config.synonyms {
+    if let Some(synonym) = config.synonyms.first_mut() {
         synonym.source = DYNAMIC_GROUP_CONFIG;
     }
     config.with_config_source(DYNAMIC_GROUP_CONFIG)

@@ -52,7 +52,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        `controller.quorum.bootstrap.servers`, the node runs alone."],
     ["controller.socket.timeout.ms", Int, "30000", Any, Medium, ReadOnly, Inert(PEER_TIMEOUTS),
       "How long the controller's connections wait, in milliseconds."],
-    ["early.start.listeners", String, null, Any, High, ReadOnly, Inert(EARLY_START),
+    ["early.start.listeners", List, null, Any, High, ReadOnly, Inert(EARLY_START),
       "Listeners that open before the broker has started."],
     ["follower.replication.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium,
       ClusterWide, Effective,

@@ -115,7 +115,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The client secret of an OAuth login."],
     ["sasl.oauthbearer.clock.skew.seconds", Int, "30", Any, Low, ReadOnly, Effective,
       "How far the clocks of issuer and broker may differ, in seconds."],
-    ["sasl.oauthbearer.expected.audience", List, null, Any, Low, ReadOnly, Effective,
+    ["sasl.oauthbearer.expected.audience", List, "", Any, Low, ReadOnly, Effective,
       "The audiences that an OAuth token may name."],
     ["sasl.oauthbearer.expected.issuer", String, null, Any, Low, ReadOnly, Effective,
       "The issuer that an OAuth token must name."],
