@@ -8,7 +8,7 @@ import threading
 from pathlib import Path
 
 from kcat import kcat
-from nodes import ADMIN
+from nodes import ADMIN, CONTROLLER, VOTERS
 from waiting import wait_for
 
 TOOLS = "org.apache.kafka.tools"
@@ -84,6 +84,10 @@ def quorum_tool(cluster, kafka):
     text = tool(cluster, kafka, "MetadataQuorumCommand", "describe", "--replication")
     roles = [line.split()[-1] for line in text.splitlines()[1:]]
     assert roles == ["Leader", "Follower", "Follower", "Observer"], text
+    follower = min(set(VOTERS) - {int(fields["LeaderId"])})
+    address = f"{cluster.subnet}.{follower}:{CONTROLLER}"
+    text = kafka.tool(f"{TOOLS}.MetadataQuorumCommand", "--bootstrap-controller", address, "describe", "--status")
+    assert f"CurrentVoters:{fields['CurrentVoters']}" in text, text
     print("  kafka-metadata-quorum")
 
 

@@ -1,7 +1,6 @@
 """What tools conclude about the broker's version, and what they say of the features that it lacks."""
 
 import os
-import re
 import subprocess
 
 from broker import Broker
@@ -11,11 +10,11 @@ from nodes import Cluster
 
 
 def franz_go_guess(broker: Broker | Cluster, kafka: Kafka) -> None:
-    """The guess names the newest release whose every API the broker has."""
+    """franz-go names a release after 3.9 only if the broker has exactly its APIs."""
     command = Go(os.path.dirname(kafka.jars)).command(["franzguess"])
     guesses = subprocess.check_output([*command, broker.bootstrap], text=True, timeout=60).splitlines()
-    assert len(guesses) == broker.nodes, guesses
-    assert all(re.match(r"(between |at least )?v4\.", guess) for guess in guesses), guesses
+    expected = "v4.4" if broker.foreign else "at least v3.9"
+    assert guesses == [expected] * broker.nodes, guesses
     print(f"  franz-go guesses: {guesses[0]}")
 
 
