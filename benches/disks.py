@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """What a second disk adds to a node's throughput, memory and preallocated space.
 
-Each disk is a loop device that a control group limits to the same rate, so this needs root. The broker has one core
-and the generator another. Each round produces 1 MiB batches to one disk, then to two.
+Each disk is a loop device that a control group limits to the same rate, so this needs root. The broker has
+one core and the generator another. Each round produces 1 MiB batches to one disk, then to two.
 """
 
 import argparse

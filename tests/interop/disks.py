@@ -15,12 +15,16 @@ def move_with_tools(broker, kafka, kcat):
     plan = os.path.join(broker.home, "plan.json")
 
     def replicas():
-        text = kafka.tool("org.apache.kafka.tools.LogDirsCommand", *bootstrap, "--describe", "--topic-list", TOPIC)
+        text = kafka.tool(
+            "org.apache.kafka.tools.LogDirsCommand", *bootstrap, "--describe", "--topic-list", TOPIC
+        )
         [node] = json.loads(text.splitlines()[-1])["brokers"]
         assert {it["logDir"]: it["error"] for it in node["logDirs"]} == dict.fromkeys(broker.dirs), text
         return {
             it["logDir"]: replica
-            for it in node["logDirs"] for replica in it["partitions"] if replica["partition"] == f"{TOPIC}-0"
+            for it in node["logDirs"]
+            for replica in it["partitions"]
+            if replica["partition"] == f"{TOPIC}-0"
         }
 
     def reassign(*words):
@@ -43,8 +47,14 @@ def move_with_tools(broker, kafka, kcat):
     assert future["isFuture"] and future["size"] < original["size"] and future["offsetLag"] > 0, moving
 
     reassign("--execute", "--additional", "--replica-alter-log-dirs-throttle", "1000000000")
-    wait_for(lambda: f"Reassignment of replica {TOPIC}-0-1 completed successfully" in reassign("--verify"), "the move")
+    wait_for(
+        lambda: f"Reassignment of replica {TOPIC}-0-1 completed successfully" in reassign("--verify"),
+        "the move",
+    )
     [(path, moved)] = replicas().items()
     assert path == target and not moved["isFuture"] and moved["offsetLag"] == 0, moved
-    assert kcat.kcat(broker.bootstrap, "-C", "-t", TOPIC, "-p", "0", "-e", "-q", stdout=subprocess.PIPE).stdout == records
+    assert (
+        kcat.kcat(broker.bootstrap, "-C", "-t", TOPIC, "-p", "0", "-e", "-q", stdout=subprocess.PIPE).stdout
+        == records
+    )
     print("  kafka-reassign-partitions with log_dirs, kafka-log-dirs")
