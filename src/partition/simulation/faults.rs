@@ -48,6 +48,7 @@ pub struct Injector {
     /// Each ends a fault at its time.
     repairs: Vec<(u64, Repair)>,
     has_destroyed_data: bool,
+    has_failed_disk: bool,
 }
 
 impl Injector {
@@ -57,6 +58,7 @@ impl Injector {
             world: Rc::clone(world),
             repairs: Vec::new(),
             has_destroyed_data: false,
+            has_failed_disk: false,
         };
         let mix: Vec<Fault> = (0..3 + world.below(10))
             .map(|_| world.pick(FAULTS))
@@ -302,8 +304,13 @@ impl Injector {
         }
     }
 
-    /// The disk comes back with a restart, or is forgotten, which destroys data.
+    /// The disk comes back with a restart, or is forgotten, which destroys data. Its replicas are not eligible until they
+    /// have caught up, so a run has either this or [`Self::destroy_data`].
     fn fail_disk(&mut self, key: PartitionKey, node: NodeId) {
+        if self.has_destroyed_data && !self.has_failed_disk {
+            return;
+        }
+        self.has_failed_disk = true;
         self.write_burst(key);
         let world = Rc::clone(&self.world);
         world.on_broker(node, 0, |it| it.spawn(Broker::fail_second_disk));
@@ -327,7 +334,10 @@ impl Injector {
     /// Once a run, and only where every committed record has a second copy: more is not promised.
     fn destroy_data(&mut self, key: PartitionKey, node: NodeId) {
         let world = Rc::clone(&self.world);
-        if world.plan.min_in_sync < 2 || std::mem::replace(&mut self.has_destroyed_data, true) {
+        if world.plan.min_in_sync < 2
+            || self.has_failed_disk
+            || std::mem::replace(&mut self.has_destroyed_data, true)
+        {
             return;
         }
         if world.percent(30) {
