@@ -103,7 +103,8 @@ fn garbage_on_a_peer_port_closes_only_that_connection() {
     }
     node.wait_log(&["does not speak Ringmain's controller protocol"]);
     let mut wire = Wire::connect(node.address(CONTROLLER_PORT));
-    wire.send_frame(&header_v1(18, 0, 1)).unwrap();
+    // A client's Metadata request.
+    wire.send_frame(&header_v1(3, 0, 1)).unwrap();
     assert!(wire.is_closed_within(PATIENCE));
     assert_eq!(cluster.leader("t").id, 3);
     assert_unharmed(cluster);

@@ -118,6 +118,7 @@ async fn the_status_counts_topics_and_names_offline_partitions_that_exist() {
         "uptime_s": 0,
         "is_ready": false,
         "not_ready": {"broker": "the broker is starting"},
+        "is_dedicated_controller": false,
         "cores": [2, 5],
         "topic_count": 1,
         "partition_count": 3,
