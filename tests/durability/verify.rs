@@ -16,7 +16,9 @@ use crate::support::wire::Wire;
 use crate::support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, temp_dir};
 
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Without the backlog, which would take records from the segments if the machine is busy.
 const CONFIG: &str = "ringmain.commit.log.bytes = 4194304
+ringmain.backlog.bytes = 0
 log.segment.bytes = 1048576
 log.retention.ms = -1
 log.cleaner.backoff.ms = 100
