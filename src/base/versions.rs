@@ -2,7 +2,8 @@
 //!
 //! A release that changes a message between nodes raises the maximum of [`PEER_PROTOCOL`], and encodes by each
 //! connection's version. One that adds a kind or a field of metadata entries raises the maximum of
-//! [`METADATA_LEVELS`], and writes them only once the cluster has that level.
+//! [`METADATA_LEVELS`], and names that level in `MetadataEntry::level`. The first such entry raises the cluster's level,
+//! or is refused while a node lacks it.
 
 use std::fmt;
 
@@ -13,7 +14,9 @@ use serde::{Deserialize, Serialize};
 /// that returns compares its log with the leader's. Heartbeats name the replicas that are on a full or forgotten disk.
 /// A core names its pool.
 pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
-pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 1 };
+/// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
+/// Level 2 adds links.
+pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 2 };
 /// The level of metadata that names none.
 pub(crate) const FIRST_METADATA_LEVEL: u16 = 1;
 

@@ -58,9 +58,10 @@ pub enum MetadataEntry {
 }
 
 impl MetadataEntry {
-    /// The metadata level from which all nodes can read it. The quorum refuses it below that level.
+    /// The metadata level that all nodes must support before it is written.
     pub(crate) fn level(&self) -> u16 {
         match self {
+            Self::MetadataLevelSet(level) => *level,
             #[cfg(test)]
             Self::OfLevel(level) => *level,
             _ => FIRST_METADATA_LEVEL,

@@ -214,6 +214,15 @@ impl MetadataImage {
         self.metadata_level
     }
 
+    /// Whether the cluster has that level, or all registered nodes support it.
+    pub(crate) fn supports_metadata_level(&self, level: u16) -> bool {
+        let supports = |node: &NodeId| {
+            self.registration(*node)
+                .is_some_and(|it| it.metadata_levels.max >= level)
+        };
+        level <= self.metadata_level || self.brokers.keys().all(supports)
+    }
+
     /// All brokers, by id.
     pub fn brokers(&self) -> impl ExactSizeIterator<Item = &BrokerImage> {
         self.brokers.values()

@@ -196,9 +196,19 @@ impl Batch {
         Ok(())
     }
 
-    fn add(&mut self, entries: Vec<MetadataEntry>) -> Answer<()> {
-        if entries.is_empty() {
+    /// Raises the metadata level first if an entry needs that.
+    fn add(&mut self, mut entries: Vec<MetadataEntry>) -> Answer<()> {
+        let Some(level) = entries.iter().map(MetadataEntry::level).max() else {
             return Ok(());
+        };
+        entries.retain(|it| !matches!(it, MetadataEntry::MetadataLevelSet(_)));
+        if !self.image.supports_metadata_level(level) {
+            return Err(ControllerErrorKind::InvalidRequest.with(format!(
+                "The change needs metadata level {level}. Upgrade all nodes first, and unregister those that are gone."
+            )));
+        }
+        if level > self.image.metadata_level() {
+            entries.insert(0, MetadataEntry::MetadataLevelSet(level));
         }
         let len = encode_entries(&entries).len();
         // Together with those before it, which are below GROUP_BYTES_MAX, it must fit a batch.

@@ -7,13 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::addressing::{Destination, Greeting};
 use super::control::Request;
-use super::controller::active::{Changes, Controller, ControllerSettings};
+use super::controller::active::{Controller, ControllerSettings};
 use super::controller::{ControllerContext, ControllerError, ControllerErrorKind};
-use super::entries::MetadataEntry;
 use super::events::Events;
 use super::identity::Identity;
 use super::image::{ELECTION_SETTINGS, MetadataImage};
@@ -508,15 +507,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         {
             return false;
         }
-        let decision = controller.state.decide(self.quorum.image()).or_else(|| {
-            let level = self.quorum.next_metadata_level()?;
-            info!(level, "raising the metadata level, which all nodes support");
-            Some((
-                vec![MetadataEntry::MetadataLevelSet(level)],
-                Changes::default(),
-            ))
-        });
-        let Some((entries, changes)) = decision else {
+        let Some((entries, changes)) = controller.state.decide(self.quorum.image()) else {
             return false;
         };
         controller.in_flight = Some(Events::of_decision(self.quorum.image(), &entries, changes));

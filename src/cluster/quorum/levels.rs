@@ -3,6 +3,7 @@
 use super::{Quorum, QuorumError};
 use crate::base::NodeId;
 use crate::base::versions::VersionRange;
+use crate::cluster::entries::MetadataEntry;
 use crate::cluster::store::MetadataFiles;
 
 impl<F: MetadataFiles> Quorum<F> {
@@ -15,6 +16,17 @@ impl<F: MetadataFiles> Quorum<F> {
             Some(level.min(image.registration(node)?.metadata_levels.max))
                 .filter(|it| *it > image.metadata_level())
         })
+    }
+
+    /// The level that `entries` may use: the cluster's, or one that they set and all nodes support.
+    pub(super) fn metadata_level_with(&self, entries: &[MetadataEntry]) -> u16 {
+        let raised = entries.iter().filter_map(|entry| match entry {
+            MetadataEntry::MetadataLevelSet(level) => {
+                Some(*level).filter(|it| self.next_metadata_level() >= Some(*it))
+            }
+            _ => None,
+        });
+        raised.fold(self.image().metadata_level(), u16::max)
     }
 
     /// Ends this node before it meets entries that it cannot read.

@@ -76,7 +76,8 @@ impl<F: MetadataFiles> Quorum<F> {
             return;
         }
         let needed = entries.iter().map(MetadataEntry::level).max();
-        if let Some(level) = needed.filter(|it| *it > self.image().metadata_level()) {
+        let allowed = self.metadata_level_with(entries);
+        if let Some(level) = needed.filter(|it| *it > allowed) {
             self.proposals.outcome = Some(Outcome::Refused(format!(
                 "the change needs metadata level {level}; upgrade all nodes first"
             )));

@@ -1,14 +1,21 @@
 use super::*;
 use crate::base::versions::VersionRange;
+use crate::cluster::entries::MetadataEntry;
 
 impl Network {
     fn start_release(&mut self, id: i32, min: u16, max: u16) {
         self.start_with(id, |it| it.metadata_levels = VersionRange { min, max });
     }
 
+    /// Raises the level as far as the quorum allows.
     fn level(&mut self) -> u16 {
         self.wait_ready();
         self.pass_ms(500);
+        for level in self.image(1).metadata_level() + 1..=4 {
+            let quorum = &mut self.node(1).plane.quorum;
+            quorum.propose(&[MetadataEntry::MetadataLevelSet(level)]);
+            self.pass_ms(200);
+        }
         self.image(1).metadata_level()
     }
 
@@ -24,9 +31,9 @@ impl Network {
 }
 
 #[test]
-fn the_level_rises_with_the_last_upgraded_node() {
+fn the_level_can_rise_with_the_last_upgraded_node() {
     let mut network = Network::of_three();
-    network.start(4);
+    network.start_release(4, 1, 1);
     network.wait_ready();
     network.nodes.remove(&4);
     // Until then a node can go back.
@@ -36,6 +43,9 @@ fn the_level_rises_with_the_last_upgraded_node() {
     }
     assert!(!network.accepts_entry_of_level(2));
     network.start_release(4, 1, 3);
+    network.wait_ready();
+    network.pass_ms(500);
+    assert_eq!(network.image(1).metadata_level(), 1);
     assert_eq!(network.level(), 2);
     assert!(network.accepts_entry_of_level(2));
     assert!(!network.accepts_entry_of_level(3));
@@ -45,7 +55,7 @@ fn the_level_rises_with_the_last_upgraded_node() {
 }
 
 #[test]
-fn a_new_cluster_of_mixed_releases_takes_the_highest_common_level() {
+fn a_new_cluster_of_mixed_releases_can_take_the_highest_common_level() {
     let mut network = Network::new(3);
     for (id, min, max) in [(1, 2, 4), (2, 2, 4), (3, 1, 3)] {
         network.start_release(id, min, max);
@@ -56,6 +66,8 @@ fn a_new_cluster_of_mixed_releases_takes_the_highest_common_level() {
 #[test]
 fn a_node_that_lacks_the_level_is_refused() {
     let mut network = Network::of_three();
+    network.start_release(3, 1, 1);
+    network.wait_ready();
     for id in [4, 1, 2, 3] {
         network.start_release(id, 1, 2);
         network.level();
