@@ -16,6 +16,7 @@ pub mod io;
 
 pub mod net;
 pub mod storage;
+mod tier;
 
 pub mod cluster;
 pub mod coordinator;

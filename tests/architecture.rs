@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders of `src`, lowest first. Each may import those before it, but for the rows below.
-const LAYERS: [&str; 18] = [
+const LAYERS: [&str; 19] = [
     "base",
     "config",
     "observability",
@@ -14,6 +14,7 @@ const LAYERS: [&str; 18] = [
     "io",
     "net",
     "storage",
+    "tier",
     "cluster",
     "coordinator",
     "partition",
@@ -49,6 +50,7 @@ const NARROWER: [(&str, &[&str]); 4] = [
             "security",
             "protocol",
             "net",
+            "tier",
             "cluster",
             "shard",
         ],

@@ -140,6 +140,21 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} falls behind in {{ $labels.topic }}"
           description: "Check with `ringmain group describe` that its consumers run, and add some if they are busy."
+      - alert: RingmainUploadLag
+        expr: ringmain_tier_upload_lag_seconds > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "A partition on {{ $labels.instance }} has uploaded nothing for {{ $value | humanizeDuration }}"
+          description: "Its disk fills meanwhile. `ringmain tier status` and the node's log name the cause."
+      - alert: RingmainObjectStoreErrors
+        expr: sum by (job, instance) (rate(ringmain_tier_request_errors_total[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to the object store keep failing"
+          description: "The node's log names the cause. `ringmain tier verify` finds missing and damaged objects."
       - alert: RingmainMetricsOmitted
         expr: ringmain_metrics_omitted > 0
         for: 30m

@@ -25,6 +25,7 @@ mod server;
 mod state;
 pub(crate) mod stats;
 mod status;
+pub(crate) mod tier;
 
 mod compat;
 

@@ -19,7 +19,9 @@ use crate::config::BrokerConfig;
 use crate::observability::{Health, MetricsRegistry};
 use crate::security::node::NodeSecurity;
 use crate::shard::messages::PartitionKey;
+use crate::shard::tiering::TierLink;
 use crate::shard::{ReplicaLag, broker_config};
+use crate::tier::bucket::Bucket;
 
 /// Moves that are remembered.
 const MOVES_KEPT: usize = 20;
@@ -44,6 +46,7 @@ struct Inner {
     quorum: Mutex<Option<QuorumSummary>>,
     quorum_reported: Notify,
     control: OnceLock<ControlHandle>,
+    bucket: OnceLock<Bucket>,
     security: OnceLock<Arc<NodeSecurity>>,
     log_dirs: OnceLock<Arc<LogDirs>>,
     forget_calls: OnceLock<flume::Sender<ForgetCall>>,
@@ -114,6 +117,7 @@ impl AdminState {
             quorum: Mutex::default(),
             quorum_reported: Notify::new(),
             control: OnceLock::new(),
+            bucket: OnceLock::new(),
             security: OnceLock::new(),
             log_dirs: OnceLock::new(),
             forget_calls: OnceLock::new(),
@@ -166,6 +170,22 @@ impl AdminState {
 
     pub(super) fn security(&self) -> Option<&Arc<NodeSecurity>> {
         self.0.security.get()
+    }
+
+    pub(crate) fn set_bucket(&self, bucket: Bucket) {
+        self.0.bucket.get_or_init(|| bucket);
+    }
+
+    /// `None` without tiered storage.
+    pub(crate) fn bucket(&self) -> Option<&Bucket> {
+        self.0.bucket.get()
+    }
+
+    pub(crate) fn tier_link(&self) -> Option<TierLink> {
+        Some(TierLink {
+            bucket: self.bucket()?.clone(),
+            control: self.0.control.get()?.clone(),
+        })
     }
 
     pub(crate) fn set_control(&self, control: ControlHandle) {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// A core names its pool. Dedicated controllers register, and hear the brokers' defaults.
 pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
-/// Level 2 adds links.
+/// Level 2 adds links and tiered storage.
 pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 2 };
 /// The level of metadata that names none.
 pub(crate) const FIRST_METADATA_LEVEL: u16 = 1;

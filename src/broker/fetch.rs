@@ -304,9 +304,15 @@ async fn read_unless_redirected(
 async fn find_records(
     broker: &Rc<Broker>,
     places: &[Result<ReadItem, ResponseError>],
-    terms: Terms,
+    mut terms: Terms,
 ) -> Vec<Found> {
     let mut found = read_once(broker, places, terms, None).await;
+    // Only the object store withholds a first batch. Records of any partition end this wait.
+    if reads(&found).all(|read| read.bytes == 0) && reads(&found).any(|read| read.has_more) {
+        let wait = broker.config().remote_fetch_wait();
+        terms.deadline = terms.deadline.max(Instant::now() + wait);
+        terms.bytes_min = terms.bytes_min.max(1);
+    }
     if is_enough(&found, terms) {
         return found;
     }

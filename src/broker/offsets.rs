@@ -1,5 +1,7 @@
 //! ListOffsets, OffsetForLeaderEpoch and DeleteRecords: where records are.
 
+use std::time::Duration;
+
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -19,12 +21,13 @@ use super::fetch::DEBUGGING_REPLICA_ID;
 use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::base::{LeaderEpoch, Offset};
-use crate::partition::PartitionError;
+use crate::partition::list_offsets::is_search;
 use crate::partition::state::Isolation;
+use crate::partition::{ListedOffset, PartitionError};
 use crate::shard::calls::PartitionCall;
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::{EpochQuestion, OffsetQuestion};
-use crate::shard::offsets::{DeleteRecords, EndOfEpochs, ListOffsets};
+use crate::shard::offsets::{DeleteRecords, EndOfEpochs, ListOffsets, SearchTiers};
 
 /// Asks the owners of all partitions that exist; the others get the error of a partition that is
 /// not here. Answers come in the order of the questions.
@@ -77,7 +80,8 @@ pub async fn list_offsets(
             }));
         }
     }
-    let mut answers = ask(broker, ListOffsets, &questions).await.into_iter();
+    let answers = find_offsets(broker, questions, request.timeout_ms).await;
+    let mut answers = answers.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
@@ -90,7 +94,8 @@ pub async fn list_offsets(
                     return response.with_error_code(ResponseError::InvalidRequest.code());
                 }
                 match answer {
-                    Ok(found) => {
+                    Ok(None) => response.with_error_code(ResponseError::RequestTimedOut.code()),
+                    Ok(Some(found)) => {
                         let response = response
                             .with_timestamp(found.timestamp.0)
                             .with_offset(found.offset.0);
@@ -112,6 +117,36 @@ pub async fn list_offsets(
             .with_name(topic.name)
     });
     ListOffsetsResponse::default().with_topics(topics.collect())
+}
+
+/// `None` where the object store has not responded within `timeout_ms` (KIP-1075), or else the broker's limit.
+async fn find_offsets(
+    broker: &Broker,
+    mut questions: Vec<Option<OffsetQuestion>>,
+    timeout_ms: i32,
+) -> Vec<Result<Option<ListedOffset>, PartitionError>> {
+    let image = broker.image();
+    let is_tiered =
+        |it: &mut OffsetQuestion| is_search(it.timestamp) && image.tier(it.key).is_some();
+    let searches: Vec<_> = questions
+        .iter_mut()
+        .map(|it| it.take_if(is_tiered))
+        .collect();
+    let answers = ask(broker, ListOffsets, &questions).await.into_iter();
+    let mut answers: Vec<_> = answers.map(|it| it.map(Some)).collect();
+    if searches.iter().any(Option::is_some) {
+        let timeout = match u64::try_from(timeout_ms) {
+            Ok(ms @ 1..) => Duration::from_millis(ms),
+            _ => broker.config().tier_tuning().list_offsets_timeout,
+        };
+        let found = ask(broker, SearchTiers(timeout), &searches).await;
+        for ((answer, found), search) in answers.iter_mut().zip(found).zip(&searches) {
+            if search.is_some() {
+                *answer = found;
+            }
+        }
+    }
+    answers
 }
 
 pub async fn offset_for_leader_epoch(

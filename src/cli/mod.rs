@@ -30,6 +30,7 @@ mod reassign;
 mod record_json;
 mod scratch;
 mod sizing;
+mod tier;
 mod units;
 mod user;
 mod when;
@@ -77,6 +78,7 @@ enum Command {
     Quota(quota::QuotaArgs),
     Cluster(cluster::ClusterArgs),
     Disk(disk::DiskArgs),
+    Tier(tier::TierArgs),
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
@@ -153,6 +155,7 @@ fn run(definition: clap::Command) -> ExitCode {
             Command::Quota(args) => quota::run(args),
             Command::Cluster(args) => cluster::run(args),
             Command::Disk(args) => disk::run(args),
+            Command::Tier(args) => tier::run(args),
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),

@@ -24,6 +24,7 @@ use crate::client::topic_description::{self, DescribedPartition, describe_partit
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
 use crate::config::pools::TOPIC_POOL;
+use crate::config::tier::ENABLE;
 
 mod delete_records;
 mod replication_factor;
@@ -320,22 +321,34 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         )?,
         false => TopicCores::default(),
     };
+    let is_tiered = |it: &ConfigEntry| it.name == ENABLE && it.value.as_deref() == Some("true");
+    let tier = (configs.iter().any(is_tiered)).then(|| {
+        super::tier::of_topic(
+            &mut cluster,
+            args.admin.as_deref(),
+            &args.connect,
+            &topic.name,
+        )
+    });
     configs.retain(|config| args.all || config.is_own);
     if args.json {
         let mut object = json!(Summary::new(&topic));
+        if let Some(tier) = &tier {
+            object["tier"] = json!(tier.as_ref().ok().map(|it| &it.partitions));
+        }
         object["partitions"] = json!(partitions);
         object["configs"] = configs_json(&configs);
         object["cores"] = json!(cores.cores);
         object["core_warnings"] = json!(cores.warnings);
         return print_json(&object);
     }
-    print_lines(&describe_text(
-        &topic,
-        &partitions,
-        &cores,
-        &configs,
-        args.all,
-    ))
+    let mut text = describe_text(&topic, &partitions, &cores, &configs, args.all);
+    match tier {
+        Some(Ok(status)) => text += &format!("\n\n{}", super::tier::status_text(&status)),
+        Some(Err(reason)) => text += &format!("\n\nno remote sizes: {}", printable(&reason)),
+        None => {}
+    }
+    print_lines(&text)
 }
 
 fn configs_json(configs: &[ConfigEntry]) -> Value {

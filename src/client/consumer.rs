@@ -21,7 +21,7 @@ use super::error::ClientError;
 use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
 use super::retry::Retry;
-use super::topics::{EARLIEST, LATEST, all_of, topic_name};
+use super::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, all_of, topic_name};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
 
@@ -43,6 +43,7 @@ const TELL_AFTER: Duration = Duration::from_secs(1);
 const EMPTY_FETCHES_MAX: u32 = 5;
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
+const REQUEST_TIMED_OUT: i16 = 7;
 
 /// What is to be read of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -323,6 +324,7 @@ impl Reader {
             if empty_fetches >= EMPTY_FETCHES_MAX {
                 // What the cluster gave as the end is not readable, or was never written.
                 self.require_settled(&mut client, stretches)?;
+                self.require_local(&mut client, stretches)?;
                 stretches.retain(|stretch| stretch.end.is_none());
             }
             if !stretches.is_empty() {
@@ -346,6 +348,34 @@ impl Reader {
             all_of(client.list_offsets(&self.topic, &partitions, LATEST, false)?)?;
         }
         Ok(())
+    }
+
+    /// Fetches are also empty while a tiered topic's object store does not respond.
+    fn require_local(&self, client: &mut Client, stretches: &[Stretch]) -> Result<(), ClientError> {
+        let (time, version) = EARLIEST_LOCAL;
+        let bounded = || stretches.iter().filter(|it| it.end.is_some());
+        let partitions: Vec<i32> = bounded().map(|it| it.partition).collect();
+        if partitions.is_empty()
+            || client
+                .version(ApiKey::ListOffsets, version, version)
+                .is_err()
+        {
+            return Ok(());
+        }
+        let starts = all_of(client.list_offsets(&self.topic, &partitions, time, false)?)?;
+        let is_remote = |it: &&Stretch| {
+            starts
+                .get(&it.partition)
+                .is_some_and(|start| it.next < *start)
+        };
+        let Some(stretch) = bounded().find(is_remote) else {
+            return Ok(());
+        };
+        let what = format!(
+            "offset {} of partition {} of `{}` does not arrive from the object store",
+            stretch.next, stretch.partition, self.topic
+        );
+        Err(ClientError::refused(what, REQUEST_TIMED_OUT, None))
     }
 
     fn request(&self, stretches: &[Stretch]) -> FetchRequest {

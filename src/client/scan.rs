@@ -18,6 +18,7 @@ use memchr::memmem::Finder;
 use super::consumer::AbortedTransactions;
 use super::fetched::whole_batches;
 use super::survey::{FETCH_BYTES_MAX, FetchPosition, Fetched, Found, Gap, PerTopic, Survey};
+use super::topics::EARLIEST_LOCAL;
 use super::{ClientError, Cluster, TopicInfo};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
@@ -61,6 +62,7 @@ pub(crate) struct Scan<'a> {
     budget: Budget,
     scanned: u64,
     errors: BTreeMap<i32, String>,
+    local_starts: Option<PerTopic<(i64, i64)>>,
 }
 
 struct Budget {
@@ -130,7 +132,17 @@ impl<'a> Scan<'a> {
             },
             scanned: 0,
             errors: BTreeMap::new(),
+            local_starts: None,
         })
+    }
+
+    /// Whether only a tiered topic's object store has the position.
+    fn is_remote(&mut self, position: FetchPosition) -> bool {
+        let topics = slice::from_ref(self.topic);
+        let starts = (self.local_starts)
+            .get_or_insert_with(|| self.survey.offsets(topics, EARLIEST_LOCAL.0, false));
+        let start = starts.values().find_map(|it| it.get(&position.partition));
+        matches!(start, Some(Ok((_, start))) if position.offset < *start)
     }
 
     /// The start and the last stable offset of each partition. The others are noted in `errors`.
@@ -242,7 +254,11 @@ impl<'a> Scan<'a> {
             self.errors.insert(partition, reason.to_owned());
         } else {
             span.empty_fetches += 1;
-            if span.empty_fetches >= EMPTY_FETCHES_MAX {
+            if span.empty_fetches >= EMPTY_FETCHES_MAX && self.is_remote(span.position) {
+                let reason = "its records do not arrive from the object store; try again later";
+                self.errors.insert(partition, reason.to_owned());
+                span.is_closed = true;
+            } else if span.empty_fetches >= EMPTY_FETCHES_MAX {
                 span.position.offset = span.end;
             }
         }

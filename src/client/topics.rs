@@ -15,11 +15,14 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::connection::Client;
 use super::error::ClientError;
+use super::responses::read_structs;
 use crate::base::compact::CollectCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 /// The offset at which a partition begins, as a time of ListOffsets.
 pub const EARLIEST: i64 = -2;
+/// The first offset that is not only in an object store, and the version of ListOffsets that has it (KIP-405).
+pub(super) const EARLIEST_LOCAL: (i64, i16) = (-4, 8);
 /// The offset behind the last record that consumers may read.
 pub const LATEST: i64 = -1;
 
@@ -148,7 +151,10 @@ impl Client {
         read_committed: bool,
     ) -> Result<PerPartition<i64>, ClientError> {
         let oldest = if read_committed { 2 } else { 1 };
-        let version = self.version(ApiKey::ListOffsets, oldest, 2)?;
+        let version = match time == EARLIEST_LOCAL.0 {
+            true => self.version(ApiKey::ListOffsets, EARLIEST_LOCAL.1, EARLIEST_LOCAL.1)?,
+            false => self.version(ApiKey::ListOffsets, oldest, 2)?,
+        };
         let partitions = partitions.iter().map(|index| {
             ListOffsetsPartition::default()
                 .with_partition_index(*index)
@@ -265,6 +271,19 @@ fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, 
     let mut reader = Reader::of_response(body);
     if version >= 2 {
         reader.read_i32()?; // throttle time
+    }
+    if version == EARLIEST_LOCAL.1 {
+        let topics = read_structs(&mut reader, |reader| {
+            reader.read_string(true)?;
+            read_structs(reader, |reader| {
+                let (index, code) = (reader.read_i32()?, reader.read_i16()?);
+                reader.read_i64()?; // timestamp
+                let offset = reader.read_i64()?;
+                reader.read_i32()?; // leader epoch
+                Ok((index, code, offset))
+            })
+        })?;
+        return Ok(topics.concat());
     }
     let mut rows = Vec::new();
     for _ in 0..reader.read_count(false, 6)? {

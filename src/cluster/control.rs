@@ -15,6 +15,7 @@ use super::controller::elect_leaders::{ElectionResults, ElectionType};
 use super::controller::group_configs::{GroupEdits, GroupRefusals};
 use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::security::SecurityRefusals;
+use super::controller::tiers::TierRequest;
 use super::controller::{
     Command, ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, FeatureUpdate, Reply,
 };
@@ -126,6 +127,11 @@ impl ControlHandle {
     /// Resolves when the reassignments have started. Without any, it resolves when the shards' image is current.
     pub(crate) async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
         self.call(|reply| Request::Reassign(request, reply)).await
+    }
+
+    /// Resolves as [`ControlHandle::submit`] does.
+    pub(crate) async fn change_tiers(&self, request: TierRequest) -> Answer<()> {
+        self.call(|reply| Request::Tiers(request, reply)).await
     }
 
     pub(crate) async fn unregister_broker(&self, node: NodeId) -> Answer<()> {

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::image::tiers::{TIER_LEVEL, TierChange};
 use super::image::{Overrides, PartitionChange, PartitionImage, Registration, ReplicaStates};
 use super::records::MetadataRecord;
 use crate::base::versions::FIRST_METADATA_LEVEL;
@@ -55,6 +56,7 @@ pub enum MetadataEntry {
     ElectionDefaultsSet(Overrides),
     /// An ACL, a SCRAM credential or a quota.
     Security(Box<SecurityChange>),
+    Tier(Box<TierChange>),
 }
 
 impl MetadataEntry {
@@ -62,6 +64,7 @@ impl MetadataEntry {
     pub(crate) fn level(&self) -> u16 {
         match self {
             Self::MetadataLevelSet(level) => *level,
+            Self::Tier(_) => TIER_LEVEL,
             #[cfg(test)]
             Self::OfLevel(level) => *level,
             _ => FIRST_METADATA_LEVEL,

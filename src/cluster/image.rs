@@ -21,6 +21,7 @@ use super::records::MetadataRecord;
 
 mod reassignment;
 mod replication;
+pub(crate) mod tiers;
 
 pub(crate) use reassignment::Reassignment;
 pub(crate) use replication::{
@@ -49,6 +50,7 @@ pub struct MetadataImage {
     replica_states: Arc<BTreeMap<PartitionKey, Arc<ReplicaStates>>>,
     election_defaults: Option<Arc<Overrides>>,
     security: SecurityImage,
+    tiers: Arc<tiers::Tiers>,
 }
 
 /// A broker as clients reach it.
@@ -191,6 +193,7 @@ impl MetadataImage {
             replica_states: Arc::default(),
             election_defaults: None,
             security: SecurityImage::default(),
+            tiers: Arc::default(),
         }
     }
 
@@ -370,6 +373,10 @@ impl MetadataImage {
                     self.change_partitions(*id, changes)?;
                     self.version += 1;
                 }
+                MetadataEntry::Tier(change) => {
+                    self.change_tiers(change)?;
+                    self.version += 1;
+                }
                 MetadataEntry::Security(change) => {
                     self.security.apply(change);
                     self.version += 1;
@@ -414,6 +421,7 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.topics_by_name).remove(&topic.name);
                 Arc::make_mut(&mut self.topics_by_id).remove(id);
                 self.partition_count -= topic.partitions.len();
+                self.end_tiering(*id);
                 self.prune_replica_states(Some(*id));
             }
             MetadataRecord::PartitionsAdded { id, partitions } => {
@@ -425,6 +433,9 @@ impl MetadataImage {
                 let mut topic = TopicImage::clone(&*self.existing_topic(*id)?);
                 topic.overrides = overrides.clone();
                 self.put_topic(topic)?;
+                if !crate::config::tier::is_tiered(overrides) {
+                    self.end_tiering(*id);
+                }
                 self.prune_replica_states(Some(*id));
             }
             MetadataRecord::BrokerConfigsReplaced { broker, overrides } => match broker {
@@ -472,6 +483,7 @@ impl MetadataImage {
             .chain(records)
             .chain(groups)
             .chain(self.replication_entries())
+            .chain(self.tier_entries())
             .chain(self.security.to_changes().map(MetadataEntry::from_security))
             .collect()
     }

@@ -14,7 +14,7 @@ use super::network::ConnectionLimits;
 use super::secrets::{self, Redacted};
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
-use super::value::{InvalidValue, Kind, Value};
+use super::value::{InvalidValue, Kind};
 use super::{listener_keys, memory, per_core, providers, security_rules, units};
 use crate::base::compact::CollectCompact;
 
@@ -385,14 +385,7 @@ fn accepted_topic(defaults: &TopicDefaults, entries: Entries) -> Result<Altered,
              max.compaction.lag.ms ({max_ms})"
         )));
     }
-    let remote = defaults.effective("remote.storage.enable", &entries);
-    if remote == Some(Value::Boolean(true)) {
-        return Err(AlterError::InvalidConfig(
-            "Tiered Storage functionality is disabled in the broker. \
-             Topic cannot be configured with remote log storage."
-                .to_owned(),
-        ));
-    }
+    super::tier::check_topic(defaults, &entries).map_err(AlterError::InvalidConfig)?;
     Ok(Altered { entries, warnings })
 }
 

@@ -96,6 +96,7 @@ impl BrokerConfig {
         check_replicas(&settings, &mut problems);
         check_log(&settings, &topic_defaults, &mut problems);
         check_budget(&settings, &mut problems);
+        problems.collect(super::tier::location(&settings));
         let (Some(node_id), Some(data_dir), Some((listen, advertised)), Some(admin), Some(cores)) =
             (node_id, data_dir, listeners, admin, cores)
         else {

@@ -46,6 +46,7 @@ pub(crate) mod secrets;
 pub(crate) mod security;
 mod security_rules;
 pub mod table;
+pub(crate) mod tier;
 pub mod topic;
 mod transactions;
 pub(crate) mod units;

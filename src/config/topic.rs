@@ -9,7 +9,10 @@ use crate::base::compact::CollectCompact;
 
 /// The value of each topic setting where the topic has none of its own.
 #[derive(Debug, Clone, PartialEq)]
-pub struct TopicDefaults(BTreeMap<&'static str, Value>);
+pub struct TopicDefaults {
+    values: BTreeMap<&'static str, Value>,
+    has_object_store: bool,
+}
 
 impl TopicDefaults {
     /// Follows the synonyms of each setting, `log.retention.ms` before `log.retention.hours` and
@@ -25,7 +28,14 @@ impl TopicDefaults {
             };
             Some((setting.name, value))
         });
-        Self(defaults.collect_compact())
+        Self {
+            values: defaults.collect_compact(),
+            has_object_store: super::tier::has_store(settings),
+        }
+    }
+
+    pub(super) fn has_object_store(&self) -> bool {
+        self.has_object_store
     }
 
     /// The value in force of a topic setting, given the topic's own entries. An own value that
@@ -35,7 +45,7 @@ impl TopicDefaults {
             let setting = table::topic_setting(name)?;
             setting.parse(text).ok()
         });
-        own.or_else(|| self.0.get(name).cloned())
+        own.or_else(|| self.values.get(name).cloned())
     }
 }
 

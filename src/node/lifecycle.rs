@@ -17,7 +17,7 @@ use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
-use super::{NodeError, clean_stop, security};
+use super::{NodeError, clean_stop, security, tiering};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
 use crate::base::TopicId;
@@ -80,6 +80,7 @@ impl Lifecycle {
             never = self.listeners.refuse_clients() => match never {},
         };
         self.state.set_image(Arc::clone(&image));
+        tiering::prepare(self.state.bucket(), &image)?;
         let data_dir = self.config.data_dir.clone();
         let joined = Joined {
             identity: Identity {
@@ -196,6 +197,7 @@ impl Lifecycle {
             console: self.console.clone(),
             deleted_topics: Arc::clone(&self.deleted_topics),
             log_dirs: Arc::clone(log_dirs),
+            tier: self.state.tier_link(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {
@@ -243,6 +245,9 @@ impl Lifecycle {
             turn: Arc::clone(moving),
         };
         tokio::spawn(balancer.run());
+        if let Some(link) = self.state.tier_link() {
+            tokio::spawn(tiering::keep_up(link, self.state.clone()));
+        }
     }
 
     fn identity(

@@ -20,6 +20,7 @@ mod quorum_clients;
 mod quorum_thread;
 mod security;
 mod settings;
+mod tiering;
 mod transport;
 mod waiting;
 
@@ -180,6 +181,11 @@ impl Node {
             self.quorum.image().cluster_id(),
         );
         state.set_security(Arc::clone(&self.security));
+        if cluster.has_broker_role
+            && let Some(bucket) = tiering::open(&config, &registry)?
+        {
+            state.set_bucket(bucket);
+        }
         self.security.set_image(self.quorum.image().security());
         let defaults = InForce::new(Arc::clone(&config), self.quorum.image());
         let incarnation = Incarnation(rand::random());

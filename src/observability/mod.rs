@@ -21,6 +21,7 @@ pub(crate) mod request_log;
 pub(crate) mod request_trace;
 pub mod shard_metrics;
 pub(crate) mod snapshot;
+pub(crate) mod tier;
 pub(crate) mod traffic;
 
 mod compat;

@@ -1,9 +1,10 @@
 //! What belongs to the node and to no single core. No lock here is on a record's path.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::snapshot::DiskSpace;
+use super::tier::TierMetrics;
 use super::traffic::TrafficTotals;
 use crate::base::sync::lock;
 use crate::config::observability::MetricsLimits;
@@ -15,9 +16,14 @@ pub(crate) struct NodeMetrics {
     /// `None` until the shards have started.
     limits: Mutex<Option<MetricsLimits>>,
     history_bytes: AtomicU64,
+    tier: Arc<TierMetrics>,
 }
 
 impl NodeMetrics {
+    pub fn tier(&self) -> &Arc<TierMetrics> {
+        &self.tier
+    }
+
     pub fn traffic(&self) -> MutexGuard<'_, TrafficTotals> {
         lock(&self.traffic)
     }

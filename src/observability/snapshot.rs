@@ -39,6 +39,17 @@ pub(crate) struct PartitionSnapshot {
     pub start_offset: i64,
     pub end_offset: i64,
     pub high_watermark: i64,
+    pub tier: Option<TierSnapshot>,
+}
+
+/// Of a replica of a tiered partition. Only a leader has a lag.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TierSnapshot {
+    pub remote_bytes: u64,
+    /// Of closed segments that are not uploaded.
+    pub lag_bytes: u64,
+    /// For how long a segment is due and none was uploaded.
+    pub lag_time: Duration,
 }
 
 /// Writes of records, to the commit log, the backlog and segments.

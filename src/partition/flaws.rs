@@ -44,6 +44,14 @@ pub(crate) enum Flaw {
     LoadBeforeCommit,
     /// A new coordinator does not resume the transactions and groups that it has loaded.
     NoResumeAfterLoad,
+    /// Local retention does not wait for uploads.
+    DeleteBeforeUpload,
+    /// A sweep deletes all that its manifest does not list, also what a later leader has uploaded.
+    DeleteUncommittedObjects,
+    /// A replica leads although it lacks tiered records.
+    LeadBelowTierEnd,
+    /// A follower that begins at an object boundary knows no producers.
+    NoTieredProducers,
 }
 
 thread_local! {

@@ -52,8 +52,12 @@ pub enum Plan {
     FindMaxTimestamp,
 }
 
-/// Plans the answer of a log without tiered storage: its local start is its start, and nothing is
-/// tiered. With [`Isolation::LogEnd`] a follower answers too, for its own log.
+/// Whether the records' timestamps decide the answer.
+pub(crate) fn is_search(timestamp: i64) -> bool {
+    timestamp >= 0 || timestamp == MAX_TIMESTAMP.0
+}
+
+/// Plans the answer; a search is of the local log. With [`Isolation::LogEnd`] a follower answers too, for its own log.
 ///
 /// # Errors
 /// Those of `check_leadership`; `UnsupportedTimestamp`; `OffsetNotAvailable` for "latest" just
@@ -80,16 +84,30 @@ pub fn plan(
             leader_epoch: state.leader_epoch(),
         }));
     }
-    if timestamp == EARLIEST.0 || timestamp == EARLIEST_LOCAL.0 {
-        let offset = state.log_start();
-        return Ok(Plan::Answer(ListedOffset {
-            timestamp: TimestampMs::NONE,
-            offset,
-            leader_epoch: epochs.epoch_at(offset).unwrap_or(LeaderEpoch::UNKNOWN),
-        }));
+    let at = |offset| ListedOffset {
+        timestamp: TimestampMs::NONE,
+        offset,
+        leader_epoch: epochs.epoch_at(offset).unwrap_or(LeaderEpoch::UNKNOWN),
+    };
+    let earliest = state.earliest_offset();
+    if timestamp == EARLIEST.0 {
+        return Ok(Plan::Answer(at(earliest)));
+    }
+    if timestamp == EARLIEST_LOCAL.0 {
+        return Ok(Plan::Answer(at(state.log_start().max(earliest))));
     }
     if timestamp == LATEST_TIERED.0 || timestamp == EARLIEST_PENDING_UPLOAD.0 {
-        return Ok(Plan::Answer(ListedOffset::NONE));
+        let Some(tier) = state.tier() else {
+            return Ok(Plan::Answer(ListedOffset::NONE));
+        };
+        let found = match timestamp == LATEST_TIERED.0 {
+            true => tier.has_records().then(|| ListedOffset {
+                leader_epoch: tier.end.epoch,
+                ..at(tier.end.offset.plus(-1))
+            }),
+            false => Some(at(tier.end.offset.max(earliest))),
+        };
+        return confine(found, below, isolation, state).map(Plan::Answer);
     }
     if timestamp == MAX_TIMESTAMP.0 {
         return Ok(Plan::FindMaxTimestamp);

@@ -37,6 +37,7 @@ mod samples;
 #[cfg(test)]
 mod simulation;
 pub mod state;
+pub(crate) mod tiering;
 pub mod transactions;
 
 mod compat;

@@ -454,6 +454,14 @@ impl ProducerStates {
         producer
     }
 
+    /// For a snapshot at an offset below which all transactions are decided.
+    pub(crate) fn forget_transactions(&mut self) {
+        for producer in self.producers.values_mut() {
+            producer.transaction_first_offset = None;
+        }
+        self.transactions.clear();
+    }
+
     /// Forgets everything: the log was cut or emptied, and what remains will be replayed.
     pub fn clear(&mut self) {
         self.producers.clear();

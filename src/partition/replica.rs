@@ -13,13 +13,16 @@ mod follower_reads;
 mod leader;
 mod moving;
 mod producer_expiry;
+pub(crate) mod remote_reads;
 mod role;
 pub(crate) mod serving;
 #[cfg(test)]
 mod storage_tests;
 #[cfg(test)]
 mod tests;
+mod tiered;
 mod truncation;
+mod uploading;
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -446,7 +449,9 @@ impl<D: Disk> Partition<D> {
         isolation: Isolation,
     ) -> Result<ListedOffset, PartitionError> {
         let plan = {
-            let epochs = &self.replayed.borrow().epochs;
+            let (replayed, tiered) = (self.replayed.borrow(), self.tier());
+            let tiered = tiered.map(|_| self.visible_epochs());
+            let epochs = tiered.as_ref().unwrap_or(&replayed.epochs);
             let state = self.state.borrow();
             list_offsets::plan(timestamp, version, leader_epoch, isolation, &state, epochs)?
         };
@@ -495,9 +500,7 @@ impl<D: Disk> Partition<D> {
             return Err(PartitionError::NotLeader);
         }
         // Replication needs the epoch before the log start; clients are told nothing below it.
-        let mut epochs = self.replayed.borrow().epochs.clone();
-        epochs.truncate_from_start(state.log_start());
-        Ok(epochs.end_offset_for(asked, state.log_end()))
+        Ok(self.visible_epochs().end_offset_for(asked, state.log_end()))
     }
 
     /// Moves the log's start up to `before` (the high watermark where none is given) and returns
@@ -532,25 +535,28 @@ impl<D: Disk> Partition<D> {
         &self,
         now: TimestampMs,
     ) -> std::io::Result<Option<Expiry>> {
-        let retention = {
-            let config = self.config.borrow();
-            if !config.cleanup_policy.delete {
-                return Ok(None);
-            }
-            Retention {
-                ms: config.retention_ms,
-                bytes: config.retention_bytes,
-            }
+        // Of a tiered partition only a commit moves the log start.
+        let Some(retention) = self.retention().filter(|_| self.tier().is_none()) else {
+            return Ok(None);
         };
         let visible_end = self.high_watermark();
         let expired = self.log.expiry(retention, visible_end, now).await?;
         // A follower takes its log start from its leader. It only looked in order to roll an expired segment.
-        if expired.below <= self.log_start() || !self.is_leader() {
+        if expired.below <= self.log_start() || !self.is_leader() || self.tier().is_some() {
             return Ok(None);
         }
         self.delete_records(Some(expired.below))
             .map_err(std::io::Error::other)?;
         Ok(Some(expired))
+    }
+
+    /// `None` if the topic deletes nothing.
+    fn retention(&self) -> Option<Retention> {
+        let config = self.config.borrow();
+        config.cleanup_policy.delete.then_some(Retention {
+            ms: config.retention_ms,
+            bytes: config.retention_bytes,
+        })
     }
 
     /// Compacts the log where the topic asks for it and it is due. At most `keys_max` keys are noted.
@@ -575,7 +581,8 @@ impl<D: Disk> Partition<D> {
     ) -> std::io::Result<Option<Compacted>> {
         let rules = {
             let config = self.config.borrow();
-            if !config.cleanup_policy.compact {
+            // A broker's default policy can change under a tiered topic.
+            if !config.cleanup_policy.compact || self.tier().is_some() {
                 return Ok(None);
             }
             CompactionRules {

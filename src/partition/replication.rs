@@ -102,6 +102,12 @@ pub(crate) enum FetchOutcome {
     Failed(String),
     /// The answer to [`Need::Summary`].
     Summary(LogSummary),
+    /// As `Reset`, but earlier records are in the object store: the follower must begin at the end of an object, at
+    /// `local_start` or later. Tiered storage needs a metadata level that only nodes of version 3 have.
+    Tiered {
+        local_start: Offset,
+        dropped_below: Offset,
+    },
 }
 
 impl Position {

@@ -18,6 +18,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use crate::cluster::image::tiers::TierState;
 
 use super::error::PartitionError;
 
@@ -115,6 +116,8 @@ pub struct PartitionState {
     leader_high_watermark: Offset,
     /// By first offset; the first one is not decided below the high watermark.
     transactions: VecDeque<Transaction>,
+    /// With it, `log_start` is only where the local log begins.
+    tier: Option<Box<TierState>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -140,6 +143,7 @@ impl PartitionState {
             joining: Vec::new(),
             leader_high_watermark: Offset::ZERO,
             transactions: VecDeque::new(),
+            tier: None,
         };
         state.track_followers(now);
         state.advance_high_watermark();
@@ -165,6 +169,22 @@ impl PartitionState {
 
     pub fn log_start(&self) -> Offset {
         self.log_start
+    }
+
+    /// The log start that clients see. Records below the local one are in the object store.
+    pub(crate) fn earliest_offset(&self) -> Offset {
+        match &self.tier {
+            Some(tier) if self.log_start <= tier.end.offset => tier.start,
+            _ => self.log_start,
+        }
+    }
+
+    pub(crate) fn tier(&self) -> Option<TierState> {
+        self.tier.as_deref().copied()
+    }
+
+    pub(crate) fn set_tier(&mut self, tier: Option<TierState>) {
+        self.tier = tier.map(Box::new);
     }
 
     pub(crate) fn epoch_start(&self) -> Offset {
@@ -195,7 +215,8 @@ impl PartitionState {
             // Its first records may have been deleted.
             Some(first) => first
                 .first_offset
-                .clamp(self.log_start, self.high_watermark),
+                .max(self.log_start.max(self.earliest_offset()))
+                .min(self.high_watermark),
             None => self.high_watermark,
         }
     }
@@ -291,17 +312,22 @@ impl PartitionState {
     /// # Errors
     /// `OffsetOutOfRange` above the high watermark or below zero.
     pub fn move_log_start(&mut self, offset: Option<Offset>) -> Result<Offset, PartitionError> {
+        self.log_start = self.log_start.max(self.check_log_start(offset)?);
+        self.assert_invariants();
+        Ok(self.log_start)
+    }
+
+    /// The offset that [`move_log_start`](Self::move_log_start) would go by.
+    pub(crate) fn check_log_start(&self, offset: Option<Offset>) -> Result<Offset, PartitionError> {
         let asked = offset.unwrap_or(self.high_watermark);
         if asked > self.high_watermark || asked < Offset::ZERO {
             return Err(PartitionError::OffsetOutOfRange {
                 asked,
-                log_start: self.log_start,
+                log_start: self.earliest_offset(),
                 end: self.high_watermark,
             });
         }
-        self.log_start = self.log_start.max(asked);
-        self.assert_invariants();
-        Ok(self.log_start)
+        Ok(asked)
     }
 
     /// The metadata changed leader, epoch, replicas or ISR. An older epoch than the current one
@@ -451,17 +477,18 @@ impl PartitionState {
         offset: Offset,
         isolation: Isolation,
     ) -> Result<FetchRange, PartitionError> {
-        if offset < self.log_start || offset > self.log_end {
+        let log_start = self.earliest_offset();
+        if offset < self.log_start.max(log_start) || offset > self.log_end {
             return Err(PartitionError::OffsetOutOfRange {
                 asked: offset,
-                log_start: self.log_start,
+                log_start,
                 end: self.log_end,
             });
         }
         Ok(FetchRange {
             from: offset,
             until: self.visible_end(isolation),
-            log_start: self.log_start,
+            log_start,
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset(),
         })

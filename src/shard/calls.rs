@@ -52,6 +52,8 @@ pub(crate) enum Lane {
     Client,
     /// Requests to coordinators and about offsets, which must not queue behind produces.
     Request,
+    /// Waits for the object store.
+    Tier,
     /// Adds partitions to a transaction, or verifies them, which a produce may wait for.
     Verification,
     Marker,

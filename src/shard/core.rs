@@ -19,6 +19,7 @@ use super::messages::PartitionKey;
 use super::openings::Openings;
 use super::partitions::{Found, Partitions};
 use super::replication::Peers;
+use super::tiering::{ShardHost, TierLink};
 use crate::base::ShardId;
 use crate::cluster::MetadataImage;
 use crate::coordinator::messages::ConsumerHeartbeat;
@@ -29,6 +30,7 @@ use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::observability::request_trace::RequestObserver;
 use crate::partition::coordinators::markers::key_of;
+use crate::partition::tiering::Tiering;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
@@ -51,6 +53,7 @@ pub struct Shard {
     layout: Layout,
     peers: Peers,
     security: OnceCell<Arc<NodeSecurity>>,
+    tiering: OnceCell<Rc<Tiering<ShardHost>>>,
     metrics: Arc<ShardMetrics>,
     request_observer: Rc<RequestObserver>,
     request_budget: RequestBudget,
@@ -97,6 +100,7 @@ impl Shard {
             layout: Layout::default(),
             peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
+            tiering: OnceCell::new(),
             router,
             image: RefCell::new(own_copy(&image)),
             partitions,
@@ -144,6 +148,15 @@ impl Shard {
 
     pub(crate) fn security(&self) -> &Arc<NodeSecurity> {
         self.security.get_or_init(Arc::default)
+    }
+
+    pub(super) fn set_tier_link(&self, link: TierLink) {
+        self.tiering.get_or_init(|| ShardHost::tiering(link, self));
+    }
+
+    /// `None` on a node without an object store.
+    pub(super) fn tiering(&self) -> Option<&Rc<Tiering<ShardHost>>> {
+        self.tiering.get()
     }
 
     pub(super) fn openings(&self) -> &Openings {

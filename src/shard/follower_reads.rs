@@ -13,6 +13,7 @@ use super::reads::CountedRead;
 use crate::base::NodeId;
 use crate::partition::PartitionError;
 use crate::partition::replica::ReadInfo;
+use crate::partition::replica::remote_reads::ReadRequest;
 
 /// Three pings of a replication connection.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -28,28 +29,34 @@ impl Shard {
     ) -> Result<CountedRead, PartitionError> {
         let partition = self.partitions().get(item.key)?;
         let is_heard = |leader| self.peers().leader_contacts.is_within(leader, SILENCE_MAX);
-        if !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard)) {
-            partition
-                .read_on_follower(
-                    item.offset,
-                    item.leader_epoch,
-                    item.isolation,
-                    bytes_max,
-                    at_least_one,
-                    is_debugging,
-                )
-                .await
-        } else {
-            partition
-                .read_on_leader(
-                    item.offset,
-                    item.leader_epoch,
-                    item.isolation,
-                    bytes_max,
-                    at_least_one,
-                )
-                .await
-        }
+        let (epoch, isolation) = (item.leader_epoch, item.isolation);
+        let read_local = async |offset| {
+            if !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard))
+            {
+                partition
+                    .read_on_follower(
+                        offset,
+                        epoch,
+                        isolation,
+                        bytes_max,
+                        at_least_one,
+                        is_debugging,
+                    )
+                    .await
+            } else {
+                partition
+                    .read_on_leader(offset, epoch, isolation, bytes_max, at_least_one)
+                    .await
+            }
+        };
+        let request = ReadRequest {
+            offset: item.offset,
+            isolation,
+            bytes_max,
+            at_least_one,
+        };
+        let tiering = self.tiering().map(Rc::as_ref);
+        partition.read_with(tiering, request, read_local).await
     }
 }
 

@@ -44,6 +44,7 @@ pub mod runtime;
 mod snapshots;
 mod startup;
 pub mod sweep;
+pub(crate) mod tiering;
 mod verification;
 mod watermarks;
 

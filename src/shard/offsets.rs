@@ -1,14 +1,16 @@
 //! The calls that look up offsets and other state of partitions, and the one that moves log starts.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Replies, replies_now};
 use super::core::Shard;
 use super::events;
 use super::messages::{EpochQuestion, OffsetQuestion, PartitionKey, ShardDisk};
-use super::partitions::Partitions;
 use crate::base::Offset;
-use crate::io::executor;
+use crate::base::time::monotonic_now;
+use crate::io::executor::{self, Task};
+use crate::partition::replica::remote_reads::OffsetRequest;
 use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError};
 
 #[derive(Clone)]
@@ -52,6 +54,53 @@ impl PartitionCall for ListOffsets {
     fn stopping() -> Self::Reply {
         Err(PartitionError::Stopping)
     }
+}
+
+/// [`ListOffsets`] by time, for tiered partitions. The reply is `None` if the object store takes longer than this.
+#[derive(Clone)]
+pub(crate) struct SearchTiers(pub Duration);
+
+impl PartitionCall for SearchTiers {
+    const LANE: Lane = Lane::Tier;
+    type Item = OffsetQuestion;
+    type Reply = Result<Option<ListedOffset>, PartitionError>;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.key
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        let deadline = monotonic_now().saturating_add(self.0);
+        let search = |it: OffsetQuestion| {
+            let (shard, partition) = (Rc::clone(shard), shard.partitions().get(it.key));
+            let request = OffsetRequest {
+                timestamp: it.timestamp,
+                version: it.version,
+                leader_epoch: it.leader_epoch,
+                isolation: it.isolation,
+            };
+            executor::spawn_local(async move {
+                let (partition, tiering) = (partition?, shard.tiering().map(Rc::as_ref));
+                let found = partition.search_tiers(tiering, request, deadline);
+                shard.partitions().unless_stalled(it.key, found).await?
+            })
+        };
+        all_of(items.into_iter().map(search).collect())
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping)
+    }
+}
+
+fn all_of<T: 'static>(tasks: Vec<Task<T>>) -> Replies<T> {
+    Box::pin(async move {
+        let mut replies = Vec::with_capacity(tasks.len());
+        for task in tasks {
+            replies.push(task.await);
+        }
+        replies
+    })
 }
 
 #[derive(Clone)]
@@ -115,7 +164,7 @@ impl PartitionCall for DeleteRecords {
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        Box::pin(delete_records(shard.partitions().clone(), items))
+        Box::pin(delete_records(Rc::clone(shard), items))
     }
 
     fn stopping() -> Self::Reply {
@@ -124,25 +173,27 @@ impl PartitionCall for DeleteRecords {
 }
 
 async fn delete_records(
-    partitions: Partitions,
+    shard: Rc<Shard>,
     questions: Vec<(PartitionKey, Option<Offset>)>,
 ) -> Vec<Result<Offset, PartitionError>> {
-    let mut answers = Vec::with_capacity(questions.len());
-    let mut moved = Vec::new();
-    for (key, before) in questions {
-        let partition = partitions.get(key);
-        let answer = partition.and_then(|partition| {
+    // All at once, so that tiered partitions share a commit.
+    let mut deletions = Vec::with_capacity(questions.len());
+    for &(key, before) in &questions {
+        let shard = Rc::clone(&shard);
+        deletions.push(executor::spawn_local(async move {
+            let partition = shard.partitions().get(key)?;
             partition.check_writable()?;
             partition.check_deletable()?;
-            let from = partition.log_start();
-            let start = partition.delete_records(before)?;
-            events::log_delete_records(&partitions, key, from, start);
-            moved.push(key);
-            Ok(start)
-        });
-        answers.push(answer);
+            let (from, tiering) = (partition.earliest_offset(), shard.tiering().map(Rc::as_ref));
+            let start = partition.delete_records_with(tiering, before).await?;
+            events::log_delete_records(shard.partitions(), key, from, start);
+            Ok::<_, PartitionError>(start)
+        }));
         executor::yield_if_needed().await;
     }
+    let (answers, partitions) = (all_of(deletions).await, shard.partitions());
+    let moved = questions.iter().zip(&answers).filter(|(_, it)| it.is_ok());
+    let moved: Vec<_> = moved.map(|((key, _), _)| *key).collect();
     if moved.is_empty() {
         return answers;
     }

@@ -488,7 +488,7 @@ impl Partitions {
         }
     }
 
-    fn wake_all(&self, key: PartitionKey) {
+    pub(super) fn wake_all(&self, key: PartitionKey) {
         let waiting = self.0.watchers.borrow_mut().remove(&key);
         for watcher in waiting.unwrap_or_default() {
             wake(&self.0.router, watcher);

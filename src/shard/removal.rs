@@ -100,7 +100,9 @@ impl Partitions {
         let known = store.doomed.segments();
         let mut due = Vec::new();
         for (key, partition) in store.logs.online() {
-            match partition.apply_retention(now).await {
+            let is_urgent = store.storage.is_short_of_space();
+            let local = partition.apply_local_retention(is_urgent, now).await;
+            match local.and(partition.apply_retention(now).await) {
                 Ok(None) => {}
                 Ok(Some(expiry)) => events::log_expiry(self, key, &expiry),
                 Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,

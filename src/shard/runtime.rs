@@ -24,6 +24,7 @@ use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
 use super::startup::{DirReaders, StoreSetup};
+use super::tiering::keep_tiering;
 use crate::base::ShardId;
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::cluster::{MetadataImage, placement};
@@ -422,6 +423,9 @@ impl ShardSeed {
         );
         if let Some(link) = &self.link {
             shard.set_security(Arc::clone(&link.security));
+            if let Some(tier) = &link.tier {
+                shard.set_tier_link(tier.clone());
+            }
         }
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
@@ -658,6 +662,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         if partitions.log_dirs().has_map() {
             let moves = keep_moving(Rc::clone(&self.shard), self.image_turn.clone());
             self.background.push(executor::spawn_local(moves));
+        }
+        if let Some(tiering) = self.shard.tiering() {
+            let tiering = keep_tiering(Rc::clone(&self.shard), Rc::clone(tiering));
+            self.background.push(executor::spawn_local(tiering));
         }
         let removal = keep_short(partitions.clone());
         self.background.push(executor::spawn_local(removal));

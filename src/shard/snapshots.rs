@@ -44,6 +44,13 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             ),
         ];
         memory.extend(partitions.memory(budgets.index_cache));
+        memory.extend(shard.tiering().map(|it| {
+            MemoryUse::new(
+                "tier_cache",
+                it.cache.used_bytes(),
+                Some(it.cache.capacity_bytes()),
+            )
+        }));
         let snapshot = ShardSnapshot {
             taken_at: Some(Instant::now()),
             traffic,

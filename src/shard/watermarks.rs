@@ -35,7 +35,7 @@ impl PartitionCall for ReadWatermarks {
         let range = |key| {
             let partition = shard.partitions().get(key).ok()?;
             Some(ReadableRange {
-                log_start: partition.log_start(),
+                log_start: partition.earliest_offset(),
                 high_watermark: partition.confirmed_high_watermark()?,
             })
         };

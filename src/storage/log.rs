@@ -47,6 +47,7 @@ mod retention;
 pub mod scan;
 mod segment;
 mod space;
+mod tiering;
 mod times;
 mod truncate;
 pub(crate) mod unopened;

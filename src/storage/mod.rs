@@ -20,7 +20,7 @@ pub mod derived;
 pub(crate) mod dir_moves;
 pub(crate) mod dropped;
 pub mod error;
-mod framing;
+pub(crate) mod framing;
 pub(crate) mod high_watermarks;
 pub mod index;
 pub mod log;

@@ -28,6 +28,7 @@ fn snapshot(at: Instant, topic: TopicId, received: &[u64]) -> ShardSnapshot {
             topic: Arc::clone(&name),
             topic_id: topic,
             partition,
+            tier: None,
             is_leader: true,
             traffic: traffic(*bytes),
             size_bytes: 0,

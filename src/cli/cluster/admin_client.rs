@@ -28,7 +28,7 @@ const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The admin address that was given, or one that answers for this very cluster: at the port that the broker is
 /// configured with, or else at the default one.
-pub(super) fn locate(
+pub(in crate::cli) fn locate(
     given: Option<&str>,
     connect: &ConnectArgs,
     cluster: &mut Cluster,

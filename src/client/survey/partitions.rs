@@ -18,7 +18,9 @@ use crate::base::compact::CollectCompact;
 use crate::client::TopicInfo;
 use crate::client::fetched::read_fetch_answer;
 use crate::client::responses::read_structs;
-use crate::client::topics::{EARLIEST, LATEST, PartitionSizes, read_log_dirs, topic_name};
+use crate::client::topics::{
+    EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name,
+};
 use crate::client::transactions::{OpenWriter, read_producers};
 use crate::protocol::wire::{Reader, WireError};
 
@@ -94,7 +96,12 @@ impl Survey<'_> {
                 .with_isolation_level(i8::from(read_committed))
                 .with_topics(topics.collect())
         };
-        self.ask_leaders(ApiKey::ListOffsets, 7, topics, request, |body| {
+        let version = if time == EARLIEST_LOCAL.0 {
+            EARLIEST_LOCAL.1
+        } else {
+            7
+        };
+        self.ask_leaders(ApiKey::ListOffsets, version, topics, request, |body| {
             read_offsets(body)
         })
     }

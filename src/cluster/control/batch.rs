@@ -10,6 +10,7 @@ use crate::cluster::controller::elect_leaders::{self, ElectionResults, ElectionT
 use crate::cluster::controller::group_configs::{self, GroupEdits, GroupRefusals};
 use crate::cluster::controller::reassign::{self, ReassignErrors, Reassignments};
 use crate::cluster::controller::security::{self, SecurityRefusals};
+use crate::cluster::controller::tiers::{self, TierRequest};
 use crate::cluster::controller::{
     Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide, unregister,
 };
@@ -45,6 +46,7 @@ pub(crate) enum Request {
         validate_only: bool,
         reply: flume::Sender<Answer<SecurityRefusals>>,
     },
+    Tiers(TierRequest, flume::Sender<Answer<()>>),
     StoreInitialUsers(Vec<UserCredential>, flume::Sender<Answer<()>>),
     ElectLeaders {
         kind: ElectionType,
@@ -59,6 +61,7 @@ impl Request {
             Self::Quorum(_, reply) => drop(reply.try_send(Err(error))),
             Self::Command(_, reply) => drop(reply.try_send(Err(error))),
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
+            Self::Tiers(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
@@ -130,7 +133,9 @@ impl Batch {
             Request::Command(command, reply) => {
                 let answer = decide(&self.image, command.clone(), context).and_then(
                     |Decision { records, reply }| {
-                        self.add(records.into_iter().map(MetadataEntry::Record).collect())
+                        let level = tiers::level_for(&records);
+                        let records = records.into_iter().map(MetadataEntry::Record);
+                        self.add(level.into_iter().chain(records).collect())
                             .map(|()| reply)
                     },
                 );
@@ -154,6 +159,10 @@ impl Batch {
                 let (entries, refusals) = security::decide(&self.image, changes);
                 let entries = if *validate_only { Vec::new() } else { entries };
                 respond(reply, self.add(entries).map(|()| refusals))
+            }
+            Request::Tiers(request, reply) => {
+                let entries = tiers::decide(&self.image, request, context);
+                respond(reply, entries.and_then(|it| self.add(it)))
             }
             Request::StoreInitialUsers(users, reply) => {
                 let entries = security::decide_initial_users(&self.image, users);

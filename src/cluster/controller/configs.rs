@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::base::NodeId;
 use crate::base::compact::CollectCompact;
+use crate::config::tier;
 
 use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;
@@ -111,6 +112,7 @@ fn alter(
                 return Ok(None);
             };
             (context.validate_topic_configs)(&overrides).map_err(invalid)?;
+            tier::check_change(name, &topic.overrides, &overrides).map_err(invalid)?;
             Ok(Some(MetadataRecord::TopicConfigsReplaced {
                 id: topic.id,
                 overrides,

@@ -37,6 +37,7 @@ pub(crate) mod recovery;
 pub(crate) mod registration;
 pub(crate) mod security;
 pub(crate) mod sessions;
+pub(crate) mod tiers;
 pub(crate) mod unregister;
 
 pub use assign::check_replicas;

@@ -50,7 +50,11 @@ pub(super) const STREAMS: &str = "streams groups are not supported yet";
 pub(super) const TELEMETRY: &str = "client telemetry is not supported yet";
 pub(super) const THREADS: &str = "one executor per core does all work, see `ringmain.cores`";
 pub(super) const THROTTLES: &str = "replication throttles use a token bucket, not sample windows";
-pub(super) const TIERED: &str = "there is no remote storage";
+pub(super) const TIER_CACHE: &str = "`ringmain.tier.cache.bytes` holds indexes too";
+pub(super) const TIER_PLUGINS: &str = "tiered storage is built in, see `ringmain.tier.url`";
+pub(super) const TIER_RATES: &str = "the limit uses a token bucket, not sample windows";
+pub(super) const TIER_THREADS: &str =
+    "requests to the object store are asynchronous, on a few threads";
 pub(super) const TLS_VERSION: &str = "`ssl.enabled.protocols` chooses the TLS versions";
 pub(super) const TOKENS: &str = "delegation tokens are not supported yet; remove the key";
 pub(super) const TWO_PHASE: &str = "two-phase commit (KIP-939) is not supported yet";

@@ -16,6 +16,7 @@ mod quotas;
 mod reassignments;
 mod records;
 mod sorting;
+mod tier;
 mod topic_changes;
 mod topics;
 mod transactions;
@@ -50,6 +51,10 @@ pub(super) fn routes() -> Router<Console> {
         .route("/v1/transactions/hanging", get(transactions::list_hanging))
         .route("/v1/transactions/abort", post(transactions::abort))
         .route("/v1/disks/forget", post(disks::forget))
+        .route("/v1/tier", get(tier::status))
+        .route("/v1/tier/verify", post(tier::verify))
+        .route("/v1/tier/restore", post(tier::restore))
+        .route("/v1/tier/adopt", post(tier::adopt))
         .route("/v1/reassignments", get(reassignments::list))
         .route(
             "/v1/nodes/{id}/configs",

@@ -6,6 +6,7 @@ use super::configs::Config;
 use super::find_topic;
 use super::paging::{LIMIT_DEFAULT, LIMIT_MAX, Page, Window, matcher};
 use super::sorting::{Field, Key, Order};
+use crate::admin::tier::PartitionTier;
 use crate::client::configs::Resource;
 use crate::client::survey::{PerTopic, Survey};
 use crate::client::topic_description::{DescribedPartition, replication_factor, survey_partitions};
@@ -142,11 +143,14 @@ struct Partition {
     start_offset: Option<i64>,
     end_offset: Option<i64>,
     size_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tier: Option<PartitionTier>,
 }
 
-impl From<DescribedPartition> for Partition {
-    fn from(it: DescribedPartition) -> Self {
+impl Partition {
+    fn new(it: DescribedPartition, tier: Option<PartitionTier>) -> Self {
         Self {
+            tier,
             partition: it.partition,
             leader: it.leader,
             replicas: it.replicas,
@@ -170,14 +174,19 @@ pub(super) async fn describe(
         .transpose()?;
     let has_sizes = may_see_sizes(&session);
     let has_configs = session.may(Operation::DescribeConfigs, ResourceType::Topic, &name);
+    let image = session.state().image();
     let describe = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let mut topic = find_topic(cluster, &name)?;
         let configs = has_configs.then(|| configs(cluster, &name)).transpose()?;
+        let with_tier = |it: DescribedPartition| {
+            let tier = PartitionTier::of(&image, &name, it.partition, it.end_offset);
+            Partition::new(it, tier.filter(|_| has_sizes))
+        };
         let all = std::mem::take(&mut topic.partitions);
         let partitions = window.cut_described(all, order, |partitions| {
             topic.partitions = partitions;
             let described = survey_partitions(&mut Survey::new(cluster)?, &topic, has_sizes);
-            Ok(described.into_iter().map(Partition::from).collect())
+            Ok(described.into_iter().map(&with_tier).collect())
         })?;
         Ok(Json(Topic {
             name,

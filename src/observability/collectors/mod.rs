@@ -5,6 +5,7 @@ mod groups;
 mod process;
 mod requests;
 mod resources;
+mod tier;
 mod topics;
 
 use std::fmt;
@@ -34,6 +35,7 @@ pub(super) fn register(
         node: Arc::clone(node),
     };
     registry.register_collector(Box::new(resources::Resources(sources())));
+    registry.register_collector(Box::new(tier::Tier(sources())));
     registry.register_collector(Box::new(Bounded(sources())));
 }
 

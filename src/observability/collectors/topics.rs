@@ -8,7 +8,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use super::{counters, gauges};
 use crate::base::compact::SortCompact;
 use crate::observability::shard_metrics::ShardMetrics;
-use crate::observability::snapshot::PartitionSnapshot;
+use crate::observability::snapshot::{PartitionSnapshot, TierSnapshot};
 use crate::observability::traffic::{TopicTraffic, Traffic};
 
 /// No topic can have this name.
@@ -78,6 +78,19 @@ const PARTITIONS: [Family<PartitionSnapshot>; 5] = [
     ),
 ];
 
+const TIERED: [Family<TierSnapshot>; 2] = [
+    (
+        "partition_remote_bytes",
+        "Bytes of a tiered partition's batches in the object store",
+        |it| it.remote_bytes,
+    ),
+    (
+        "partition_upload_lag_bytes",
+        "Bytes of a tiered partition's closed segments that are not uploaded yet; 0 on a follower",
+        |it| it.lag_bytes,
+    ),
+];
+
 fn offset(offset: i64) -> u64 {
     u64::try_from(offset).unwrap_or(0)
 }
@@ -121,6 +134,13 @@ pub(super) fn encode_partitions(
         let series = partitions.iter().map(|it| {
             let labels = ([("topic", &*it.topic)], [("partition", it.partition)]);
             (labels, read(it))
+        });
+        gauges(encoder, name, help, series)?;
+    }
+    for (name, help, read) in TIERED {
+        let series = partitions.iter().filter_map(|it| {
+            let labels = ([("topic", &*it.topic)], [("partition", it.partition)]);
+            Some((labels, read(it.tier.as_ref()?)))
         });
         gauges(encoder, name, help, series)?;
     }

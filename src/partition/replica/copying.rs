@@ -77,14 +77,9 @@ impl<D: Disk> Partition<D> {
         {
             let len = self.check_copied(&batches, leader_epoch)?.len();
             let start = self.log_start();
-            Box::pin(self.reset_with(
-                start,
-                self.epoch_before(start),
-                Some(batches.split_to(len)),
-                now,
-            ))
-            .await
-            .map_err(storage_error)?;
+            Box::pin(self.reset_with(self.end_at(start), Some(batches.split_to(len)), None, now))
+                .await
+                .map_err(storage_error)?;
         }
         if source.dropped_below > from {
             self.inherit_dropped_below(&batches, source).await?;

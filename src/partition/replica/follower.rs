@@ -7,6 +7,7 @@ use super::Partition;
 use super::copying::CopySource;
 use super::divergence::Divergence;
 use super::role::Role;
+use super::tiered::Restart;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::reports::LogEnd;
 use crate::io::disk::Disk;
@@ -33,6 +34,7 @@ pub(super) struct Following {
     need: Need,
     /// Whether it [compares](super::divergence) its log with the leader's, at first and after each truncation.
     compares: bool,
+    restart: Option<Restart>,
 }
 
 impl Following {
@@ -52,6 +54,7 @@ impl Following {
                 Need::Summary
             },
             compares: !is_in_sync,
+            restart: None,
         }
     }
 
@@ -150,8 +153,17 @@ impl<D: Disk> Partition<D> {
         now: TimestampMs,
     ) -> Result<(), FetchError> {
         match outcome {
+            FetchOutcome::Tiered {
+                local_start,
+                dropped_below,
+            } => self.await_restart(local_start, dropped_below),
+            FetchOutcome::Matched {
+                source: Some(source),
+                ..
+            } if self.skips_uploaded() => self.await_restart(self.log_end(), source.dropped_below),
             FetchOutcome::Matched { watermarks, source } => {
                 let expired_below = self.with_following(|following| {
+                    following.restart = None;
                     following.leader_log_start = watermarks.log_start;
                     following.leader_high_watermark = watermarks.high_watermark;
                     following.producers_expired_below
@@ -200,6 +212,33 @@ impl<D: Disk> Partition<D> {
             FetchOutcome::Stale => Err(FetchError::Stale),
             FetchOutcome::Failed(reason) => Err(failed(format!("on the leader: {reason}"))),
         }
+    }
+
+    /// Leaves the rest to a task that may wait for the object store.
+    fn await_restart(&self, local_start: Offset, dropped_below: Offset) -> Result<(), FetchError> {
+        if self.tier().is_some() && self.with_tiered(|_| ()).is_none() {
+            return Err(failed(super::remote_reads::no_store()));
+        }
+        let restart = Restart {
+            log_end: self.end(),
+            local_start,
+            dropped_below,
+        };
+        self.with_following(|it| it.restart = Some(restart));
+        Err(FetchError::Stale)
+    }
+
+    pub(super) fn restart(&self) -> Option<Restart> {
+        let restart = self.with_following(|it| it.restart)??;
+        let is_suspended = self.replication.state.borrow().is_suspended;
+        (restart.log_end == self.end() && !is_suspended).then_some(restart)
+    }
+
+    pub(super) fn restarted(&self, restart: Restart) {
+        self.with_following(|it| {
+            (it.restart, it.next_log_start) = (None, None);
+            it.copy_began_at = Some(restart.dropped_below);
+        });
     }
 
     /// Moves a follower's log start up to its leader's when that is safe. Returns the log start if it has yet to be

@@ -23,6 +23,11 @@ impl<D: Disk> Partition<D> {
         candidates: &[NodeId],
     ) -> Option<(NodeId, ReadInfo)> {
         let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
+        // Any follower can read what the leader has only in the object store.
+        let offset = match state.tier() {
+            Some(tier) if offset >= state.earliest_offset() => offset.max(tier.end.offset),
+            _ => offset,
+        };
         let range = state
             .fetch_range(leader_epoch, offset, Isolation::HighWatermark)
             .ok()?;

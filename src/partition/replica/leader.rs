@@ -165,7 +165,7 @@ impl<D: Disk> Partition<D> {
             } else {
                 TimestampMs::NONE
             },
-            log_start_offset: self.state.borrow().log_start(),
+            log_start_offset: self.earliest_offset(),
             record_count,
             bytes,
         }

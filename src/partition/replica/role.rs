@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Partition;
 use super::flush_times::FlushTimes;
 use super::follower::Following;
+use super::tiered::Tiered;
 use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use crate::cluster::reports::{Incarnation, IsrChange, LogEnd};
 use crate::cluster::{MetadataImage, PartitionImage};
@@ -42,7 +43,7 @@ pub(super) struct Replication {
 #[derive(Debug, Clone, Default)]
 pub(super) struct RoleState {
     pub role: Role,
-    image_version: i64,
+    pub(super) image_version: i64,
     /// By the image the replica awaits its rebuild, so it may be emptied and must not report progress.
     pub is_suspended: bool,
     /// The log is from another history of the cluster, so the replica takes no role.
@@ -62,6 +63,8 @@ pub(super) struct RoleState {
     pub fsync_due_from: Option<Offset>,
     /// How far the replicas outside the ISR were when last known, in any epoch. Only for reporting their lag.
     pub last_known_ends: BTreeMap<NodeId, Offset>,
+    /// If the topic is tiered, and the node has a store.
+    pub tiered: Option<Box<Tiered>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -164,9 +167,22 @@ impl<D: Disk> Partition<D> {
             // It gets no more ticks.
             replication.flush_due = None;
         }
-        let leader = Some(partition.leader).filter(|leader| leader.0 >= 0);
         self.note_last_known_ends(&mut replication, image, partition);
+        self.state.borrow_mut().set_tier(image.tier(key));
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
+        // It stays in its former epoch, without a role, until it has begun again at the tier end.
+        let awaits_reset =
+            is_new_epoch && partition.leader == node && self.lacks_tier_end(&replication);
+        if let Some(tiered) = &mut replication.tiered {
+            tiered.awaits_reset = awaits_reset;
+        }
+        let (leader, leader_epoch) = match awaits_reset {
+            true => (None, self.leader_epoch()),
+            false => (
+                Some(partition.leader).filter(|leader| leader.0 >= 0),
+                partition.leader_epoch,
+            ),
+        };
         if is_new_epoch {
             self.replayed.borrow_mut().producers.void_verifications();
             replication.is_cut_off = false;
@@ -190,7 +206,7 @@ impl<D: Disk> Partition<D> {
         }
         let assignment = Assignment {
             leader,
-            leader_epoch: partition.leader_epoch,
+            leader_epoch,
             replicas: partition.replicas.clone(),
             in_sync: partition.isr.iter().copied().collect(),
         };
@@ -304,7 +320,9 @@ impl<D: Disk> Partition<D> {
 
     /// Ends the role of a replica that is deleted or closed, and fails whoever waits for its followers.
     pub(crate) fn resign(&self) {
-        self.replication.state.borrow_mut().role = Role::None;
+        let mut replication = self.replication.state.borrow_mut();
+        (replication.role, replication.tiered) = (Role::None, None);
+        drop(replication);
         self.replication.wake_all();
     }
 

@@ -142,7 +142,7 @@ impl<D: Disk> Partition<D> {
     pub(super) fn watermarks(&self) -> Watermarks {
         Watermarks {
             high_watermark: self.high_watermark(),
-            log_start: self.log_start(),
+            log_start: self.earliest_offset(),
             removable_below: self.removable_below(),
         }
     }
@@ -168,9 +168,15 @@ impl<D: Disk> Partition<D> {
             return Err(FetchOutcome::Stale);
         }
         let (end, dropped_below) = (position.end, self.dropped_below());
-        let reset = || FetchOutcome::Reset {
-            start: self.end_at(self.log_start()),
-            dropped_below,
+        let reset = || match self.log_start() {
+            local_start if self.earliest_offset() < local_start => FetchOutcome::Tiered {
+                local_start,
+                dropped_below,
+            },
+            start => FetchOutcome::Reset {
+                start: self.end_at(start),
+                dropped_below,
+            },
         };
         if end.offset < self.log_start() {
             return Err(reset());

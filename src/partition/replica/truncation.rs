@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::Partition;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::cluster::reports::LogEnd;
 use crate::io::disk::Disk;
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
@@ -44,16 +45,22 @@ impl<D: Disk> Partition<D> {
         epoch_before: LeaderEpoch,
         now: TimestampMs,
     ) -> io::Result<()> {
-        self.reset_with(start, epoch_before, None, now).await
+        let start = LogEnd {
+            epoch: epoch_before,
+            offset: start,
+        };
+        self.reset_with(start, None, None, now).await
     }
 
+    /// `snapshot` has the producers at `start`.
     pub(super) async fn reset_with(
         &self,
-        start: Offset,
-        epoch_before: LeaderEpoch,
+        start: LogEnd,
         first_batch: Option<Bytes>,
+        snapshot: Option<Vec<u8>>,
         now: TimestampMs,
     ) -> io::Result<()> {
+        let (epoch_before, start) = (start.epoch, start.offset);
         if !(0..i64::MAX).contains(&start.0) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -69,6 +76,7 @@ impl<D: Disk> Partition<D> {
             start,
             epochs: epochs.encode(),
             first_batch,
+            snapshot,
         };
         self.log
             .truncate(

@@ -129,7 +129,7 @@ impl World {
                 && it.leader_epoch() == partition.leader_epoch
                 && it.end() == leader.end()
                 && it.high_watermark() == leader.log_end()
-                && it.log_start() >= leader.log_start()
+                && it.earliest_offset() >= leader.earliest_offset()
         };
         self.image().reassignment(key).is_none()
             && partition

@@ -1,6 +1,6 @@
 //! One run of a broker's process: its cores' logs, their startup, and the images that give them their roles.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
@@ -14,6 +14,7 @@ use super::disks::{DISK_FAILURE, path_of};
 use super::fetching::Connections;
 use super::invariants::Observed;
 use super::scheduler::Process;
+use super::tiering::SimHost;
 use super::world::{World, partition_in};
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId};
 use crate::cluster::MetadataImage;
@@ -28,6 +29,7 @@ use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::repair::{Repairs, folders_of};
 use crate::partition::replayed::Replayed;
 use crate::partition::replication::ReplicaId;
+use crate::partition::tiering::Tiering;
 use crate::partition::{Partition, PartitionSetup};
 use crate::storage::backlog::BacklogSetup;
 use crate::storage::log_manager::{
@@ -62,6 +64,7 @@ pub struct Broker {
     pub coordinators: Coordinators,
     pub connections: Connections,
     pub routing: Routing,
+    pub tiering: OnceCell<Rc<Tiering<SimHost>>>,
     pub follower_contacts: RefCell<Contacts>,
     pub cores: RefCell<Vec<Core>>,
     pub hosted: RefCell<BTreeMap<PartitionKey, Hosted>>,
@@ -133,6 +136,7 @@ impl Broker {
             coordinators: Coordinators::new(broker),
             connections: Connections::default(),
             routing: Routing::default(),
+            tiering: OnceCell::new(),
             follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
             cores: RefCell::default(),
             hosted: RefCell::default(),
@@ -296,9 +300,7 @@ impl Broker {
             }
         }
         for replica in self.replicas() {
-            replica
-                .follow_image(image, self.node, self.incarnation, self.world.clock.now())
-                .await;
+            self.follow(&replica, image).await;
             // The next image may end a leadership before this task waits.
             self.world.observe(self);
         }

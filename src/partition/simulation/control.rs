@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::broker::{Broker, DATA_DIR};
 use super::network::Message;
+use super::plan::Cleanup;
 use super::world::World;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::control::Request;
@@ -21,6 +22,7 @@ use crate::cluster::store::sim::SimFiles;
 use crate::cluster::store::{MetadataFiles, SnapshotPolicy};
 use crate::cluster::{Command, ControllerContext, Defaults};
 use crate::config::cluster::{ClusterConfig, ControllerListener};
+use crate::config::tier::ENABLE;
 use crate::config::{BrokerConfig, Endpoint, Overrides};
 use crate::io::local::Gate;
 
@@ -258,6 +260,10 @@ impl Broker {
                 partition: 0,
                 replicas: topic.replicas.clone(),
             }],
+            configs: Vec::from_iter(
+                (self.world.plan.is_tiered && topic.cleanup != Cleanup::Internal)
+                    .then(|| (ENABLE.to_owned(), Some("true".to_owned()))),
+            ),
             ..NewTopic::with_defaults(&topic.name)
         });
         let command = Command::CreateTopics {

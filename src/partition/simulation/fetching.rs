@@ -236,6 +236,9 @@ impl Broker {
                 world.check_truncation(self.node, replica, committed.flatten());
             }
             (Ok(()), FetchOutcome::Reset { .. }) => world.trace.count(self.node, "reset"),
+            (_, FetchOutcome::Tiered { .. }) => {
+                world.trace.count(self.node, "follower sent to the tier")
+            }
             (Err(FetchError::Failed(reason)), _) => {
                 world.trace.count(self.node, "failed fetch");
                 world

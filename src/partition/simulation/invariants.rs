@@ -63,6 +63,14 @@ impl World {
                     first, broker.incarnation,
                     "an epoch has two leaders: node {node}, {observed:?}"
                 );
+                assert!(
+                    replica.tier().is_none_or(|it| {
+                        it.end.offset <= observed.start
+                            || (!it.has_records() && it.end.offset <= observed.end)
+                            || replica.epoch_before(it.end.offset) == it.end.epoch
+                    }),
+                    "a leader lacks the tier end: node {node}, {observed:?}"
+                );
             }
             if self.plan.allows_unclean_election {
                 continue;
@@ -74,7 +82,8 @@ impl World {
                     "replicas disagree below the high watermark: leader {node}, {observed:?}"
                 );
                 history.commit(replica, &self.ledger);
-                history.log_start = history.log_start.max(observed.start);
+                let start = replica.tier().map_or(observed.start, |it| it.start);
+                history.log_start = history.log_start.max(start);
                 check_latest_offsets(&mut history, replica);
             }
             assert!(
@@ -86,8 +95,9 @@ impl World {
             } else {
                 Offset::ZERO
             };
+            let tier_end = self.image().tier(key).map(|it| it.end.offset);
             assert!(
-                observed.start <= start_max,
+                observed.start <= start_max.max(tier_end.unwrap_or_default()),
                 "records are deleted that nobody gave up: node {node}, {observed:?}"
             );
             drop(history);
@@ -148,6 +158,7 @@ impl World {
                     image.eligible_leaders(key)
                 ),
             );
+            self.check_tier(&former, image, key);
             self.count_reassignment(node, &former, key);
             if let Some(change) = change_between(&former, image, key) {
                 self.trace.count(node, change);

@@ -3,11 +3,11 @@
 //!
 //! | files | what |
 //! |---|---|
-//! | [`scheduler`], [`network`], [`plan`], [`world`], [`trace`] | time, messages and machines |
-//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
+//! | [`scheduler`], [`network`], [`plan`], [`object_store`], [`world`], [`trace`] | time, messages and machines |
+//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`tiering`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`audit`] | what was written, committed and promised, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`tier_scenarios`] | the tests |
 //!
 //! Deliberately absent: `shard`, which is tied to real I/O. Tests with real processes cover it.
 
@@ -30,6 +30,7 @@ mod ledger;
 mod lost_epochs;
 mod members;
 mod network;
+mod object_store;
 mod plan;
 mod reassigning;
 mod records;
@@ -41,6 +42,8 @@ mod scenarios;
 mod scheduler;
 mod script;
 mod seeds;
+mod tier_scenarios;
+mod tiering;
 mod trace;
 mod transacting;
 mod upkeep;

@@ -33,6 +33,8 @@ pub struct Plan {
     pub full_producer_state_percent: u64,
     /// By how much the first leaders hear of their topics later than the other nodes.
     pub topics_late_ms: u64,
+    /// All topics that clients write to.
+    pub is_tiered: bool,
     pub keeps_trace: bool,
 }
 
@@ -89,6 +91,7 @@ impl Plan {
             pipelined_bytes_min: pick(random, &[1, 300, PIPELINED_BYTES_MIN]),
             full_producer_state_percent: pick(random, &[0, 0, 25]),
             topics_late_ms: pick(random, &[0, 0, 400, 1_000]),
+            is_tiered: false,
             keeps_trace: false,
         };
         if random.percent(50) {
@@ -128,6 +131,7 @@ impl Plan {
         let cleanup = self.cleanup_of(topic);
         let mut config = TopicConfig {
             segment_bytes: match cleanup {
+                Cleanup::Never | Cleanup::Delete if self.is_tiered => 700,
                 Cleanup::Never | Cleanup::Internal => 6_000,
                 Cleanup::Delete | Cleanup::Compact => 2_000,
             },

@@ -73,9 +73,7 @@ impl Broker {
             machine.damaged.take();
             self.open(core, key, &mut Found::default()).await;
             let replica = self.replica(key).expect("an empty replica opens");
-            replica
-                .follow_image(&image, self.node, self.incarnation, world.clock.now())
-                .await;
+            self.follow(&replica, &image).await;
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::base::{LeaderEpoch, Offset};
 use crate::partition::coordinators::markers::confirm_marker;
 use crate::partition::producers::verification::Opening;
 use crate::partition::replica::commit::{CommitError, CommitTarget};
+use crate::partition::replica::remote_reads::ReadRequest;
 use crate::partition::replication::MarkerStamp;
 use crate::partition::state::Isolation;
 use crate::partition::{PartitionError, Produced};
@@ -57,15 +58,21 @@ impl Broker {
         match request {
             Request::Produce(..) | Request::Pipeline(..) => unreachable!("answered above"),
             Request::Marker(marker, stamp) => self.write_marker(replica, marker, stamp).await,
-            Request::Consume(from) => self.consume(&replica, from.max(replica.log_start())).await,
+            Request::Consume(from) => {
+                self.consume(&replica, from.max(replica.earliest_offset()))
+                    .await
+            }
             Request::ConsumeNearby(from) => {
                 replica.set_announces_commits(true);
-                self.consume(&replica, from.max(replica.log_start())).await
+                self.consume(&replica, from.max(replica.earliest_offset()))
+                    .await
             }
             Request::DeleteRecords(before) => {
                 replica.check_deletable()?;
                 self.world.observe(self);
-                let start = replica.delete_records(Some(before))?;
+                let start = replica
+                    .delete_records_with(self.tiering(), Some(before))
+                    .await?;
                 self.save_log_start(&replica).await;
                 self.commit(replica, CommitTarget::LogStart(start)).await?;
                 self.world.trace.count(self.node, "DeleteRecords");
@@ -206,19 +213,42 @@ impl Broker {
         Ok(end)
     }
 
-    async fn consume(&self, replica: &Replica, from: Offset) -> Response {
+    pub async fn consume(&self, replica: &Replica, from: Offset) -> Response {
         let is_damaged = || self.world.has_damaged_segment(self.node, replica.key());
         let was_damaged = is_damaged();
         let (epoch, isolation) = (replica.leader_epoch(), Isolation::Committed);
-        let read = match replica.is_leader() {
-            true => replica.read(from, epoch, isolation, 2_000, true).await?,
+        let read_local = async |from| match replica.is_leader() {
+            true => {
+                replica
+                    .read_on_leader(from, epoch, isolation, 2_000, true)
+                    .await
+            }
             false => {
                 replica
                     .read_on_follower(from, epoch, isolation, 2_000, true, false)
-                    .await?
-                    .read
+                    .await
             }
         };
+        let request = ReadRequest {
+            offset: from,
+            isolation,
+            bytes_max: 2_000,
+            at_least_one: true,
+        };
+        let read = replica.read_with(self.tiering(), request, read_local).await;
+        let is_remote = (replica.earliest_offset()..replica.log_start()).contains(&from);
+        assert!(
+            !is_remote || !matches!(read, Err(PartitionError::OffsetOutOfRange { .. })),
+            "a consumer of remote records is reset"
+        );
+        let read = read?.read;
+        if is_remote && read.bytes > 0 {
+            let event = match replica.is_leader() {
+                true => "remote read",
+                false => "remote read on a follower",
+            };
+            self.world.trace.count(self.node, event);
+        }
         if read.bytes > 0 && !replica.is_leader() {
             self.world.trace.count(self.node, "follower read");
         }

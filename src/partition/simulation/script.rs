@@ -53,6 +53,7 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         scrub_percent: 0,
         full_producer_state_percent: 0,
         topics_late_ms: 0,
+        is_tiered: false,
         keeps_trace: false,
     }
 }

@@ -114,22 +114,29 @@ fn number_from(variable: &str) -> Option<u64> {
 
 #[test]
 fn cluster_seeds_keep_the_invariants() {
+    run_seeds("cluster_seeds", SEEDS, EXPECTED_EVENTS, |seed| {
+        run(Plan::random(seed))
+    });
+}
+
+/// Each of the `expected` events must occur within `seeds` runs.
+pub fn run_seeds(test: &str, seeds: u64, expected: &[&str], run: fn(u64) -> Cluster) {
     let (first, count) = match number_from("RINGMAIN_CLUSTER_SEED") {
         Some(seed) => (seed, 1),
         None => (
             number_from("RINGMAIN_CLUSTER_FIRST_SEED").unwrap_or(0),
-            number_from("RINGMAIN_CLUSTER_SEEDS").unwrap_or(SEEDS),
+            number_from("RINGMAIN_CLUSTER_SEEDS").unwrap_or(seeds),
         ),
     };
     let (mut totals, mut failed) = (Counters::new(), Vec::new());
     for seed in first..first + count {
-        match outcome_of(|| run(Plan::random(seed)).trace.counters.take()) {
+        match outcome_of(|| run(seed).trace.counters.take()) {
             Ok(counters) => counters
                 .into_iter()
                 .for_each(|(event, count)| *totals.entry(event).or_default() += count),
             Err(message) => {
                 println!(
-                    "seed {seed}: {message}\nrepeat: RINGMAIN_CLUSTER_SEED={seed} RINGMAIN_CLUSTER_TRACE=1 cargo test --lib cluster_seeds"
+                    "seed {seed}: {message}\nrepeat: RINGMAIN_CLUSTER_SEED={seed} RINGMAIN_CLUSTER_TRACE=1 cargo test --lib {test}"
                 );
                 failed.push(seed);
             }
@@ -141,8 +148,8 @@ fn cluster_seeds_keep_the_invariants() {
         "{} of {count} seeds failed: {failed:?}",
         failed.len()
     );
-    if count >= SEEDS {
-        let missing: Vec<_> = EXPECTED_EVENTS
+    if count >= seeds {
+        let missing: Vec<_> = expected
             .iter()
             .filter(|event| !totals.contains_key(*event))
             .collect();

@@ -17,6 +17,9 @@ impl Broker {
         self.spawn(Self::tick_replicas);
         self.spawn(Self::clean_logs);
         self.spawn(Self::repair_replicas);
+        if self.world.plan.is_tiered {
+            self.start_tiering();
+        }
     }
 
     async fn tick_replicas(self: Rc<Self>) {
@@ -97,6 +100,8 @@ impl Broker {
                     .high_watermarks
                     .borrow_mut()
                     .insert(replica.key(), replica.high_watermark_to_save());
+                let local = replica.apply_local_retention(false, world.clock.timestamp());
+                let local = local.await;
                 let (start, dropped_below) = (replica.log_start(), replica.dropped_below());
                 let expired = replica.apply_retention(world.clock.timestamp()).await;
                 if replica.is_leader() && replica.log_start() > start {
@@ -108,7 +113,10 @@ impl Broker {
                 if replica.has_old_segments() || world.percent(25) {
                     self.save_log_start(&replica).await;
                 }
-                match expired.and(replica.compact(64, world.clock.timestamp()).await) {
+                match local
+                    .and(expired)
+                    .and(replica.compact(64, world.clock.timestamp()).await)
+                {
                     Ok(None) => {}
                     Ok(Some(_)) if replica.dropped_below() > dropped_below => {
                         world.trace.count(self.node, "tombstone or marker dropped")

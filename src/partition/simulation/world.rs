@@ -9,6 +9,7 @@ use super::broker::Broker;
 use super::history::History;
 use super::ledger::Ledger;
 use super::network::{Kind, Network};
+use super::object_store::Objects;
 use super::plan::{Cleanup, Plan, pick};
 use super::scheduler::{Clock, Process};
 use super::trace::Trace;
@@ -33,6 +34,7 @@ pub struct World {
     pub network: RefCell<Network>,
     pub clients: Rc<Process>,
     pub ledger: Ledger,
+    pub objects: Objects,
     /// Every image that a node has applied, by version.
     pub images: RefCell<BTreeMap<i64, MetadataImage>>,
     pub histories: RefCell<BTreeMap<PartitionKey, History>>,
@@ -99,6 +101,7 @@ impl Cluster {
             ledger: Ledger::new(plan.allows_unclean_election),
             images: RefCell::new(BTreeMap::from([(-1, MetadataImage::empty(""))])),
             histories: RefCell::default(),
+            objects: Objects::default(),
             random: RefCell::new(random),
             clock,
             plan,

@@ -40,6 +40,7 @@ pub(crate) use https::Https;
 use identity::{Identity, Role};
 use mapping::MappingRules;
 use protocols::Protocols;
+pub(crate) use protocols::ring_provider;
 use store::Origin;
 use trust::Trust;
 use verifier::{ClientVerifier, ServerVerifier};

@@ -55,7 +55,7 @@ impl Protocols {
     deprecated,
     reason = "ring lacks post-quantum key exchange, but builds much faster than aws-lc-rs"
 )]
-fn ring_provider() -> CryptoProvider {
+pub(crate) fn ring_provider() -> CryptoProvider {
     ring::default_provider()
 }
 

@@ -3,6 +3,7 @@
 use std::sync::MutexGuard;
 
 use super::{Partitions, Store};
+use crate::base::time::monotonic_now;
 use crate::io::executor;
 use crate::observability::snapshot::{BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot};
 use crate::observability::traffic::{Traffic, TrafficTotals};
@@ -64,7 +65,8 @@ impl Partitions {
                     is_leader: partition.is_leader(),
                     traffic: Traffic::default(),
                     size_bytes: partition.size_bytes(),
-                    start_offset: partition.log_start().0,
+                    start_offset: partition.earliest_offset().0,
+                    tier: partition.tier_snapshot(monotonic_now()),
                     end_offset: partition.log_end().0,
                     high_watermark: partition.high_watermark().0,
                 })

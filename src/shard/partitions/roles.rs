@@ -99,19 +99,29 @@ impl Partitions {
         }
     }
 
-    pub(super) async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
+    pub(in crate::shard) async fn assign_roles(
+        &self,
+        keys: impl IntoIterator<Item = PartitionKey>,
+    ) {
         let Some(incarnation) = self.0.incarnation.get() else {
             return;
         };
         if self.own_id().is_some() {
             self.forget_lost().await;
         }
-        let (node, image) = (self.config().node_id, self.image());
+        let (config, image) = (self.config(), self.image());
         for key in keys {
-            if let Ok(partition) = self.get(key)
-                && partition
-                    .follow_image(&image, node, incarnation, monotonic_now())
-                    .await
+            let Ok(partition) = self.get(key) else {
+                continue;
+            };
+            let topic = image.topic_by_id(key.topic_id);
+            partition.configure_tier(
+                topic.and_then(|it| config.tier_config(&it.overrides)),
+                &image,
+            );
+            if partition
+                .follow_image(&image, config.node_id, incarnation, monotonic_now())
+                .await
             {
                 // Parked consumers learn of the new leader by reading again.
                 self.wake_all(key);

@@ -60,6 +60,7 @@ pub(crate) struct ClusterLink {
     /// Startup drops what the commit logs still have of these.
     pub deleted_topics: Arc<BTreeSet<TopicId>>,
     pub log_dirs: Arc<LogDirs>,
+    pub tier: Option<super::tiering::TierLink>,
 }
 
 /// One shard's relations to other brokers.

@@ -39,6 +39,8 @@ pub(crate) enum Cut {
         epochs: String,
         /// A verified batch that begins below `start` and contains it.
         first_batch: Option<Bytes>,
+        /// The derived state at `start`.
+        snapshot: Option<Vec<u8>>,
     },
 }
 

@@ -14,6 +14,7 @@ mod partitions;
 mod placement;
 mod reassignments;
 mod restores;
+mod tiers;
 mod topics;
 
 fn context() -> ControllerContext {

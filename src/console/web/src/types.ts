@@ -173,6 +173,8 @@ export interface Partition {
   start_offset: Offset | null;
   end_offset: Offset | null;
   size_bytes: number | null;
+  /** Only of a tiered partition. */
+  tier?: { end_offset: Offset; size_bytes: number; lag_records: number | null };
 }
 
 /**

@@ -73,8 +73,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 start,
                 epochs,
                 first_batch,
+                snapshot,
             } => {
                 let mut plan = empty_at(start);
+                if let Some(snapshot) = snapshot {
+                    plan.snapshots_from = start;
+                    self.stage_file(&file_name(start, FileKind::Snapshot), &snapshot)
+                        .await?;
+                }
                 if let Some(batch) = first_batch {
                     self.stage_first_batch(&mut plan, &batch).await?;
                 }

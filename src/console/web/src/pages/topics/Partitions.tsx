@@ -19,6 +19,11 @@ function State({ partition: { leader, isr, replicas } }: { partition: Partition 
 
 export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
   const largest = Math.max(...partitions.items.map((row) => row.size_bytes ?? 0));
+  const isTiered = partitions.items.some((row) => row.tier);
+  const remote: Column<Partition>[] = [
+    { title: "Remote size", kind: "number", cell: ({ tier }) => (tier ? size(tier.size_bytes) : UNKNOWN) },
+    { title: "Upload lag", kind: "number", cell: ({ tier }) => count(tier?.lag_records ?? null) },
+  ];
   const columns: Column<Partition>[] = [
     { title: "Partition", sort: "partition", cell: (row) => <strong>{row.partition}</strong> },
     { title: "State", sort: "state", cell: (row) => <State partition={row} /> },
@@ -38,12 +43,13 @@ export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
     { title: "Start offset", kind: "number", sort: "start_offset", cell: (row) => count(row.start_offset) },
     { title: "End offset", kind: "number", sort: "end_offset", cell: (row) => count(row.end_offset) },
     {
-      title: "Size",
+      title: isTiered ? "Local size" : "Size",
       kind: "measure",
       sort: "size_bytes",
       cell: ({ size_bytes: bytes }) =>
         bytes === null ? UNKNOWN : <Meter share={bytes / largest}>{size(bytes)}</Meter>,
     },
+    ...(isTiered ? remote : []),
     {
       title: "Records",
       kind: "action",

@@ -1,0 +1,366 @@
+//! Creates topics from what another cluster has left in the object store. Their objects stay where they are.
+
+use serde::{Deserialize, Serialize};
+
+use super::TierError;
+use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use crate::base::text::printable;
+use crate::base::{Offset, ProducerId};
+use crate::cluster::controller::tiers::{RestoredTopic, TierRequest};
+use crate::cluster::controller::{ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX};
+use crate::cluster::image::tiers::TierState;
+use crate::cluster::reports::LogEnd;
+use crate::cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
+use crate::config::{Entries, TopicDefaults};
+use crate::shard::messages::PartitionKey;
+use crate::tier::catalog::{self, Catalog, LastProgress, SavedTopic};
+use crate::tier::inspect::newest_manifest;
+use crate::tier::keys::{Origin, Place};
+use crate::tier::store::{Store, StoreError};
+
+/// The former cluster may have given out so many producer ids after its last catalog.
+const UNSAVED_PRODUCER_IDS: i64 = 1_000_000;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RestoreRequest {
+    /// By default the only other cluster in the store.
+    pub cluster_id: Option<String>,
+    /// Without one: all topics, ACLs, quotas and group configs.
+    pub topic: Option<String>,
+    pub new_name: Option<String>,
+    /// By default the former one, or the number of brokers if that is lower.
+    pub replication_factor: Option<i16>,
+    pub dry_run: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RestoreReport {
+    pub cluster_id: String,
+    pub catalog_saved_at_ms: i64,
+    pub topics: Vec<TopicReport>,
+    pub acls_and_quotas: usize,
+    pub group_configs: usize,
+    /// Of the restored topics. The caller commits them.
+    pub offsets: Vec<RestoredOffset>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TopicReport {
+    pub name: String,
+    pub outcome: Outcome,
+    pub replication_factor: i16,
+    /// None of a topic that was not tiered.
+    pub partitions: Vec<PartitionReport>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Outcome {
+    Restored,
+    /// It was not tiered, so all its records are lost.
+    CreatedEmpty,
+    /// By an earlier run.
+    AlreadyRestored,
+    /// A problem says why.
+    Failed,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PartitionReport {
+    pub partition: i32,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    pub bytes: u64,
+    /// So many offsets behind the end are known to have existed. Later ones may have.
+    pub lost_records: i64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RestoredOffset {
+    pub group: String,
+    pub topic: String,
+    pub partition: i32,
+    /// At most the partition's end.
+    pub offset: i64,
+    pub saved_offset: i64,
+}
+
+impl From<ControllerError> for TierError {
+    fn from(error: ControllerError) -> Self {
+        match error.kind {
+            ControllerErrorKind::NotController | ControllerErrorKind::StorageError => {
+                Self::Unavailable(error.message)
+            }
+            _ => Self::Refused(error.message),
+        }
+    }
+}
+
+pub(crate) struct Restore<'a, S> {
+    pub store: &'a S,
+    pub control: &'a ControlHandle,
+    pub image: &'a MetadataImage,
+    pub defaults: &'a TopicDefaults,
+    pub request: &'a RestoreRequest,
+}
+
+impl<S: Store> Restore<'_, S> {
+    /// Running it again after a failure does what is left.
+    pub async fn run(&self) -> Result<RestoreReport, TierError> {
+        let request = self.request;
+        if request.new_name.is_some() && request.topic.is_none() {
+            return Err(TierError::Refused("a new name needs a topic".to_owned()));
+        }
+        let cluster_id = self.source().await?;
+        let saved = catalog::load_catalog(self.store, &cluster_id).await?;
+        let catalog = saved.contents;
+        let is_wanted =
+            |it: &&SavedTopic| request.topic.as_ref().is_none_or(|name| *name == it.name);
+        let topics: Vec<_> = catalog.topics.iter().filter(is_wanted).collect();
+        if let Some(name) = request.topic.as_ref().filter(|_| topics.is_empty()) {
+            return Err(TierError::NotFound(format!(
+                "cluster {cluster_id} had no topic `{}`; --all --dry-run lists its topics",
+                printable(name)
+            )));
+        }
+        let mut progress = catalog::load_progress(self.store, &cluster_id).await?;
+        let mut report = RestoreReport {
+            cluster_id,
+            catalog_saved_at_ms: saved.saved_at_ms,
+            topics: Vec::new(),
+            acls_and_quotas: 0,
+            group_configs: 0,
+            offsets: Vec::new(),
+            problems: std::mem::take(&mut progress.problems),
+        };
+        if !request.dry_run {
+            let next = catalog
+                .next_producer_id
+                .0
+                .saturating_add(UNSAVED_PRODUCER_IDS);
+            let skip = TierRequest::SkipProducerIds(ProducerId(next));
+            self.control.change_tiers(skip).await?;
+        }
+        // First, so that no topic is open to those whom its ACLs deny.
+        if request.topic.is_none() {
+            self.restore_settings(&catalog, &mut report).await?;
+        }
+        for topic in topics {
+            let name = request.new_name.as_ref().unwrap_or(&topic.name);
+            match self
+                .restore_topic(topic, name, &progress, &mut report)
+                .await
+            {
+                Ok(restored) => report.topics.push(restored),
+                Err(TierError::Refused(reason)) => {
+                    report.problems.push(format!("topic `{name}`: {reason}"));
+                    report.topics.push(TopicReport {
+                        name: name.clone(),
+                        outcome: Outcome::Failed,
+                        replication_factor: topic.replication_factor,
+                        partitions: Vec::new(),
+                    });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(report)
+    }
+
+    async fn source(&self) -> Result<String, TierError> {
+        let mut known = catalog::list_clusters(self.store).await?;
+        let own = &**self.image.cluster_id();
+        let wanted = self.request.cluster_id.as_deref();
+        if let Some(id) = wanted.filter(|id| known.iter().any(|it| it == id)) {
+            return Ok(id.to_owned());
+        }
+        let has_own = known.iter().any(|it| it == own);
+        known.retain(|it| it != own);
+        if let (None, [only]) = (wanted, &known[..]) {
+            return Ok(only.clone());
+        }
+        known.extend(has_own.then(|| format!("{own} (this cluster)")));
+        Err(TierError::NotFound(match known.is_empty() {
+            true => "the object store has no cluster's catalog; give this node the ringmain.tier.url of the former cluster".to_owned(),
+            false => format!("choose one of these with --from-cluster: {}", printable(&known.join(", "))),
+        }))
+    }
+
+    async fn restore_settings(
+        &self,
+        catalog: &Catalog,
+        report: &mut RestoreReport,
+    ) -> Result<(), TierError> {
+        let dry_run = self.request.dry_run;
+        for changes in catalog.security.chunks(SECURITY_CHANGES_PER_REQUEST_MAX) {
+            let refusals = self
+                .control
+                .alter_security(changes.to_vec(), dry_run)
+                .await?;
+            report.acls_and_quotas += changes.len() - refusals.len();
+            report
+                .problems
+                .extend(refusals.into_values().map(|it| it.message));
+        }
+        let edit = |(group, saved): (&String, &Entries)| {
+            let saved = saved.clone();
+            let merged = move |present: &Entries| {
+                Ok(saved.clone().into_iter().chain(present.clone()).collect())
+            };
+            (group.clone(), ConfigEdit::from_fn(merged))
+        };
+        let edits = catalog.group_configs.iter().map(edit).collect();
+        let refusals = self.control.alter_group_configs(edits, dry_run).await?;
+        report.group_configs = catalog.group_configs.len() - refusals.len();
+        report
+            .problems
+            .extend(refusals.into_values().map(|it| it.message));
+        Ok(())
+    }
+
+    async fn restore_topic(
+        &self,
+        saved: &SavedTopic,
+        name: &str,
+        progress: &LastProgress,
+        report: &mut RestoreReport,
+    ) -> Result<TopicReport, TierError> {
+        if !(1..=PARTITIONS_PER_REQUEST_MAX).contains(&(saved.partition_count as usize)) {
+            return Err(TierError::Refused(format!(
+                "it has {} partitions, and at most {PARTITIONS_PER_REQUEST_MAX} can be restored",
+                saved.partition_count
+            )));
+        }
+        let mut restored = self.plan(saved, name, &report.cluster_id);
+        let outcome = match (self.image.topic(name), saved.is_tiered) {
+            (None, true) => Outcome::Restored,
+            (None, false) => Outcome::CreatedEmpty,
+            (Some(_), false) => Outcome::AlreadyRestored,
+            (Some(topic), true) => {
+                let origins = self.image.tier_place(topic.key(0)).origins;
+                if origins.last().is_none_or(|it| it.topic_id != saved.id) {
+                    let reason =
+                        "another topic has this name; delete it, or restore with --as NEW_NAME";
+                    return Err(TierError::Refused(reason.to_owned()));
+                }
+                Outcome::AlreadyRestored
+            }
+        };
+        let offsets = progress.offsets.iter().filter(|it| it.topic_id == saved.id);
+        let offsets =
+            offsets.flat_map(|it| it.offsets.iter().map(move |offset| (&it.group, *offset)));
+        let offsets: Vec<_> = offsets.collect();
+        let mut partitions = Vec::new();
+        for index in (0..saved.partition_count).filter(|_| saved.is_tiered) {
+            let state = self.newest_state(saved, index, report).await?;
+            restored.states.extend(state.map(|it| (index, it)));
+            let end = state.map_or(Offset::ZERO, |it| it.end.offset);
+            let known_end = progress.high_watermarks.get(&(saved.id, index));
+            partitions.push(PartitionReport {
+                partition: index,
+                start_offset: state.map_or(0, |it| it.start.0),
+                end_offset: end.0,
+                bytes: state.map_or(0, |it| it.bytes),
+                lost_records: known_end.map_or(0, |it| it.0.saturating_sub(end.0).max(0)),
+            });
+        }
+        let replication_factor = restored.topic.replication_factor;
+        if outcome != Outcome::AlreadyRestored && !self.request.dry_run {
+            let request = TierRequest::Restore(Box::new(restored));
+            self.control.change_tiers(request).await?;
+        }
+        for (group, (partition, offset)) in offsets {
+            if let Some(it) = partitions.get(partition as usize) {
+                report.offsets.push(RestoredOffset {
+                    group: group.clone(),
+                    topic: name.to_owned(),
+                    partition,
+                    offset: offset.0.min(it.end_offset),
+                    saved_offset: offset.0,
+                });
+            }
+        }
+        Ok(TopicReport {
+            name: name.to_owned(),
+            outcome,
+            replication_factor,
+            partitions,
+        })
+    }
+
+    /// Without the states of its partitions.
+    fn plan(&self, saved: &SavedTopic, name: &str, cluster_id: &str) -> RestoredTopic {
+        let mut configs = saved.configs.clone();
+        for (name, value) in &saved.inherited {
+            let default = self.defaults.effective(name, &Entries::new());
+            if default.and_then(|it| it.as_integer()) != value.parse().ok() {
+                configs.insert(name.clone(), value.clone());
+            }
+        }
+        let mut origins = saved.origins.clone();
+        origins.extend(saved.is_tiered.then(|| Origin {
+            cluster_id: cluster_id.to_owned(),
+            topic_id: saved.id,
+            generation: saved.generation,
+            is_adopted: false,
+        }));
+        origins.iter_mut().for_each(|it| it.is_adopted = false);
+        let brokers = i16::try_from(self.image.uncordoned_broker_count()).unwrap_or(i16::MAX);
+        let replication_factor = self.request.replication_factor;
+        RestoredTopic {
+            topic: NewTopic {
+                name: name.to_owned(),
+                num_partitions: saved.partition_count,
+                replication_factor: replication_factor
+                    .unwrap_or(saved.replication_factor.min(brokers)),
+                assignments: Vec::new(),
+                configs: configs
+                    .into_iter()
+                    .map(|(key, it)| (key, Some(it)))
+                    .collect(),
+            },
+            generation: saved.generation.saturating_add(1),
+            origins,
+            states: Vec::new(),
+        }
+    }
+
+    async fn newest_state(
+        &self,
+        saved: &SavedTopic,
+        partition: i32,
+        report: &mut RestoreReport,
+    ) -> Result<Option<TierState>, TierError> {
+        let place = Place {
+            cluster_id: report.cluster_id.as_str().into(),
+            key: PartitionKey {
+                topic_id: saved.id,
+                partition,
+            },
+            generation: saved.generation,
+            origins: saved.origins.clone(),
+        };
+        let (manifest, problems) = match newest_manifest(self.store, &place).await {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(None),
+            Err(error @ StoreError::Unavailable(_)) => return Err(error.into()),
+            Err(error) => return Err(TierError::Refused(error.to_string())),
+        };
+        let problems = problems
+            .iter()
+            .map(|it| format!("{}-{partition}: {it}", saved.name));
+        report.problems.extend(problems);
+        Ok(Some(TierState {
+            start: manifest.start,
+            end: LogEnd {
+                epoch: manifest.end_epoch,
+                offset: manifest.end,
+            },
+            manifest: Some(manifest.stamp),
+            bytes: manifest.bytes(),
+            aged_from: manifest.aged_from(),
+        }))
+    }
+}

@@ -1,0 +1,311 @@
+//! `ringmain tier`: tiered storage. A node does the work, so the commands need no credentials of the store.
+
+mod restore;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use super::Failure;
+use super::cluster::admin_client::{AdminClient, locate};
+use super::cluster::find_admin;
+use super::options::ConnectArgs;
+use super::output::{Column, Listing, confirm, counted, print_json, print_lines, printable};
+use super::units::show_bytes;
+use crate::admin::tier::{AdoptRequest, PartitionStatus, TierStatus, Verified, VerifyRequest};
+use crate::client::Cluster;
+use crate::cluster::controller::validate_topic_name;
+
+/// The node first waits for its store.
+const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// For a request that reads much of the store.
+const LONG_TIMEOUT_MIN: Duration = Duration::from_secs(3600);
+
+/// Inspect tiered storage, and restore topics from it.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain topic create orders --config remote.storage.enable=true
+  ringmain tier status
+  ringmain tier verify orders
+  ringmain tier restore --all --dry-run")]
+pub struct TierArgs {
+    #[command(subcommand)]
+    command: TierCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TierCommand {
+    Status(StatusArgs),
+    Verify(VerifyArgs),
+    Restore(restore::RestoreArgs),
+    Adopt(AdoptArgs),
+}
+
+#[derive(Debug, Args)]
+struct NodeArgs {
+    /// Address of a node's admin HTTP server [default: that of the bootstrap broker]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+impl NodeArgs {
+    fn admin(&self) -> Result<AdminClient, Failure> {
+        match &self.admin {
+            Some(address) => AdminClient::new(address, &self.connect),
+            None => find_admin(&self.connect),
+        }
+    }
+
+    fn long_timeout(&self) -> Duration {
+        self.connect.timeout.max(LONG_TIMEOUT_MIN)
+    }
+}
+
+/// Show the local and remote size and the upload lag of tiered partitions.
+///
+/// The exit code is 1 while the node's requests to the object store fail.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain tier status
+  ringmain tier status orders --json")]
+struct StatusArgs {
+    /// Only this topic
+    topic: Option<String>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// Read the objects of tiered partitions and check their checksums.
+///
+/// The exit code is 1 if an object is missing or damaged.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain tier verify orders
+  ringmain tier verify --quick")]
+struct VerifyArgs {
+    /// Only this topic
+    topic: Option<String>,
+    /// Only check that all objects exist and have their size
+    #[arg(long)]
+    quick: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// Let retention delete the objects that were restored from another cluster.
+///
+/// That cluster must be gone for good, and no other cluster may have restored the same topics.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain tier adopt MkU3OEVBNTcwNTJENDM2Qg")]
+struct AdoptArgs {
+    /// The former cluster's id, which `tier status` shows
+    #[arg(allow_hyphen_values = true)]
+    cluster_id: String,
+    /// Do not ask for confirmation
+    #[arg(long, short = 'y')]
+    yes: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub fn run(args: TierArgs) -> Result<(), Failure> {
+    match args.command {
+        TierCommand::Status(args) => status(&args),
+        TierCommand::Verify(args) => verify(&args),
+        TierCommand::Restore(args) => restore::run(&args),
+        TierCommand::Adopt(args) => adopt(&args),
+    }
+}
+
+fn ask_status(
+    admin: &AdminClient,
+    topic: Option<&str>,
+    connect: &ConnectArgs,
+) -> Result<TierStatus, String> {
+    if let Some(topic) = topic {
+        validate_topic_name(topic).map_err(|error| error.to_string())?;
+    }
+    let query = topic.map_or_else(String::new, |it| format!("?topic={it}"));
+    let timeout = connect.timeout.max(STATUS_TIMEOUT_MIN);
+    let body = admin.get(&format!("/v1/tier{query}"), timeout)?;
+    serde_json::from_slice(&body)
+        .map_err(|error| format!("the response of {} is unreadable: {error}", admin.address))
+}
+
+/// For `topic describe`.
+pub(super) fn of_topic(
+    cluster: &mut Cluster,
+    admin: Option<&str>,
+    connect: &ConnectArgs,
+    topic: &str,
+) -> Result<TierStatus, String> {
+    let found = locate(admin, connect, cluster).ok().flatten();
+    let (admin, _) = found.ok_or("they need --admin HOST:PORT of a Ringmain broker")?;
+    ask_status(&admin, Some(topic), connect)
+}
+
+fn status(args: &StatusArgs) -> Result<(), Failure> {
+    let node = &args.node;
+    let status = ask_status(&node.admin()?, args.topic.as_deref(), &node.connect);
+    let status = status.map_err(Failure::run)?;
+    match node.json {
+        true => print_json(&status)?,
+        false => print_lines(&status_text(&status))?,
+    }
+    match status.error {
+        Some(_) => Err(Failure::run("see docs/tiering.md#failures")),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn status_text(status: &TierStatus) -> String {
+    let mut text = format!("object store {}", printable(&status.url));
+    if let Some(error) = &status.error {
+        text += &format!("\non node {}: {}", status.node_id, printable(error));
+    }
+    let mut listing = Listing::new(&[
+        Column::Text("TOPIC"),
+        Column::Number("PARTITION"),
+        Column::Number("LEADER"),
+        Column::Number("START"),
+        Column::Number("TIER END"),
+        Column::Number("END"),
+        Column::Number("LAG"),
+        Column::Number("LOCAL"),
+        Column::Number("REMOTE"),
+    ]);
+    for it in &status.partitions {
+        let number = |number: Option<i64>| number.map_or("-".to_owned(), |it| it.to_string());
+        let size = |bytes: Option<u64>| bytes.map_or("-".to_owned(), show_bytes);
+        listing.row([
+            printable(&it.topic),
+            it.partition.to_string(),
+            it.leader.map_or("none".to_owned(), |it| it.to_string()),
+            number(it.start_offset),
+            number(it.remote.map(|it| it.end_offset)),
+            number(it.end_offset),
+            number(it.remote.and_then(|it| it.lag_records)),
+            size(it.local_bytes),
+            size(it.remote.map(|it| it.size_bytes)),
+        ]);
+    }
+    text += &match status.partitions.is_empty() {
+        true => "\n\nno topic is tiered; set remote.storage.enable=true for one".to_owned(),
+        false => format!("\n\n{}", listing.text()),
+    };
+    if status.pending_deletions > 0 {
+        let topics = counted(status.pending_deletions as u64, "topic");
+        text += &format!("\n\nthe remote data of {topics} is being deleted");
+    }
+    for id in status.unadopted_clusters.iter().map(|it| printable(it)) {
+        text += &format!(
+            "\n\nobjects restored from cluster {id} are never deleted; once it is gone for good, run `ringmain tier adopt {id}`"
+        );
+    }
+    text
+}
+
+#[derive(Serialize)]
+struct VerifiedPartition<'a> {
+    topic: &'a str,
+    partition: i32,
+    objects: u64,
+    bytes: u64,
+    unlisted: u64,
+    problems: Vec<String>,
+}
+
+fn verify(args: &VerifyArgs) -> Result<(), Failure> {
+    let (node, admin) = (&args.node, args.node.admin()?);
+    let status = ask_status(&admin, args.topic.as_deref(), &node.connect).map_err(Failure::run)?;
+    let mut all = Vec::new();
+    for partition in &status.partitions {
+        let it = verify_partition(&admin, partition, args).map_err(Failure::run)?;
+        if !node.json {
+            let (objects, size) = (counted(it.objects, "object"), show_bytes(it.bytes));
+            let verdict = match it.problems.len() {
+                0 => "intact".to_owned(),
+                count => counted(count as u64, "problem"),
+            };
+            let name = format!("{}-{}", printable(it.topic), it.partition);
+            let mut text = format!("{name}: {objects}, {size}, {verdict}");
+            for problem in &it.problems {
+                text += &format!("\n  {}", printable(problem));
+            }
+            print_lines(&text)?;
+        }
+        all.push(it);
+    }
+    if node.json {
+        print_json(&all)?;
+    } else if all.is_empty() {
+        print_lines("no topic is tiered")?;
+    }
+    match all.iter().map(|it| it.problems.len() as u64).sum() {
+        0 => Ok(()),
+        count => Err(Failure::run(format!(
+            "{} missing or damaged; see docs/tiering.md#failures",
+            counted(count, "object")
+        ))),
+    }
+}
+
+fn verify_partition<'a>(
+    admin: &AdminClient,
+    partition: &'a PartitionStatus,
+    args: &VerifyArgs,
+) -> Result<VerifiedPartition<'a>, String> {
+    let mut sum = VerifiedPartition {
+        topic: &partition.topic,
+        partition: partition.partition,
+        objects: 0,
+        bytes: 0,
+        unlisted: 0,
+        problems: Vec::new(),
+    };
+    let mut next = Some(0);
+    while let Some(from_offset) = next {
+        let request = VerifyRequest {
+            topic: partition.topic.clone(),
+            partition: partition.partition,
+            from_offset,
+            quick: args.quick,
+        };
+        let part: Verified = admin.post("/v1/tier/verify", &request, args.node.long_timeout())?;
+        sum.objects += part.objects;
+        sum.bytes += part.bytes;
+        sum.unlisted = part.unlisted;
+        sum.problems.extend(part.problems);
+        next = part.next_offset.filter(|it| *it > from_offset);
+    }
+    Ok(sum)
+}
+
+fn adopt(args: &AdoptArgs) -> Result<(), Failure> {
+    let (admin, id) = (args.node.admin()?, printable(&args.cluster_id));
+    let question = || {
+        format!("Cluster {id} will lose the objects that this one deletes. Is it gone for good?")
+    };
+    confirm(args.yes, question, "nothing was changed")?;
+    let request = AdoptRequest {
+        cluster_id: args.cluster_id.clone(),
+    };
+    let adopted: AdoptRequest = admin
+        .post("/v1/tier/adopt", &request, args.node.long_timeout())
+        .map_err(Failure::run)?;
+    match args.node.json {
+        true => print_json(&adopted),
+        false => print_lines(&format!("adopted the objects restored from cluster {id}")),
+    }
+}

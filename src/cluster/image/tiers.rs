@@ -1,0 +1,213 @@
+//! What the image holds for tiered storage: which manifest of each partition counts, and which objects await deletion.
+//! It does not grow with a partition's history.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ApplyError, MetadataImage, TopicImage};
+use crate::base::{Offset, PartitionIndex, TopicId};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::reports::LogEnd;
+use crate::storage::log_manager::PartitionKey;
+use crate::tier::keys::{Origin, Place, Stamp, topic_prefix};
+
+/// The metadata level that tiered storage needs.
+pub(crate) const TIER_LEVEL: u16 = 2;
+
+/// Of one partition. Its leader commits it before it uploads anything, and from then on only commits move the log start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TierState {
+    /// The log start.
+    pub start: Offset,
+    /// The tier end: the manifest has all records from `start` up to here. Never below `start`.
+    pub end: LogEnd,
+    pub manifest: Option<Stamp>,
+    /// Of the manifest's objects, so that retention can do without the store.
+    pub bytes: u64,
+    pub aged_from: i64,
+}
+
+impl TierState {
+    pub fn empty_at(end: LogEnd) -> Self {
+        Self {
+            start: end.offset,
+            end,
+            manifest: None,
+            bytes: 0,
+            aged_from: -1,
+        }
+    }
+
+    pub fn has_records(&self) -> bool {
+        self.start < self.end.offset
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct TopicTier {
+    /// See [`Stamp::generation`].
+    pub generation: u32,
+    pub origins: Vec<Origin>,
+    pub partitions: BTreeMap<PartitionIndex, TierState>,
+}
+
+/// The objects of a topic that was deleted, or is no longer tiered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Purge {
+    pub topic_id: TopicId,
+    /// Objects of later generations stay.
+    pub generation: u32,
+    /// The adopted ones.
+    pub origins: Vec<Origin>,
+}
+
+impl Purge {
+    pub fn prefixes(&self, cluster_id: &str) -> Vec<String> {
+        let origins = self.origins.iter().map(Origin::prefix);
+        origins
+            .chain([topic_prefix(cluster_id, self.topic_id)])
+            .collect()
+    }
+
+    pub fn covers(&self, key: &str) -> bool {
+        Stamp::of_key(key).is_some_and(|it| it.generation <= self.generation)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Tiers {
+    pub topics: BTreeMap<TopicId, Arc<TopicTier>>,
+    pub purges: BTreeMap<TopicId, Purge>,
+}
+
+/// As the metadata log stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum TierChange {
+    Partitions {
+        id: TopicId,
+        states: Vec<(PartitionIndex, TierState)>,
+    },
+    Topic {
+        id: TopicId,
+        generation: u32,
+        origins: Vec<Origin>,
+    },
+    /// Only snapshots have it. Otherwise it follows from a topic's deletion or its configs.
+    PurgeDue(Purge),
+    PurgeDone(TopicId),
+}
+
+impl TierChange {
+    pub fn into_entry(self) -> MetadataEntry {
+        MetadataEntry::Tier(Box::new(self))
+    }
+}
+
+impl MetadataImage {
+    pub(crate) fn tiers(&self) -> &Tiers {
+        &self.tiers
+    }
+
+    pub(crate) fn tier(&self, key: PartitionKey) -> Option<TierState> {
+        let topic = self.tiers.topics.get(&key.topic_id)?;
+        topic.partitions.get(&key.partition).copied()
+    }
+
+    pub(crate) fn tier_place(&self, key: PartitionKey) -> Place {
+        let topic = self.tiers.topics.get(&key.topic_id);
+        Place {
+            cluster_id: Arc::clone(&self.cluster_id),
+            key,
+            generation: topic.map_or(0, |it| it.generation),
+            origins: topic.map(|it| it.origins.clone()).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn change_tiers(&mut self, change: &TierChange) -> Result<(), ApplyError> {
+        match change {
+            TierChange::Partitions { id, states } => {
+                let tier = self.topic_tier_mut(*id)?;
+                tier.partitions.extend(states.iter().copied());
+            }
+            TierChange::Topic {
+                id,
+                generation,
+                origins,
+            } => {
+                let tier = self.topic_tier_mut(*id)?;
+                (tier.generation, tier.origins) = (*generation, origins.clone());
+            }
+            TierChange::PurgeDue(purge) => {
+                let purges = &mut Arc::make_mut(&mut self.tiers).purges;
+                purges.insert(purge.topic_id, purge.clone());
+            }
+            TierChange::PurgeDone(id) => drop(Arc::make_mut(&mut self.tiers).purges.remove(id)),
+        }
+        Ok(())
+    }
+
+    /// The topic counts as changed, so that its replicas hear of it.
+    fn topic_tier_mut(&mut self, id: TopicId) -> Result<&mut TopicTier, ApplyError> {
+        self.put_topic(TopicImage::clone(&*self.existing_topic(id)?))?;
+        let topics = &mut Arc::make_mut(&mut self.tiers).topics;
+        Ok(Arc::make_mut(topics.entry(id).or_default()))
+    }
+
+    /// After the topic was deleted, or has got configs without tiering.
+    pub(super) fn end_tiering(&mut self, id: TopicId) {
+        let Some(tier) = self.tiers.topics.get(&id).cloned() else {
+            return;
+        };
+        let exists = self.topic_by_id(id).is_some();
+        let tiers = Arc::make_mut(&mut self.tiers);
+        if !exists {
+            tiers.topics.remove(&id);
+        }
+        if tier.partitions.is_empty() && tier.origins.is_empty() {
+            return;
+        }
+        if exists {
+            let next = TopicTier {
+                generation: tier.generation.saturating_add(1),
+                ..TopicTier::default()
+            };
+            tiers.topics.insert(id, Arc::new(next));
+        }
+        let former = tiers.purges.remove(&id);
+        let mut origins = former.map(|it| it.origins).unwrap_or_default();
+        origins.extend(tier.origins.iter().filter(|it| it.is_adopted).cloned());
+        let purge = Purge {
+            topic_id: id,
+            generation: tier.generation,
+            origins,
+        };
+        tiers.purges.insert(id, purge);
+    }
+
+    /// This file's part of a snapshot. It follows the topics.
+    pub(super) fn tier_entries(&self) -> impl Iterator<Item = MetadataEntry> {
+        let topics = self.tiers.topics.iter().flat_map(|(&id, tier)| {
+            let states = tier.partitions.iter().map(|(index, it)| (*index, *it));
+            [
+                TierChange::Topic {
+                    id,
+                    generation: tier.generation,
+                    origins: tier.origins.clone(),
+                },
+                TierChange::Partitions {
+                    id,
+                    states: states.collect(),
+                },
+            ]
+        });
+        let purges = self.tiers.purges.values().cloned();
+        topics
+            .chain(purges.map(TierChange::PurgeDue))
+            .map(TierChange::into_entry)
+    }
+}

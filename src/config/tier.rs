@@ -1,0 +1,451 @@
+//! The settings of tiered storage: the node's object store, and what a topic does with it.
+
+use std::fmt;
+use std::path::{Component, PathBuf};
+use std::time::Duration;
+
+use super::broker::BrokerConfig;
+use super::error::Problem;
+use super::layers::{BrokerSettings, Entries, Reader};
+use super::topic::TopicDefaults;
+
+pub(crate) const URL: &str = "ringmain.tier.url";
+pub(crate) const ENABLE: &str = "remote.storage.enable";
+const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+const CACHE: &str = "ringmain.tier.cache.bytes";
+const ENDPOINT: &str = "ringmain.tier.s3.endpoint";
+const ACCESS_KEY: &str = "ringmain.tier.s3.access.key.id";
+const SECRET_KEY: &str = "ringmain.tier.s3.secret.access.key";
+const METADATA_URL: &str = "ringmain.tier.s3.instance.metadata.url";
+const REGION: &str = "ringmain.tier.s3.region";
+
+/// Their coordinators read them from the local log, and a restore leaves them out.
+pub(crate) const INTERNAL_TOPICS: [&str; 3] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+];
+
+/// The memory for parts of uploads, on a node that has enough.
+const UPLOAD_BYTES_MAX: u64 = 64 << 20;
+
+#[derive(Debug, Clone)]
+pub(crate) struct StoreConfig {
+    /// It holds no secret.
+    pub url: String,
+    pub location: Location,
+    pub threads: usize,
+    pub upload_bytes: usize,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Location {
+    Directory(PathBuf),
+    S3(S3Config),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct S3Config {
+    pub bucket: String,
+    /// Without a slash at either end; may be empty.
+    pub prefix: String,
+    pub endpoint: String,
+    pub region: String,
+    pub is_path_style: bool,
+    pub ca_file: Option<PathBuf>,
+    pub request_timeout: Duration,
+    pub credentials: Credentials,
+}
+
+#[derive(Clone)]
+pub(crate) enum Credentials {
+    Keys { id: String, secret: String },
+    InstanceRole { metadata_url: String },
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(super::secrets::HIDDEN)
+    }
+}
+
+fn text(settings: &BrokerSettings, name: &str) -> Option<String> {
+    let text = Reader(|name: &str| settings.value(name)).text(name)?;
+    Some(text.trim().to_owned()).filter(|it| !it.is_empty())
+}
+
+/// Whether topics may be tiered.
+pub(super) fn has_store(settings: &BrokerSettings) -> bool {
+    let is_enabled = Reader(|name: &str| settings.value(name)).boolean(SYSTEM_ENABLE);
+    text(settings, URL).is_some() && (is_enabled || !settings.is_explicit(SYSTEM_ENABLE))
+}
+
+/// No message repeats a value: a URL may hold a secret by mistake.
+pub(super) fn location(settings: &BrokerSettings) -> Result<Option<Location>, Problem> {
+    let Some(url) = text(settings, URL) else {
+        let is_enabled = Reader(|name: &str| settings.value(name)).boolean(SYSTEM_ENABLE);
+        let is_wanted = is_enabled || text(settings, ENDPOINT).is_some();
+        let sentence = "is not set, and tiered storage needs it; set it to s3://BUCKET/PREFIX or file:///DIRECTORY";
+        return match is_wanted {
+            true => Err(Problem::unusable(URL, sentence)),
+            false => Ok(None),
+        };
+    };
+    let scheme = url.split_once("://");
+    let location = match scheme.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest)) {
+        Some((scheme, path)) if scheme == "file" => Location::Directory(directory(path)?),
+        Some((scheme, rest)) if scheme == "s3" => Location::S3(s3(settings, rest)?),
+        _ => {
+            let sentence = "must be s3://BUCKET/PREFIX or file:///DIRECTORY";
+            return Err(Problem::unusable(URL, sentence));
+        }
+    };
+    Ok(has_store(settings).then_some(location))
+}
+
+fn directory(path: &str) -> Result<PathBuf, Problem> {
+    let path: PathBuf = PathBuf::from(path).components().collect();
+    let has_dots = path.components().any(|it| it == Component::ParentDir);
+    if !path.is_absolute() || has_dots || path.parent().is_none() {
+        let sentence = "needs an absolute path without `..`, as in file:///mnt/tier";
+        return Err(Problem::unusable(URL, sentence));
+    }
+    Ok(path)
+}
+
+fn is_plain_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-=".contains(&byte);
+    name.bytes().all(is_legal) && name.bytes().any(|byte| byte != b'.')
+}
+
+fn s3(settings: &BrokerSettings, path: &str) -> Result<S3Config, Problem> {
+    let reader = Reader(|name: &str| settings.value(name));
+    let path = path.trim_end_matches('/');
+    if !path.split('/').all(is_plain_name) {
+        let sentence = "must be s3://BUCKET or s3://BUCKET/PREFIX, of letters, digits and `._-=/`; the endpoint and the credentials have settings of their own";
+        return Err(Problem::unusable(URL, sentence));
+    }
+    let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+    let endpoint = http_url(settings, ENDPOINT)?.ok_or_else(|| {
+        let sentence =
+            "is not set; name the store's address, such as https://s3.eu-west-1.amazonaws.com";
+        Problem::unusable(ENDPOINT, sentence)
+    })?;
+    let region = text(settings, REGION).filter(|it| is_plain_name(it));
+    let region =
+        region.ok_or_else(|| Problem::unusable(REGION, "must be a name such as eu-west-1"))?;
+    Ok(S3Config {
+        bucket: bucket.to_owned(),
+        prefix: prefix.to_owned(),
+        endpoint,
+        region,
+        is_path_style: reader.boolean("ringmain.tier.s3.path.style"),
+        ca_file: text(settings, "ringmain.tier.s3.ca.file").map(PathBuf::from),
+        request_timeout: Duration::from_millis(
+            reader.unsigned("ringmain.tier.s3.request.timeout.ms"),
+        ),
+        credentials: credentials(settings)?,
+    })
+}
+
+fn credentials(settings: &BrokerSettings) -> Result<Credentials, Problem> {
+    let keys = (text(settings, ACCESS_KEY), text(settings, SECRET_KEY));
+    match (keys, http_url(settings, METADATA_URL)?) {
+        ((Some(id), Some(_)), None) if !id.bytes().all(|it| it.is_ascii_graphic()) => Err(
+            Problem::unusable(ACCESS_KEY, "has a space or a character that is not ASCII"),
+        ),
+        ((Some(id), Some(secret)), None) => Ok(Credentials::Keys { id, secret }),
+        ((None, None), Some(metadata_url)) => Ok(Credentials::InstanceRole { metadata_url }),
+        (_, Some(_)) => Err(Problem::unusable(
+            METADATA_URL,
+            "is set beside an access key; keep one source of credentials",
+        )),
+        ((id, _), None) => Err(Problem::unusable(
+            if id.is_none() { ACCESS_KEY } else { SECRET_KEY },
+            format!(
+                "is not set; an s3:// store needs both keys, or `{METADATA_URL}` for an instance role"
+            ),
+        )),
+    }
+}
+
+/// A scheme, a host and maybe a port.
+fn http_url(settings: &BrokerSettings, key: &'static str) -> Result<Option<String>, Problem> {
+    let Some(url) = text(settings, key) else {
+        return Ok(None);
+    };
+    let url = url.trim_end_matches('/').to_ascii_lowercase();
+    let is_bare = |it: reqwest::Url| it.path() == "/" && it.host().is_some();
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+    let authority = url.strip_prefix("https://").or(url.strip_prefix("http://"));
+    if !authority.is_some_and(|it| it.bytes().all(is_legal))
+        || !reqwest::Url::parse(&url).is_ok_and(is_bare)
+    {
+        let sentence = "must be https://HOST[:PORT] or http://HOST[:PORT], without credentials, a bucket or a path";
+        return Err(Problem::unusable(key, sentence));
+    }
+    Ok(Some(url))
+}
+
+/// The node's settings for its work with the store. Some change while it runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TierTuning {
+    pub task_interval: Duration,
+    pub sweep_interval: Duration,
+    pub catalog_interval: Duration,
+    pub list_offsets_timeout: Duration,
+    pub copy_bytes_per_second: u64,
+    pub fetch_bytes_per_second: u64,
+}
+
+impl BrokerConfig {
+    /// `None` without tiered storage.
+    pub(crate) fn object_store(&self, shards: usize) -> Option<StoreConfig> {
+        let location = location(&self.settings).ok()??;
+        let memory_bytes = self.memory_bytes().unwrap_or(u64::MAX);
+        Some(StoreConfig {
+            url: text(&self.settings, URL)?,
+            location,
+            threads: shards.div_ceil(4).clamp(2, 8),
+            upload_bytes: UPLOAD_BYTES_MAX.min(memory_bytes / 32) as usize,
+        })
+    }
+
+    /// Of each shard. By default all of them take at most half of the memory that has no other budget.
+    pub(crate) fn tier_cache_bytes(&self, shards: usize) -> usize {
+        let bytes: u64 = Reader(|name: &str| self.settings.value(name)).unsigned(CACHE);
+        let share = self.memory_bytes().map(|it| it / 8 / shards.max(1) as u64);
+        let share = share.filter(|_| !self.settings.is_explicit(CACHE));
+        usize::try_from(bytes.min(share.unwrap_or(bytes))).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn remote_fetch_wait(&self) -> Duration {
+        let reader = Reader(|name: &str| self.settings.value(name));
+        Duration::from_millis(reader.unsigned("remote.fetch.max.wait.ms"))
+    }
+
+    pub(crate) fn tier_tuning(&self) -> TierTuning {
+        let reader = Reader(|name: &str| self.settings.value(name));
+        let duration = |name: &str| Duration::from_millis(reader.unsigned(name));
+        TierTuning {
+            task_interval: duration("remote.log.manager.task.interval.ms"),
+            sweep_interval: duration("ringmain.tier.sweep.interval.ms"),
+            catalog_interval: duration("ringmain.tier.catalog.interval.ms"),
+            list_offsets_timeout: duration("remote.list.offsets.request.timeout.ms"),
+            copy_bytes_per_second: reader.unsigned("remote.log.manager.copy.max.bytes.per.second"),
+            fetch_bytes_per_second: reader
+                .unsigned("remote.log.manager.fetch.max.bytes.per.second"),
+        }
+    }
+
+    /// For a topic with these entries of its own; `None` unless it is tiered, and this node has a store.
+    pub(crate) fn tier_config(&self, overrides: &Entries) -> Option<TierConfig> {
+        let is_tiered = is_tiered(overrides) && self.topic_defaults.has_object_store();
+        is_tiered.then(|| TierConfig {
+            skips_uploaded: Reader(|name: &str| self.settings.value(name))
+                .boolean("follower.fetch.last.tiered.offset.enable"),
+            ..TierConfig::of_topic(&self.topic_defaults, overrides)
+        })
+    }
+}
+
+/// What is in force for the replicas of a tiered topic. `None` is no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct TierConfig {
+    pub local_retention_ms: Option<u64>,
+    pub local_retention_bytes: Option<u64>,
+    pub is_copy_disabled: bool,
+    /// A closed segment is uploaded once it has reached either of these (KIP-1241).
+    pub copy_lag_ms: Option<u64>,
+    pub copy_lag_bytes: Option<u64>,
+    /// An empty follower begins at the tier end (KIP-1023).
+    pub skips_uploaded: bool,
+}
+
+impl TierConfig {
+    fn of_topic(defaults: &TopicDefaults, overrides: &Entries) -> Self {
+        let reader = Reader(|name: &str| defaults.effective(name, overrides));
+        let local = |unit: &str| match reader.integer(&format!("local.retention.{unit}")) {
+            -2 => reader.limit(&format!("retention.{unit}")),
+            limit => u64::try_from(limit).ok(),
+        };
+        let lag = |unit: &str| {
+            reader
+                .limit(&format!("remote.copy.lag.{unit}"))
+                .or(local(unit))
+        };
+        Self {
+            local_retention_ms: local("ms"),
+            local_retention_bytes: local("bytes"),
+            is_copy_disabled: reader.boolean("remote.log.copy.disable"),
+            copy_lag_ms: lag("ms"),
+            copy_lag_bytes: lag("bytes"),
+            skips_uploaded: false,
+        }
+    }
+}
+
+fn is_true(overrides: &Entries, name: &str) -> bool {
+    let text = overrides.get(name);
+    text.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Brokers have no default for it, so a topic's own entries tell.
+pub(crate) fn is_tiered(overrides: &Entries) -> bool {
+    is_true(overrides, ENABLE)
+}
+
+/// KIP-950: switching tiering off deletes what was uploaded, which must be asked for.
+pub(crate) fn check_change(topic: &str, before: &Entries, after: &Entries) -> Result<(), String> {
+    if is_tiered(after) && INTERNAL_TOPICS.contains(&topic) {
+        return Err(format!("The internal topic {topic} cannot be tiered."));
+    }
+    if is_tiered(before) && !is_tiered(after) && !is_true(after, DELETE_ON_DISABLE) {
+        return Err(format!(
+            "It is invalid to disable remote storage without deleting remote data. To keep the remote data and upload no \
+             more, set `{ENABLE}=true,remote.log.copy.disable=true`. To delete it, set \
+             `{ENABLE}=false,{DELETE_ON_DISABLE}=true`."
+        ));
+    }
+    Ok(())
+}
+
+/// Kafka's rules for the entries of a tiered topic.
+pub(super) fn check_topic(defaults: &TopicDefaults, entries: &Entries) -> Result<(), String> {
+    if !is_tiered(entries) {
+        return Ok(());
+    }
+    if !defaults.has_object_store() {
+        return Err(format!(
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
+             storage. Set {URL} on all nodes first."
+        ));
+    }
+    let reader = Reader(|name: &str| defaults.effective(name, entries));
+    if reader
+        .list("cleanup.policy")
+        .iter()
+        .any(|it| it == "compact")
+    {
+        return Err("Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.".to_owned());
+    }
+    for unit in ["bytes", "ms"] {
+        let total = reader.integer(&format!("retention.{unit}")).max(-1);
+        let local = reader.integer(&format!("local.retention.{unit}"));
+        let invalid = format!("Invalid value {local} for configuration local.retention.{unit}");
+        if total >= 0 && local == -1 {
+            return Err(format!(
+                "{invalid}: Value must not be -1 as retention.{unit} value is set as {total}."
+            ));
+        }
+        if total >= 0 && local > total {
+            return Err(format!(
+                "{invalid}: Value must not be more than retention.{unit} property value: {total}"
+            ));
+        }
+        if reader.boolean("remote.log.copy.disable") && local != -2 && local != total {
+            return Err(format!(
+                "When `remote.log.copy.disable` is set to true, the `local.retention.{unit}` and `retention.{unit}` \
+                 must be set to the identical value because there will be no more logs copied to the remote storage."
+            ));
+        }
+        let local = if local == -2 { total } else { local };
+        let lag = reader.integer(&format!("remote.copy.lag.{unit}"));
+        if local >= 0 && lag > local {
+            return Err(format!(
+                "Invalid value {lag} for configuration remote.copy.lag.{unit}: Value must not exceed \
+                 local.retention.{unit} (effective value: {local})"
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entries(text: &str) -> Entries {
+        let pairs = text.split(' ').filter_map(|it| it.split_once('='));
+        let entry = |(key, value): (&str, &str)| (key.replace('~', "ringmain.tier."), value.into());
+        pairs.map(entry).collect()
+    }
+
+    #[test]
+    fn a_store_is_named_in_full_or_refused_without_repeating_a_secret() {
+        let s3 = "~url=s3://b/p ~s3.endpoint=http://127.0.0.1:9";
+        let keys = "~s3.access.key.id=id ~s3.secret.access.key=hunter2";
+        let role = "~s3.instance.metadata.url=http://127.0.0.1:8";
+        for (text, refusal) in [
+            ("~url=file:///mnt/tier/".to_owned(), None),
+            (format!("{s3} {keys}"), None),
+            (format!("{s3} {role}"), None),
+            (format!("{SYSTEM_ENABLE}=true"), Some("url` is not set")),
+            ("~url=/mnt/tier".to_owned(), Some("must be s3://")),
+            ("~url=file://tier".to_owned(), Some("absolute")),
+            ("~url=s3://".to_owned(), Some("must be s3://")),
+            ("~url=s3://id:hunter2@b".to_owned(), Some("must be s3://")),
+            (format!("~url=s3://b {keys}"), Some("endpoint` is not set")),
+            (s3.to_owned(), Some("key.id` is not set")),
+            (
+                format!("{s3} ~s3.access.key.id=id"),
+                Some("access.key` is not"),
+            ),
+            (format!("{s3} {keys} {role}"), Some("keep one")),
+            (format!("{s3} {keys} ~s3.endpoint=host:9"), Some("https://")),
+            (
+                format!("{s3} {keys} ~s3.endpoint=http://h:x"),
+                Some("https://"),
+            ),
+            (
+                format!("{s3} ~s3.endpoint=http://i:hunter2@h"),
+                Some("https://"),
+            ),
+        ] {
+            let found = location(&BrokerSettings::from_static(entries(&text)));
+            assert!(!format!("{found:?}").contains("hunter2"), "{text}");
+            match (found, refusal) {
+                (Ok(Some(_)), None) => {}
+                (Err(problem), Some(part)) if problem.to_string().contains(part) => {}
+                (found, _) => panic!("{text}: {found:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_tiered_topic_follows_kafkas_rules() {
+        let settings = BrokerSettings::from_static(entries("~url=file:///tier"));
+        let defaults = TopicDefaults::from_broker(&settings);
+        for (text, refusal) in [
+            ("local.retention.ms=1 local.retention.bytes=-1", None),
+            ("remote.log.copy.disable=true", None),
+            ("cleanup.policy=delete,compact", Some("only supports")),
+            ("local.retention.ms=-1", Some("must not be -1")),
+            (
+                "retention.bytes=5 local.retention.bytes=6",
+                Some("more than"),
+            ),
+            (
+                "remote.log.copy.disable=true local.retention.ms=1",
+                Some("identical"),
+            ),
+            (
+                "local.retention.ms=1 remote.copy.lag.ms=2",
+                Some("not exceed"),
+            ),
+        ] {
+            let found = check_topic(&defaults, &entries(&format!("{ENABLE}=true {text}")));
+            assert_eq!(found.is_err(), refusal.is_some(), "{text}");
+            assert!(
+                found
+                    .err()
+                    .zip(refusal)
+                    .is_none_or(|(it, part)| it.contains(part))
+            );
+        }
+        let on = entries(&format!("{ENABLE}=true"));
+        assert!(check_change("t", &on, &Entries::new()).is_err());
+        assert!(check_change("t", &on, &entries(&format!("{DELETE_ON_DISABLE}=true"))).is_ok());
+    }
+}

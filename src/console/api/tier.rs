@@ -1,0 +1,195 @@
+//! Tiered storage, through the object store of the node that serves the request.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use futures_lite::future::block_on;
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::find_topic;
+use crate::admin::tier::restore::{Restore, RestoreReport, RestoreRequest};
+use crate::admin::tier::{
+    self, AdoptRequest, PartitionStatus, PartitionTier, TierError, TierStatus, Verified,
+    VerifyRequest,
+};
+use crate::base::text::{printable, shortened};
+use crate::client::Cluster;
+use crate::client::survey::Survey;
+use crate::client::topic_description::survey_partitions;
+use crate::cluster::MetadataImage;
+use crate::cluster::controller::tiers::TierRequest;
+use crate::config::tier::{ENABLE, is_tiered};
+use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use crate::shard::tiering::TierLink;
+use crate::tier::catalog::CATALOGS;
+use crate::tier::store::Store;
+
+const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
+/// Verifications and restores at a time.
+static LONG_CALLS: Semaphore = Semaphore::const_new(4);
+
+impl From<TierError> for ApiError {
+    fn from(error: TierError) -> Self {
+        match error {
+            TierError::NotFound(message) => Self::not_found(message),
+            TierError::Refused(message) => Self::new(StatusCode::CONFLICT, "refused", message),
+            TierError::Unavailable(message) => Self::unavailable(message),
+        }
+    }
+}
+
+fn link(session: &Session, operation: Operation) -> Result<TierLink, ApiError> {
+    session.require(operation, ResourceType::Cluster, CLUSTER)?;
+    let link = session.state().tier_link().ok_or_else(|| {
+        ApiError::not_found(
+            "this node has no object store; set ringmain.tier.url (docs/tiering.md)",
+        )
+    })?;
+    match session.state().is_serving() {
+        true => Ok(link),
+        false => Err(ApiError::unavailable("this node is starting or stopping")),
+    }
+}
+
+/// On a thread of its own, to its end even if the caller has gone.
+async fn long_call<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, TierError> + Send + 'static,
+) -> Result<Json<T>, ApiError> {
+    let busy = |_| ApiError::unavailable("four verifications or restores are running; try again");
+    let permit = LONG_CALLS.try_acquire().map_err(busy)?;
+    let called = spawn_blocking(move || {
+        let _permit = permit;
+        call()
+    });
+    Ok(Json(called.await.map_err(ApiError::unavailable)??))
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct StatusQuery {
+    topic: Option<String>,
+}
+
+pub(super) async fn status(
+    session: Session,
+    Query(query): Query<StatusQuery>,
+) -> Result<Json<TierStatus>, ApiError> {
+    let bucket = link(&session, Operation::Describe)?.bucket;
+    let error = match timeout(PROBE_TIME_MAX, bucket.list(CATALOGS.to_owned())).await {
+        Ok(Ok(_)) => bucket.metrics().failure(),
+        Ok(Err(error)) => Some(error.to_string()),
+        Err(_) => (bucket.metrics().failure()).or(Some(format!(
+            "the object store has not responded within {PROBE_TIME_MAX:?}"
+        ))),
+    };
+    let (image, node_id) = (session.state().image(), session.state().node_id().0);
+    let describe = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let origins = image.tiers().topics.values().flat_map(|it| &it.origins);
+        let unadopted = origins
+            .filter(|it| !it.is_adopted)
+            .map(|it| it.cluster_id.clone());
+        Ok(Json(TierStatus {
+            node_id,
+            url: bucket.url().to_owned(),
+            error,
+            pending_deletions: image.tiers().purges.len(),
+            unadopted_clusters: Vec::from_iter(unadopted.collect::<BTreeSet<_>>()),
+            partitions: partitions(cluster, &image, query.topic.as_deref())?,
+        }))
+    };
+    session.kafka(Need::Describe, describe).await
+}
+
+/// Of the tiered topics that the caller may see, or of one.
+fn partitions(
+    cluster: &mut Cluster,
+    image: &MetadataImage,
+    name: Option<&str>,
+) -> Result<Vec<PartitionStatus>, ApiError> {
+    let mut topics = match name {
+        Some(name) => vec![find_topic(cluster, name)?],
+        None => cluster.info()?.topics,
+    };
+    topics.retain(|it| {
+        image
+            .topic(&it.name)
+            .is_some_and(|it| is_tiered(&it.overrides))
+    });
+    if let Some(name) = name.filter(|_| topics.is_empty()) {
+        return Err(ApiError::bad_request(format!(
+            "`{name}` is not tiered; set {ENABLE}=true for it"
+        )));
+    }
+    let (mut survey, mut partitions) = (Survey::new(cluster)?, Vec::new());
+    for topic in &topics {
+        let described = survey_partitions(&mut survey, topic, true).into_iter();
+        partitions.extend(described.map(|it| PartitionStatus {
+            topic: topic.name.clone(),
+            partition: it.partition,
+            leader: it.leader,
+            start_offset: it.start_offset,
+            end_offset: it.end_offset,
+            local_bytes: it.size_bytes,
+            remote: PartitionTier::of(image, &topic.name, it.partition, it.end_offset),
+        }));
+    }
+    Ok(partitions)
+}
+
+pub(super) async fn verify(
+    session: Session,
+    Json(request): Json<VerifyRequest>,
+) -> Result<Json<Verified>, ApiError> {
+    // The store bills what it reads.
+    session.require_changes()?;
+    let bucket = link(&session, Operation::Alter)?.bucket;
+    let image = move || MetadataImage::clone(&session.state().image());
+    long_call(move || block_on(tier::verify(&bucket, image, &request))).await
+}
+
+pub(super) async fn restore(
+    session: Session,
+    Json(request): Json<RestoreRequest>,
+) -> Result<Json<RestoreReport>, ApiError> {
+    session.require_changes()?;
+    let link = link(&session, Operation::Alter)?;
+    let config = session.state().config();
+    let config = config.ok_or_else(|| ApiError::unavailable("the node's settings do not fit"))?;
+    long_call(move || {
+        let restore = Restore {
+            store: &link.bucket,
+            control: &link.control,
+            image: &session.state().image(),
+            defaults: &config.topic_defaults,
+            request: &request,
+        };
+        let report = block_on(restore.run())?;
+        if !request.dry_run {
+            let what = request.topic.as_deref().unwrap_or("all topics");
+            let (what, from) = (printable(&shortened(what)), printable(&report.cluster_id));
+            session.log_change(&format!("restore {what} of cluster {from}"));
+        }
+        Ok(report)
+    })
+    .await
+}
+
+pub(super) async fn adopt(
+    session: Session,
+    Json(request): Json<AdoptRequest>,
+) -> Result<Json<AdoptRequest>, ApiError> {
+    session.require_changes()?;
+    let control = link(&session, Operation::Alter)?.control;
+    long_call(move || {
+        block_on(control.change_tiers(TierRequest::Adopt(request.cluster_id.clone())))?;
+        let from = printable(&request.cluster_id);
+        session.log_change(&format!("adopt the objects of cluster {from}"));
+        Ok(request)
+    })
+    .await
+}

@@ -1,0 +1,102 @@
+//! A node's requests to its object store.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use crate::base::sync::lock;
+
+/// A failure that has not recurred for this long is no longer reported.
+const FAILURE_KEPT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Get,
+    Put,
+    List,
+    Delete,
+}
+
+impl Operation {
+    pub const ALL: [Self; 4] = [Self::Get, Self::Put, Self::List, Self::Delete];
+
+    pub fn name(self) -> &'static str {
+        ["get", "put", "list", "delete"][self as usize]
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct TierMetrics {
+    operations: [Counts; Operation::ALL.len()],
+    uploaded_bytes: AtomicU64,
+    downloaded_bytes: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    requests: AtomicU64,
+    failures: AtomicU64,
+    last_failure: Mutex<Option<Failure>>,
+}
+
+#[derive(Debug)]
+struct Failure {
+    at: Instant,
+    reason: String,
+    /// The next success ends it. That is no news about an object that is missing or damaged.
+    is_outage: bool,
+}
+
+impl TierMetrics {
+    /// True if this ends an outage.
+    pub fn count_success(&self, operation: Operation) -> bool {
+        let counts = &self.operations[operation as usize];
+        counts.requests.fetch_add(1, Relaxed);
+        let ended = lock(&counts.last_failure).take_if(|it| it.is_outage);
+        ended.is_some()
+    }
+
+    pub fn count_failure(&self, operation: Operation, reason: String, is_outage: bool) {
+        let counts = &self.operations[operation as usize];
+        counts.requests.fetch_add(1, Relaxed);
+        counts.failures.fetch_add(1, Relaxed);
+        *lock(&counts.last_failure) = Some(Failure {
+            at: Instant::now(),
+            reason,
+            is_outage,
+        });
+    }
+
+    pub fn count_uploaded(&self, bytes: usize) {
+        self.uploaded_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub fn count_downloaded(&self, bytes: usize) {
+        self.downloaded_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(super) fn requests(&self, operation: Operation) -> u64 {
+        self.operations[operation as usize].requests.load(Relaxed)
+    }
+
+    pub(super) fn failures(&self, operation: Operation) -> u64 {
+        self.operations[operation as usize].failures.load(Relaxed)
+    }
+
+    /// Uploaded and downloaded.
+    pub(super) fn bytes(&self) -> [u64; 2] {
+        [&self.uploaded_bytes, &self.downloaded_bytes].map(|it| it.load(Relaxed))
+    }
+
+    /// The latest of the failures that last.
+    pub fn failure(&self) -> Option<String> {
+        let failures = self.operations.iter().filter_map(|counts| {
+            let failure = lock(&counts.last_failure);
+            let failure = failure
+                .as_ref()
+                .filter(|it| it.at.elapsed() < FAILURE_KEPT)?;
+            Some((failure.at, failure.reason.clone()))
+        });
+        failures.max().map(|(_, reason)| reason)
+    }
+}

@@ -1,0 +1,419 @@
+//! Fetches and ListOffsets below a replica's local start. A fetch never waits for the store: it finds nothing, and is
+//! woken when its range is in the cache.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{CountedRead, Partition, PartitionRead, ReadInfo, SharedFile};
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::cluster::image::tiers::TierState;
+use crate::io::disk::{Disk, Extent};
+use crate::partition::list_offsets::{self, ListedOffset};
+use crate::partition::state::Isolation;
+use crate::partition::tiering::{TierHost, Tiering};
+use crate::partition::{LeaderEpochs, PartitionError};
+use crate::storage::BatchView;
+use crate::tier::cache::{Cache, Demand};
+use crate::tier::keys::Place;
+use crate::tier::manifest::{BatchRange, Batches, Manifest, Meta, Object};
+use crate::tier::store::StoreError;
+
+/// For a reader that has gone on from one range to the next. Any other gets one.
+const RANGES_AHEAD: usize = 8;
+
+/// What a consumer asks of one partition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReadRequest {
+    pub offset: Offset,
+    pub isolation: Isolation,
+    pub bytes_max: usize,
+    pub at_least_one: bool,
+}
+
+/// One partition of a ListOffsets request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OffsetRequest {
+    pub timestamp: i64,
+    pub version: i16,
+    pub leader_epoch: LeaderEpoch,
+    pub isolation: Isolation,
+}
+
+/// The cached contents of the range that a read begins in.
+struct Hit {
+    batches: Arc<Batches>,
+    meta: Arc<Meta>,
+    object: Object,
+    range: BatchRange,
+}
+
+pub(super) fn no_store() -> PartitionError {
+    let reason = "the topic is tiered, and this node has no ringmain.tier.url";
+    PartitionError::Storage(reason.to_owned())
+}
+
+impl<D: Disk> Partition<D> {
+    fn is_remote(&self, offset: Offset) -> bool {
+        (self.earliest_offset()..self.log_start()).contains(&offset)
+    }
+
+    /// A read from either tier. `read_local` also says whether this replica may serve it.
+    pub(crate) async fn read_with<H: TierHost>(
+        &self,
+        tiering: Option<&Tiering<H>>,
+        mut request: ReadRequest,
+        read_local: impl AsyncFn(Offset) -> Result<CountedRead<SharedFile<D>>, PartitionError>,
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+        loop {
+            match read_local(request.offset).await {
+                Err(PartitionError::OffsetOutOfRange { .. }) if self.is_remote(request.offset) => {}
+                result => return result,
+            }
+            match self.read_remote(&tiering.ok_or_else(no_store)?.cache, request)? {
+                Break(read) => return Ok(read),
+                Continue(offset) => request.offset = offset,
+            }
+        }
+    }
+
+    /// What was read, or the offset behind a gap.
+    fn read_remote<H: TierHost>(
+        &self,
+        cache: &Cache<H>,
+        request: ReadRequest,
+    ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, PartitionError> {
+        let place = self.with_tiered(|it| Arc::clone(&it.place));
+        let place = place.ok_or(PartitionError::NotLeader)?;
+        let found = match request.bytes_max > 0 || request.at_least_one {
+            true => self.find_range(cache, &place, request.offset),
+            false => Ok(Break(None)),
+        };
+        let hit = match found {
+            Ok(Continue(offset)) => return Ok(Continue(offset)),
+            Ok(Break(hit)) => hit,
+            Err(StoreError::Unavailable(_)) => None,
+            Err(error) => return Err(PartitionError::Storage(error.to_string())),
+        };
+        let (state, from) = (self.state.borrow(), request.offset);
+        let lists_aborted = request.isolation == Isolation::Committed;
+        let mut read = PartitionRead {
+            extents: Vec::new(),
+            bytes: 0,
+            has_more: true,
+            info: ReadInfo {
+                high_watermark: state.high_watermark(),
+                last_stable_offset: state.last_stable_offset(),
+                log_start_offset: state.earliest_offset(),
+            },
+            aborted: lists_aborted.then(Vec::new),
+        };
+        let Some(hit) = hit else {
+            return Ok(Break(CountedRead { read, records: 0 }));
+        };
+        let visible = (from, state.visible_end(request.isolation));
+        let (bytes, end) = (hit.batches).select(visible, request.bytes_max, request.at_least_one);
+        if !bytes.is_empty() {
+            // A copy, or a slow consumer would keep the whole range in memory, outside of any budget.
+            read.extents
+                .push(Extent::Memory(Bytes::copy_from_slice(bytes)));
+            read.bytes = bytes.len() as u64;
+            read.aborted = lists_aborted.then(|| hit.meta.aborted_within(from, end));
+            self.count_cost(read.bytes);
+        }
+        if end >= hit.range.end {
+            cache.release(&place, &hit.object, &hit.range);
+        }
+        let records = end.0.abs_diff(from.0);
+        Ok(Break(CountedRead { read, records }))
+    }
+
+    /// While the image's manifest is being loaded, the one before it.
+    fn cached_manifest<H: TierHost>(
+        &self,
+        cache: &Cache<H>,
+        place: &Place,
+    ) -> Result<Option<Arc<Manifest>>, StoreError> {
+        let known = self.known_manifest();
+        let stamp = self.tier().and_then(|it| it.manifest);
+        let Some(stamp) = stamp.filter(|stamp| known.as_ref().is_none_or(|it| it.stamp != *stamp))
+        else {
+            return Ok(known);
+        };
+        match cache.manifest(place, stamp) {
+            Ok(Some(manifest)) => {
+                self.keep_manifest(&manifest);
+                Ok(Some(manifest))
+            }
+            Err(error) if known.is_none() => Err(error),
+            Ok(None) | Err(_) => Ok(known),
+        }
+    }
+
+    fn find_range<H: TierHost>(
+        &self,
+        cache: &Cache<H>,
+        place: &Place,
+        offset: Offset,
+    ) -> Result<ControlFlow<Option<Hit>, Offset>, StoreError> {
+        let manifest = self.cached_manifest(cache, place)?;
+        let objects = manifest
+            .as_ref()
+            .map_or(&[][..], |it| it.objects_from(offset));
+        let Some(&object) = objects.first() else {
+            return Ok(Break(None));
+        };
+        let Some(meta) = cache.meta(place, &object, Demand::Now)? else {
+            return Ok(Break(None));
+        };
+        let Some(&range) = meta.ranges.get(meta.range_at(offset)) else {
+            return Ok(Continue(object.end));
+        };
+        let batches = cache.batches(place, &object, range, Demand::Now)?;
+        let count = match cache.was_read_ahead(place, &object, &range) {
+            true => RANGES_AHEAD,
+            false => 1,
+        };
+        read_ahead(cache, place, objects, range.end..self.log_start(), count);
+        Ok(Break(batches.map(|batches| Hit {
+            batches,
+            meta,
+            object,
+            range,
+        })))
+    }
+
+    /// The leader epochs from the log start on. Of remote records, only those of a manifest that is in memory.
+    pub(super) fn visible_epochs(&self) -> LeaderEpochs {
+        let mut epochs = self.replayed.borrow().epochs.clone();
+        let mut start = self.log_start();
+        if let Some(manifest) = self.known_manifest().filter(|it| it.end >= start) {
+            epochs.truncate_from_start(start);
+            let local = std::mem::replace(&mut epochs, manifest.leader_epochs());
+            epochs.truncate_from_end(start);
+            for (epoch, from) in local.entries() {
+                epochs.assign(*epoch, *from);
+            }
+            start = self.earliest_offset();
+        }
+        epochs.truncate_from_start(start);
+        epochs
+    }
+
+    /// Answers ListOffsets for a time or the greatest timestamp. `None` if the store has not responded by `deadline`.
+    pub(crate) async fn search_tiers<H: TierHost>(
+        &self,
+        tiering: Option<&Tiering<H>>,
+        request: OffsetRequest,
+        deadline: Duration,
+    ) -> Result<Option<ListedOffset>, PartitionError> {
+        let OffsetRequest {
+            timestamp,
+            version,
+            leader_epoch,
+            isolation,
+        } = request;
+        loop {
+            let starts = (self.earliest_offset(), self.log_start());
+            let local = self.list_offset(timestamp, version, leader_epoch, isolation);
+            let local = local.await;
+            if starts != (self.earliest_offset(), self.log_start()) {
+                continue;
+            }
+            let local = local?;
+            let place = self.with_tiered(|it| Arc::clone(&it.place));
+            let Some((tier, place)) = self.tier().zip(place).filter(|_| starts.0 < starts.1) else {
+                return Ok(Some(local));
+            };
+            let search = Search {
+                replica: self,
+                tiering: tiering.ok_or_else(no_store)?,
+                place,
+                offsets: starts.0..starts.1,
+                deadline,
+            };
+            return match search.run(tier, timestamp, local).await {
+                Ok(None) => Ok(Some(local)),
+                Ok(found) => {
+                    let state = self.state.borrow();
+                    let below = state.visible_end(isolation);
+                    list_offsets::confine(found, below, isolation, &state).map(Some)
+                }
+                Err(StoreError::Unavailable(_)) => Ok(None),
+                // Retention has deleted the object.
+                Err(_) if self.earliest_offset() > starts.0 => continue,
+                Err(error) => Err(PartitionError::Storage(error.to_string())),
+            };
+        }
+    }
+}
+
+/// Starts loading up to `count` ranges with these offsets. An object whose index is not there yet counts as one.
+fn read_ahead<H: TierHost>(
+    cache: &Cache<H>,
+    place: &Place,
+    objects: &[Object],
+    offsets: std::ops::Range<Offset>,
+    mut count: usize,
+) {
+    for object in objects.iter().take(RANGES_AHEAD + 1) {
+        let mut next = object.base.max(offsets.start);
+        if count == 0 || next >= offsets.end {
+            return;
+        }
+        let Ok(Some(meta)) = cache.meta(place, object, Demand::Ahead) else {
+            count -= 1;
+            continue;
+        };
+        for range in meta.ranges[meta.range_at(next)..].iter().take(count) {
+            if std::mem::replace(&mut next, range.end) < offsets.end {
+                // The reader that needs it learns of a failure.
+                let _ = cache.batches(place, object, *range, Demand::Ahead);
+                count -= 1;
+            }
+        }
+    }
+}
+
+/// A search by time among the records that only the store has.
+struct Search<'a, D: Disk, H> {
+    replica: &'a Partition<D>,
+    tiering: &'a Tiering<H>,
+    place: Arc<Place>,
+    offsets: std::ops::Range<Offset>,
+    deadline: Duration,
+}
+
+impl<D: Disk, H: TierHost> Search<'_, D, H> {
+    /// The answer, unless `local` is.
+    async fn run(
+        &self,
+        tier: TierState,
+        timestamp: i64,
+        local: ListedOffset,
+    ) -> Result<Option<ListedOffset>, StoreError> {
+        if timestamp > tier.aged_from || (timestamp < 0 && local.timestamp.0 > tier.aged_from) {
+            return Ok(None);
+        }
+        let cache = &self.tiering.cache;
+        let manifest = cache.wait(self.deadline, || {
+            let manifest = self.replica.cached_manifest(cache, &self.place)?;
+            Ok(manifest.filter(|it| it.end >= self.offsets.end))
+        });
+        let manifest = manifest.await?;
+        let objects = manifest.objects_from(self.offsets.start);
+        let objects = &objects[..objects.partition_point(|it| it.base < self.offsets.end)];
+        let timestamp = match timestamp {
+            0.. => timestamp,
+            _ => self
+                .greatest_timestamp(objects)
+                .await?
+                .max(local.timestamp.0),
+        };
+        self.first_at(objects, timestamp).await
+    }
+
+    async fn greatest_timestamp(&self, objects: &[Object]) -> Result<i64, StoreError> {
+        let Some((first, rest)) = objects.split_first() else {
+            return Ok(-1);
+        };
+        let later = rest.iter().map(|it| it.max_timestamp).max().unwrap_or(-1);
+        if first.base >= self.offsets.start || first.max_timestamp <= later {
+            return Ok(later.max(first.max_timestamp));
+        }
+        // The first object's newest record may be deleted.
+        let (meta, from) = (self.meta(first).await?, self.offsets.start);
+        let Some((range, rest)) = meta.ranges[meta.range_at(from)..].split_first() else {
+            return Ok(later);
+        };
+        let mut greatest = rest.iter().map(|it| it.max_timestamp).fold(later, i64::max);
+        let batches = self.batches(first, *range).await?;
+        for batch in batches.iter_from(from) {
+            let mut newest = batch.max_timestamp().0;
+            if batch.base_offset() < from {
+                let times = self.fold(first, &batch, -1, |newest: i64, at, _| newest.max(at.0));
+                newest = times.await?;
+            }
+            greatest = greatest.max(newest);
+        }
+        Ok(greatest)
+    }
+
+    async fn first_at(
+        &self,
+        objects: &[Object],
+        timestamp: i64,
+    ) -> Result<Option<ListedOffset>, StoreError> {
+        let from = self.offsets.start;
+        for object in objects.iter().filter(|it| it.max_timestamp >= timestamp) {
+            let meta = self.meta(object).await?;
+            let ranges = meta.ranges[meta.range_at(from)..].iter();
+            for range in ranges.filter(|it| it.max_timestamp >= timestamp) {
+                let batches = self.batches(object, *range).await?;
+                let candidates = batches.iter_from(from);
+                for batch in candidates.filter(|it| it.max_timestamp().0 >= timestamp) {
+                    let first = move |found: Option<_>, at: TimestampMs, offset| {
+                        found.or((at.0 >= timestamp).then_some((at, offset)))
+                    };
+                    if let Some((timestamp, offset)) =
+                        self.fold(object, &batch, None, first).await?
+                    {
+                        return Ok(Some(ListedOffset {
+                            timestamp,
+                            offset,
+                            leader_epoch: batch.leader_epoch(),
+                        }));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn meta(&self, object: &Object) -> Result<Arc<Meta>, StoreError> {
+        let cache = &self.tiering.cache;
+        let lookup = || cache.meta(&self.place, object, Demand::Now);
+        cache.wait(self.deadline, lookup).await
+    }
+
+    async fn batches(
+        &self,
+        object: &Object,
+        range: BatchRange,
+    ) -> Result<Arc<Batches>, StoreError> {
+        let cache = &self.tiering.cache;
+        let lookup = || cache.batches(&self.place, object, range, Demand::Now);
+        let batches = cache.wait(self.deadline, lookup).await;
+        cache.release(&self.place, object, &range);
+        batches
+    }
+
+    /// Folds the timestamps and offsets of a batch's records from the log start on.
+    async fn fold<T: Send + 'static>(
+        &self,
+        object: &Object,
+        batch: &BatchView<'_>,
+        mut value: T,
+        add: impl Fn(T, TimestampMs, Offset) -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let from = self.offsets.start;
+        let folded = self
+            .replica
+            .log
+            .with_records(batch.bytes(), move |contents| {
+                for record in contents.records() {
+                    let record = record?;
+                    if record.offset >= from {
+                        value = add(value, record.timestamp, record.offset);
+                    }
+                }
+                Ok(value)
+            });
+        folded.await.map_err(|error| StoreError::Damaged {
+            key: self.place.log_key(object),
+            reason: error.to_string(),
+        })
+    }
+}

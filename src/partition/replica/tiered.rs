@@ -1,0 +1,340 @@
+//! A replica of a tiered partition: what it knows of the tier, its local retention, and how it begins again from the store.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{error, info, warn};
+
+use super::Partition;
+use super::role::RoleState;
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::cluster::MetadataImage;
+use crate::cluster::image::tiers::TierState;
+use crate::cluster::reports::LogEnd;
+use crate::config::tier::TierConfig;
+use crate::io::disk::Disk;
+use crate::observability::snapshot::TierSnapshot;
+use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
+use crate::storage::Retention;
+use crate::tier::keys::Place;
+use crate::tier::manifest::{Manifest, Object};
+use crate::tier::store::{Store, StoreError};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+
+/// Times are monotonic.
+#[derive(Debug, Clone)]
+pub(super) struct Tiered {
+    pub config: TierConfig,
+    pub place: Arc<Place>,
+    /// The last committed one that was read or written.
+    pub manifest: Option<Arc<Manifest>>,
+    /// The image makes this replica the leader, but its log lacks the tier end.
+    pub awaits_reset: bool,
+    /// The leader epoch that the times below are of.
+    pub epoch: LeaderEpoch,
+    pub check_at: Duration,
+    pub sweep_at: Duration,
+    pub needs_manifest: bool,
+    /// The next segment waits for `remote.copy.lag.*`.
+    pub is_copy_delayed: bool,
+    /// Since when a segment is due and none was uploaded.
+    pub lagging_since: Option<Duration>,
+    pub retry_at: Duration,
+    pub backoff: Duration,
+}
+
+/// A follower must begin again at an object boundary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Restart {
+    /// Its own, when it learned that.
+    pub log_end: LogEnd,
+    /// The leader has no records below it.
+    pub local_start: Offset,
+    pub dropped_below: Offset,
+}
+
+impl<D: Disk> Partition<D> {
+    pub(crate) fn tier(&self) -> Option<TierState> {
+        self.state.borrow().tier()
+    }
+
+    /// The log start that clients see. [`Partition::log_start`] is the local one.
+    pub(crate) fn earliest_offset(&self) -> Offset {
+        self.state.borrow().earliest_offset()
+    }
+
+    /// To be called before [`Partition::follow_image`], with the same image. `config` is `None` for a topic that is not tiered.
+    pub(crate) fn configure_tier(&self, config: Option<TierConfig>, image: &MetadataImage) {
+        let replication = &mut *self.replication.state.borrow_mut();
+        if image.version() < replication.image_version {
+            return;
+        }
+        let Some(config) = config else {
+            replication.tiered = None;
+            return;
+        };
+        let place = image.tier_place(self.key());
+        match &mut replication.tiered {
+            Some(tiered) if *tiered.place == place => tiered.config = config,
+            other => {
+                *other = Some(Box::new(Tiered {
+                    config,
+                    place: Arc::new(place),
+                    manifest: None,
+                    awaits_reset: false,
+                    epoch: LeaderEpoch::UNKNOWN,
+                    check_at: Duration::ZERO,
+                    sweep_at: Duration::ZERO,
+                    needs_manifest: false,
+                    is_copy_delayed: false,
+                    lagging_since: None,
+                    retry_at: Duration::ZERO,
+                    backoff: Duration::ZERO,
+                }));
+            }
+        }
+    }
+
+    pub(super) fn with_tiered<T>(&self, change: impl FnOnce(&mut Tiered) -> T) -> Option<T> {
+        let mut replication = self.replication.state.borrow_mut();
+        replication.tiered.as_deref_mut().map(change)
+    }
+
+    /// Whether an unclean election or a lost tail has left this log without the last tiered record. Leading from it
+    /// would give tiered offsets to other records.
+    pub(super) fn lacks_tier_end(&self, replication: &RoleState) -> bool {
+        let Some(tier) = self.tier().filter(|_| !flaw!(LeadBelowTierEnd)) else {
+            return false;
+        };
+        let epochs = [self.epoch_before(tier.end.offset), tier.end.epoch];
+        let differs = epochs[0] != epochs[1] && !epochs.contains(&LeaderEpoch::UNKNOWN);
+        self.log_end() < tier.end.offset
+            || (differs && tier.has_records() && replication.may_lose_committed)
+    }
+
+    /// Whether this follower is empty, and is to copy only what is not uploaded (KIP-1023).
+    pub(super) fn skips_uploaded(&self) -> bool {
+        let is_behind = |it: TierState| it.has_records() && self.log_end() < it.end.offset;
+        self.tier().is_some_and(is_behind)
+            && self.is_empty()
+            && self.with_tiered(|it| it.config.skips_uploaded) == Some(true)
+    }
+
+    /// Moves the local start past what is uploaded and exceeds `local.retention.*`, or past all that is uploaded if the
+    /// disk `is_short_of_space`. The caller goes on as after [`Partition::delete_records`].
+    pub(crate) async fn apply_local_retention(
+        &self,
+        is_short_of_space: bool,
+        now: TimestampMs,
+    ) -> io::Result<()> {
+        let Some((tier, config)) = self.tier().zip(self.with_tiered(|it| it.config)) else {
+            return Ok(());
+        };
+        let retention = Retention {
+            ms: config.local_retention_ms,
+            bytes: is_short_of_space
+                .then_some(0)
+                .or(config.local_retention_bytes),
+        };
+        let uploaded = |tier: TierState| match flaw!(DeleteBeforeUpload) {
+            true => self.high_watermark(),
+            false => tier.end.offset.min(self.high_watermark()),
+        };
+        let expired = self.log.expiry(retention, uploaded(tier), now).await?;
+        if let Some(tier) = self.tier()
+            && !self.log.is_truncating()
+        {
+            let start = expired.below.max(tier.start).min(uploaded(tier));
+            self.delete_records(Some(start)).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn tier_snapshot(&self, now: Duration) -> Option<TierSnapshot> {
+        let tier = self.tier()?;
+        let (config, since) = self.with_tiered(|it| (it.config, it.lagging_since))?;
+        let is_copying = self.is_leader() && !config.is_copy_disabled;
+        let since = since.filter(|_| is_copying);
+        Some(TierSnapshot {
+            remote_bytes: tier.bytes,
+            lag_bytes: match is_copying {
+                true => self.log.bytes_from(tier.end.offset).closed,
+                false => 0,
+            },
+            lag_time: since.map_or(Duration::ZERO, |it| now.saturating_sub(it)),
+        })
+    }
+
+    pub(in crate::partition) fn has_tier_work(&self, now: Duration) -> bool {
+        let Some((retry_at, awaits_reset)) = self.with_tiered(|it| (it.retry_at, it.awaits_reset))
+        else {
+            return false;
+        };
+        let has_work = match self.is_leader() {
+            true => self.has_leader_work(now),
+            false => awaits_reset || self.restart().is_some(),
+        };
+        has_work && now >= retry_at
+    }
+
+    /// One step. True if it has changed something, so that another may be due. Must not be cancelled.
+    pub(in crate::partition) async fn do_tier_work<H: TierHost>(
+        &self,
+        tiering: &Tiering<H>,
+    ) -> Result<bool, String> {
+        if self.is_leader() {
+            return self.lead_tier(tiering).await;
+        }
+        if self.with_tiered(|it| it.awaits_reset) == Some(true) {
+            self.reset_to_lead(&*tiering.host).await?;
+        } else if let Some(restart) = self.restart() {
+            self.reset_to_follow(&*tiering.host, restart).await?;
+        }
+        Ok(false)
+    }
+
+    pub(in crate::partition) fn end_tier_work(
+        &self,
+        is_ok: bool,
+        now: Duration,
+        settings: &TieringSettings,
+    ) {
+        self.with_tiered(|it| {
+            it.backoff = match is_ok {
+                true => Duration::ZERO,
+                false => (2 * it.backoff).max(BACKOFF_MIN).min(settings.backoff_max),
+            };
+            it.retry_at = now + it.backoff;
+        });
+    }
+
+    /// The manifest that `tier` names.
+    pub(super) async fn load_manifest(
+        &self,
+        store: &impl Store,
+        place: &Place,
+        tier: TierState,
+    ) -> Result<Option<Arc<Manifest>>, StoreError> {
+        let Some(stamp) = tier.manifest else {
+            return Ok(None);
+        };
+        if let Some(known) = self.known_manifest().filter(|it| it.stamp == stamp) {
+            return Ok(Some(known));
+        }
+        let manifest = Arc::new(store.get_manifest(place, stamp).await?);
+        self.keep_manifest(&manifest);
+        Ok(Some(manifest))
+    }
+
+    /// It may be older than the image's.
+    pub(super) fn known_manifest(&self) -> Option<Arc<Manifest>> {
+        self.with_tiered(|it| it.manifest.clone())?
+    }
+
+    pub(super) fn keep_manifest(&self, manifest: &Arc<Manifest>) {
+        if self.tier().and_then(|it| it.manifest) == Some(manifest.stamp) {
+            self.with_tiered(|it| it.manifest = Some(Arc::clone(manifest)));
+        }
+    }
+
+    async fn reset_to_lead(&self, host: &impl TierHost) -> Result<(), String> {
+        let Some(tier) = self.tier() else {
+            return Ok(());
+        };
+        let (start, producers) = self.boundary(host, tier, tier.end.offset).await?;
+        let lock = self.lock_edits().await;
+        if self.with_tiered(|it| it.awaits_reset) == Some(true) && self.tier() == Some(tier) {
+            if self.log_end() > Offset::ZERO {
+                warn!(dir = %self.log.dir().display(), log_end = %self.log_end(), tier_end = %start.offset,
+                    "the new leader lacks tiered records; its log begins again behind them");
+            }
+            self.reset_to_boundary(start, producers, host).await?;
+        }
+        drop(lock);
+        host.assign_role(self.key()).await;
+        Ok(())
+    }
+
+    async fn reset_to_follow(&self, host: &impl TierHost, restart: Restart) -> Result<(), String> {
+        // Otherwise the leader has a newer image.
+        let Some(tier) = self
+            .tier()
+            .filter(|it| it.end.offset >= restart.local_start)
+        else {
+            return Ok(());
+        };
+        let from = match self.with_tiered(|it| it.config.skips_uploaded) {
+            Some(true) => tier.end.offset,
+            _ => restart.local_start.max(tier.start),
+        };
+        let epoch = self.leader_epoch();
+        let (start, producers) = self.boundary(host, tier, from).await?;
+        // The store is not waited for with the lock, which an election needs.
+        let _lock = self.lock_edits().await;
+        if self.restart() == Some(restart) && self.leader_epoch() == epoch {
+            info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
+                "earlier records are in the object store; copying the leader's log from there on");
+            self.reset_to_boundary(start, producers, host).await?;
+            self.restarted(restart);
+        }
+        Ok(())
+    }
+
+    async fn reset_to_boundary(
+        &self,
+        start: LogEnd,
+        producers: Option<Vec<u8>>,
+        host: &impl TierHost,
+    ) -> Result<(), String> {
+        self.state.borrow_mut().leader_committed(Offset::ZERO);
+        let reset = self.reset_with(start, None, producers, host.timestamp());
+        reset.await.map_err(|error| error.to_string())?;
+        self.log_start_saved(start.offset);
+        Ok(())
+    }
+
+    /// The first end of an object at or after `from`, which is at most the tier end, with the producers there.
+    async fn boundary(
+        &self,
+        host: &impl TierHost,
+        tier: TierState,
+        from: Offset,
+    ) -> Result<(LogEnd, Option<Vec<u8>>), StoreError> {
+        let place = self.with_tiered(|it| Arc::clone(&it.place));
+        let Some(place) = place.filter(|_| tier.has_records()) else {
+            return Ok((tier.end, None));
+        };
+        let manifest = self.load_manifest(host.store(), &place, tier).await?;
+        let object = manifest.and_then(|it| it.objects_from(from.plus(-1)).first().copied());
+        let Some(object) = object else {
+            return Ok((tier.end, None));
+        };
+        let end = LogEnd {
+            epoch: object.end_epoch,
+            offset: object.end,
+        };
+        Ok((end, producers_after(host.store(), &place, &object).await?))
+    }
+}
+
+/// The producer snapshot at the end of an object. Without one, a replica only misses retries of batches below it.
+pub(super) async fn producers_after(
+    store: &impl Store,
+    place: &Place,
+    object: &Object,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    // The producer ids of a restored object are another cluster's.
+    if object.stamp.generation != place.generation || flaw!(NoTieredProducers) {
+        return Ok(None);
+    }
+    match store.get_meta(place, object).await {
+        Ok(meta) => Ok(Some(meta.producers)),
+        Err(error @ StoreError::Unavailable(_)) => Err(error),
+        Err(error) => {
+            error!(%error, "going on without the idempotent producers that wrote last below offset {}", object.end);
+            Ok(None)
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! An object store that loses, delays and repeats requests, and the checks of what is in it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::records::decode;
+use super::scheduler::Process;
+use super::world::{CLIENTS, World};
+use crate::base::Offset;
+use crate::cluster::MetadataImage;
+use crate::storage::log_manager::PartitionKey;
+use crate::tier::manifest::Manifest;
+use crate::tier::store::{Listed, Store, StoreError, Upload};
+
+/// A request may take effect this long after its sender has given up.
+const LATE_MS_MAX: u64 = 3_000;
+
+/// What outlives all processes.
+#[derive(Default)]
+pub struct Objects {
+    pub contents: RefCell<BTreeMap<String, Bytes>>,
+    pub fault_percent: Cell<u64>,
+    pub is_down: Cell<bool>,
+    /// When the last late request takes effect.
+    pub last_effect_ms: Cell<u64>,
+}
+
+/// One process's client.
+#[derive(Clone)]
+pub struct SimStore {
+    pub world: Rc<World>,
+    pub process: Rc<Process>,
+}
+
+impl SimStore {
+    async fn request<T>(&self, effect: impl Fn(&World) -> T + 'static) -> Result<T, StoreError> {
+        let (world, node) = (&self.world, self.process.node);
+        let is_faulty = || world.percent(world.objects.fault_percent.get());
+        let lost = |event| {
+            world.trace.count(node, event);
+            Err(StoreError::Unavailable(event.to_owned()))
+        };
+        let delay_ms = || world.below(if is_faulty() { 1_500 } else { 20 });
+        self.process.sleep(delay_ms()).await;
+        if world.objects.is_down.get() || is_faulty() {
+            return lost("lost store request");
+        }
+        let output = (!is_faulty()).then(|| effect(world));
+        if output.is_none() || is_faulty() {
+            let (late_ms, shared) = (world.below(LATE_MS_MAX), Rc::clone(world));
+            let at_ms = world.clock.now_ms() + late_ms;
+            world.objects.last_effect_ms.update(|it| it.max(at_ms));
+            world.clients.after(late_ms, move || drop(effect(&shared)));
+            world.trace.count(node, "late or repeated store request");
+        }
+        self.process.sleep(delay_ms()).await;
+        match output.filter(|_| !is_faulty()) {
+            Some(output) => Ok(output),
+            None => lost("lost store response"),
+        }
+    }
+}
+
+impl Store for SimStore {
+    type Upload = SimUpload;
+
+    async fn get<T: Send + 'static>(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        decode: impl FnOnce(Bytes) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let name = key.clone();
+        let found = self.request(move |world| world.objects.contents.borrow().get(&name).cloned());
+        let mut bytes = found.await?.ok_or(StoreError::Missing(key))?;
+        if let Some(range) = range {
+            bytes = bytes.slice(range.start as usize..range.end as usize);
+        }
+        Ok(decode(bytes).expect("nothing damages objects"))
+    }
+
+    async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
+        self.request(move |world| {
+            let mut contents = world.objects.contents.borrow_mut();
+            let former = contents.insert(key.clone(), bytes.clone());
+            assert!(former.is_none_or(|it| it == bytes), "{key} is overwritten");
+        })
+        .await
+    }
+
+    fn upload(&self, key: String) -> SimUpload {
+        SimUpload(self.clone(), key, Vec::new())
+    }
+
+    async fn list(&self, prefix: String) -> Result<Vec<Listed>, StoreError> {
+        self.request(move |world| world.listed(&prefix)).await
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
+        for key in keys {
+            self.request(move |world| world.delete_object(&key)).await?;
+        }
+        Ok(())
+    }
+}
+
+pub struct SimUpload(SimStore, String, Vec<u8>);
+
+impl Upload for SimUpload {
+    async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
+        self.2.extend_from_slice(&bytes);
+        Ok(())
+    }
+
+    async fn finish(self) -> Result<(), StoreError> {
+        self.0.put(self.1, self.2.into()).await
+    }
+}
+
+impl World {
+    fn listed(&self, prefix: &str) -> Vec<Listed> {
+        let (contents, prefix) = (self.objects.contents.borrow(), format!("{prefix}/"));
+        let found = contents.iter().filter(|(key, _)| key.starts_with(&prefix));
+        let listed = |(key, bytes): (&String, &Bytes)| Listed {
+            key: key.clone(),
+            bytes: bytes.len() as u64,
+        };
+        found.map(listed).collect()
+    }
+
+    fn object(&self, key: &str) -> Bytes {
+        let found = self.objects.contents.borrow().get(key).cloned();
+        found.unwrap_or_else(|| panic!("a live object is missing: {key}"))
+    }
+
+    fn manifest(&self, image: &MetadataImage, key: PartitionKey) -> Option<Manifest> {
+        let stamp = image.tier(key)?.manifest?;
+        let bytes = self.object(&image.tier_place(key).manifest_key(stamp));
+        Some(Manifest::decode(&bytes, stamp).expect("a committed manifest is valid"))
+    }
+
+    fn delete_object(&self, name: &str) {
+        let image = self.image();
+        for key in self.data_keys() {
+            let live = self
+                .manifest(&image, key)
+                .map(|it| it.keys(&image.tier_place(key)));
+            assert!(
+                live.is_none_or(|it| !it.contains(name)),
+                "a live object is deleted: {name}"
+            );
+        }
+        if self.objects.contents.borrow_mut().remove(name).is_some() {
+            self.trace.count(CLIENTS, "object deleted");
+        }
+    }
+
+    /// Takes each newest image. The tier only moves forward, and has the committed records from its start to its end.
+    pub fn check_tier(&self, former: &MetadataImage, image: &MetadataImage, key: PartitionKey) {
+        let before = former.tier(key);
+        let Some(tier) = image.tier(key).filter(|it| Some(*it) != before) else {
+            return;
+        };
+        self.trace.log(CLIENTS, format_args!("{tier:?}"));
+        assert!(
+            before.is_none_or(|it| it.start <= tier.start && it.end.offset <= tier.end.offset),
+            "the tier goes back: {before:?} to {tier:?}"
+        );
+        if before.is_some_and(|it| it.start < tier.start) {
+            self.trace.count(CLIENTS, "tiered log start");
+        }
+        let (place, mut next) = (image.tier_place(key), tier.start);
+        let (manifest, mut history) = (self.manifest(image, key), self.history(key));
+        history.log_start = history.log_start.max(tier.start);
+        for object in manifest.iter().flat_map(|it| it.objects_from(tier.start)) {
+            self.object(&place.meta_key(object));
+            let (records, _) = decode(self.object(&place.log_key(object)));
+            for record in records.into_iter().filter(|it| it.offset >= tier.start) {
+                let written = match self.plan.allows_unclean_election {
+                    true => history.appended.get(&(record.epoch, next)).copied(),
+                    false => history.committed_at(next),
+                };
+                assert_eq!(Some(record), written, "the tier has another record");
+                next = next.next();
+            }
+        }
+        assert_eq!(next, tier.end.offset, "the tier has a gap");
+    }
+
+    /// Without faults and load, all garbage goes, and every replica can read and search the whole log.
+    pub fn check_tiers_settle(self: &Rc<Self>) {
+        self.run_until("late store requests have arrived", || {
+            self.clock.now_ms() > self.objects.last_effect_ms.get()
+        });
+        for key in self.data_keys() {
+            self.run_until("no garbage is left", || {
+                let image = self.image();
+                let (place, manifest) = (image.tier_place(key), self.manifest(&image, key));
+                let live = manifest.as_ref().map(|it| it.keys(&place));
+                let listed = self.listed(&place.prefixes(|_| false)[0]).into_iter();
+                listed.map(|it| it.key).eq(live.unwrap_or_default())
+                    && manifest
+                        .is_none_or(|it| image.tier(key).is_some_and(|tier| tier.start == it.start))
+            });
+            for node in self.partition(key).replicas {
+                let broker = self.broker(node).expect("all nodes run");
+                self.block_on(node, async move {
+                    let mut next = Offset::ZERO;
+                    loop {
+                        let replica = broker.replica(key).expect("it has converged");
+                        next = next.max(replica.earliest_offset());
+                        if next >= replica.log_start() {
+                            break broker.check_search(&replica).await;
+                        }
+                        match broker.consume(&replica, next).await {
+                            Ok(end) if end > next => next = end,
+                            _ => broker.process.sleep(20).await,
+                        }
+                    }
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Tiered storage: what to give up and what to delete, as pure functions, and the [`Tiering`] that one core's replicas
+//! share. A replica's steps are in `replica::tiered`, `replica::uploading` and `replica::remote_reads`.
+//!
+//! ```text
+//!   log start           local start        tier end      LSO    LEO
+//!       |                    |                 |           |      |
+//!       [======= objects of the manifest ======]
+//!                            [============ local segments ========]
+//! ```
+//!
+//! - **Invariant:** a replica deletes local records only below the tier end of its image.
+//! - **Invariant:** the tier is contiguous, and holds only committed records of decided transactions.
+//! - **Invariant:** an object is deleted only if a committed manifest with a higher stamp does not list it.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::Partition;
+use super::replication::ReplicaId;
+use crate::base::{Offset, TimestampMs};
+use crate::cluster::controller::tiers::TierCommit;
+use crate::io::disk::Disk;
+use crate::io::local::Semaphore;
+use crate::observability::rate_limit::RateLimit;
+use crate::storage::Retention;
+use crate::storage::log::Expiry;
+use crate::storage::log_manager::PartitionKey;
+use crate::tier::cache::{Cache, Host};
+use crate::tier::keys::{Place, Stamp};
+use crate::tier::manifest::Manifest;
+use crate::tier::store::Listed;
+
+/// Of one core.
+const UPLOADS_MAX: usize = 4;
+
+/// A shard, or the simulation.
+pub(crate) trait TierHost: Host {
+    fn timestamp(&self) -> TimestampMs;
+    /// `None` until the process has registered.
+    fn own_id(&self) -> Option<ReplicaId>;
+    /// Higher with each call on the node.
+    fn next_serial(&self) -> u64;
+    /// Lets the core's other tasks run.
+    async fn pause(&self);
+    /// After `Ok`, the replicas have an image that shows whether it was accepted. After an error it may be at any time.
+    async fn commit(&self, commit: TierCommit) -> Result<(), String>;
+    /// Has the replica follow the current image once more.
+    async fn assign_role(&self, key: PartitionKey);
+    fn log_expiry(&self, key: PartitionKey, expiry: &Expiry);
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TieringSettings {
+    /// Between two checks of retention and of idle segments.
+    pub task_interval: Duration,
+    /// Between two searches for garbage while nothing changes.
+    pub sweep_interval: Duration,
+    /// From a change to the search for its garbage. Replicas with an older image still read that.
+    pub sweep_delay: Duration,
+    pub backoff_max: Duration,
+    /// The most that one request reads, but for a larger batch.
+    pub range_bytes: u64,
+    pub cache_bytes: usize,
+}
+
+pub(crate) struct Tiering<H> {
+    pub host: Rc<H>,
+    pub settings: TieringSettings,
+    pub cache: Cache<H>,
+    pub(super) uploads: Semaphore,
+    running: RefCell<BTreeSet<PartitionKey>>,
+    failures: RateLimit<3, 30>,
+}
+
+impl<H: TierHost> Tiering<H> {
+    pub fn new(host: H, settings: TieringSettings) -> Rc<Self> {
+        let host = Rc::new(host);
+        Rc::new(Self {
+            cache: Cache::new(Rc::clone(&host), settings.cache_bytes),
+            host,
+            settings,
+            uploads: Semaphore::new(UPLOADS_MAX),
+            running: RefCell::default(),
+            failures: RateLimit::new(),
+        })
+    }
+
+    /// Starts a task for what the replica has to do with the store, if anything. To be called a few times a second.
+    pub fn poll<D: Disk>(self: &Rc<Self>, replica: &Rc<Partition<D>>) {
+        let key = replica.key();
+        if !replica.has_tier_work(self.host.now()) || !self.running.borrow_mut().insert(key) {
+            return;
+        }
+        let (this, replica) = (Rc::clone(self), Rc::clone(replica));
+        self.host.spawn(async move {
+            loop {
+                let result = replica.do_tier_work(&this).await;
+                let now = this.host.now();
+                replica.end_tier_work(result.is_ok(), now, &this.settings);
+                if let Err(reason) = &result
+                    && this.failures.admit_at(now).is_some()
+                {
+                    warn!(dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
+                }
+                if result != Ok(true) || !replica.has_tier_work(now) {
+                    break;
+                }
+                this.host.pause().await;
+            }
+            this.running.borrow_mut().remove(&key);
+        });
+    }
+}
+
+/// Consecutive remote records, which expire together.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Span {
+    pub end: Offset,
+    pub bytes: u64,
+    pub aged_from: i64,
+}
+
+/// The spans that retention gives up, oldest first and as Kafka does. `local_bytes` follow them and are not uploaded.
+pub(super) fn expiry(
+    start: Offset,
+    spans: &[Span],
+    local_bytes: u64,
+    retention: Retention,
+    now: TimestampMs,
+) -> Expiry {
+    let sizes = spans.iter().map(|it| it.bytes);
+    let mut left_bytes = sizes.fold(local_bytes, u64::saturating_add);
+    let mut expired = Expiry {
+        from: start,
+        below: start,
+        bytes: 0,
+        by_size: false,
+        by_time: false,
+    };
+    for span in spans {
+        left_bytes = left_bytes.saturating_sub(span.bytes);
+        let by_size = retention.bytes.is_some_and(|kept| left_bytes >= kept);
+        let by_time =
+            (retention.ms).is_some_and(|ms| span.aged_from < now.0.saturating_sub_unsigned(ms));
+        if !by_size && !by_time {
+            break;
+        }
+        expired.below = span.end;
+        expired.bytes = expired.bytes.saturating_add(span.bytes);
+        expired.by_size |= by_size;
+        expired.by_time |= !by_size;
+    }
+    expired
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Garbage {
+    /// No later manifest can list them: it takes its objects from this one, or has its own, higher stamp.
+    pub deletable: Vec<String>,
+    /// Whether there are objects of later attempts. A new manifest makes them deletable.
+    pub has_uncommitted: bool,
+}
+
+pub(crate) fn garbage(listed: Vec<Listed>, committed: Option<&Manifest>, place: &Place) -> Garbage {
+    let live = committed.map(|it| it.keys(place)).unwrap_or_default();
+    let mut garbage = Garbage::default();
+    for Listed { key, .. } in listed {
+        let Some(stamp) = Stamp::of_key(&key).filter(|_| !live.contains(&key)) else {
+            continue;
+        };
+        match committed.is_some_and(|it| stamp < it.stamp || flaw!(DeleteUncommittedObjects)) {
+            true => garbage.deletable.push(key),
+            false => garbage.has_uncommitted = true,
+        }
+    }
+    garbage
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_gives_up_a_prefix_and_keeps_at_least_its_bytes() {
+        let spans = [(10, 50), (20, 900), (30, 70)].map(|(end, aged_from)| Span {
+            end: Offset(end),
+            bytes: 100,
+            aged_from,
+        });
+        // Milliseconds, bytes, local bytes, and the new log start.
+        for row in [
+            (None, None, 0, 3),
+            (Some(950), None, 0, 3),
+            (Some(500), None, 0, 10),
+            (Some(99), None, 0, 30),
+            (None, Some(201), 0, 3),
+            (None, Some(200), 0, 10),
+            (None, Some(200), 100, 20),
+            (Some(500), Some(100), 0, 30),
+        ] {
+            let (ms, bytes, local_bytes, below) = row;
+            let retention = Retention { ms, bytes };
+            let found = expiry(
+                Offset(3),
+                &spans,
+                local_bytes,
+                retention,
+                TimestampMs(1_000),
+            );
+            assert_eq!(found.below, Offset(below), "{row:?}");
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Runs tiered storage on a shard: its replicas' work with the store, their commits, and what a restore needs of them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::zip;
+
+use super::core::Shard;
+use super::events;
+use super::messages::PartitionKey;
+use super::partitions::Partitions;
+use crate::base::TimestampMs;
+use crate::base::time::monotonic_now;
+use crate::cluster::controller::tiers::{TierCommit, TierRequest};
+use crate::cluster::{ControlHandle, MetadataImage};
+use crate::config::tier::is_tiered;
+use crate::io::executor;
+use crate::io::local::{Notify, OneshotSender, oneshot};
+use crate::partition::replication::ReplicaId;
+use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
+use crate::storage::log::Expiry;
+use crate::tier::bucket::Bucket;
+use crate::tier::cache::Host;
+use crate::tier::catalog::{self, Progress, SavedOffsets};
+use crate::tier::store::Store;
+
+const TICK: Duration = Duration::from_millis(100);
+const RANGE_BYTES: u64 = 4 << 20;
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const SWEEP_DELAY_MIN: Duration = Duration::from_secs(1);
+const SWEEP_DELAY_MAX: Duration = Duration::from_secs(30);
+const COMMITS_PER_REQUEST_MAX: usize = 4096;
+
+/// Ties the shards to their node's object store.
+#[derive(Clone)]
+pub(crate) struct TierLink {
+    pub bucket: Bucket,
+    pub control: ControlHandle,
+}
+
+type Committed = OneshotSender<Result<(), String>>;
+
+pub(super) struct ShardHost {
+    link: TierLink,
+    partitions: Partitions,
+    /// Those that come during one request share the next.
+    commits: RefCell<Vec<(TierCommit, Committed)>>,
+    commit_added: Notify,
+}
+
+impl ShardHost {
+    pub fn tiering(link: TierLink, shard: &Shard) -> Rc<Tiering<Self>> {
+        let config = shard.partitions().config();
+        let tuning = config.tier_tuning();
+        let settings = TieringSettings {
+            task_interval: tuning.task_interval,
+            sweep_interval: tuning.sweep_interval,
+            sweep_delay: tuning.task_interval.clamp(SWEEP_DELAY_MIN, SWEEP_DELAY_MAX),
+            backoff_max: BACKOFF_MAX,
+            range_bytes: RANGE_BYTES,
+            cache_bytes: config.tier_cache_bytes(shard.shard_count().into()),
+        };
+        let host = Self {
+            link,
+            partitions: shard.partitions().clone(),
+            commits: RefCell::default(),
+            commit_added: Notify::new(),
+        };
+        Tiering::new(host, settings)
+    }
+
+    async fn send_commits(&self) {
+        loop {
+            let added = self.commit_added.notified();
+            let count = self.commits.borrow().len().min(COMMITS_PER_REQUEST_MAX);
+            if count == 0 {
+                added.await;
+                continue;
+            }
+            let (commits, senders): (Vec<_>, Vec<_>) =
+                self.commits.borrow_mut().drain(..count).unzip();
+            let request = TierRequest::Commit(commits);
+            let result = self.link.control.change_tiers(request).await;
+            let result = result.map_err(|error| format!("cannot commit: {error}"));
+            for sender in senders {
+                let _ = sender.send(result.clone());
+            }
+        }
+    }
+}
+
+impl Host for ShardHost {
+    type Store = Bucket;
+
+    fn store(&self) -> &Bucket {
+        &self.link.bucket
+    }
+
+    fn now(&self) -> Duration {
+        monotonic_now()
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        executor::spawn_local(task).detach();
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        executor::sleep(duration).await;
+    }
+
+    fn wake_fetches(&self, key: PartitionKey) {
+        self.partitions.wake_all(key);
+    }
+}
+
+impl TierHost for ShardHost {
+    fn timestamp(&self) -> TimestampMs {
+        TimestampMs::now()
+    }
+
+    fn own_id(&self) -> Option<ReplicaId> {
+        self.partitions.own_id()
+    }
+
+    fn next_serial(&self) -> u64 {
+        self.link.bucket.next_serial()
+    }
+
+    async fn pause(&self) {
+        executor::yield_to_ring().await;
+    }
+
+    async fn commit(&self, commit: TierCommit) -> Result<(), String> {
+        let (sender, committed) = oneshot();
+        self.commits.borrow_mut().push((commit, sender));
+        self.commit_added.notify_all();
+        committed.await.map_err(|_| "the broker is stopping")?
+    }
+
+    async fn assign_role(&self, key: PartitionKey) {
+        self.partitions.assign_roles([key]).await;
+    }
+
+    fn log_expiry(&self, key: PartitionKey, expiry: &Expiry) {
+        events::log_expiry(&self.partitions, key, expiry);
+    }
+}
+
+/// Runs until the task is dropped.
+pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost>>) {
+    let poll = async {
+        let (mut version, mut keys) = (None, Vec::new());
+        loop {
+            let image = shard.image();
+            if version.replace(image.version()) != Some(image.version()) {
+                keys = tiered_replicas(&shard, &image);
+            }
+            for key in &keys {
+                if let Ok(partition) = shard.partitions().get(*key) {
+                    tiering.poll(&partition);
+                }
+                executor::yield_if_needed().await;
+            }
+            tiering.cache.trim();
+            executor::sleep(TICK).await;
+        }
+    };
+    let host = &tiering.host;
+    zip(poll, zip(host.send_commits(), save_progress(&shard, host))).await;
+}
+
+/// Of the whole node, since partitions migrate between cores without a new image.
+fn tiered_replicas(shard: &Shard, image: &MetadataImage) -> Vec<PartitionKey> {
+    let (node, mut keys) = (shard.partitions().config().node_id, Vec::new());
+    for topic in image.topics() {
+        if is_tiered(&topic.overrides) {
+            let partitions = topic.keys().zip(&topic.partitions);
+            let own = partitions.filter(|(_, it)| it.replicas.contains(&node));
+            keys.extend(own.map(|(key, _)| key));
+        }
+    }
+    keys
+}
+
+/// Saves high watermarks and group offsets whenever they have changed.
+async fn save_progress(shard: &Shard, host: &ShardHost) {
+    let interval = shard.partitions().config().tier_tuning().catalog_interval;
+    let mut saved = BTreeMap::new();
+    loop {
+        executor::sleep(interval).await;
+        let image = shard.image();
+        if image.tiers().topics.is_empty() {
+            continue;
+        }
+        for (key, progress) in progress(shard, &image).await {
+            if saved.get(&key) != Some(&progress) {
+                let bytes = catalog::encode(&progress, TimestampMs::now().0);
+                // The store logs a failure. The others would fail too, and be out of date by then.
+                if host.store().put(key.clone(), bytes).await.is_err() {
+                    break;
+                }
+                saved.insert(key, progress);
+            }
+        }
+    }
+}
+
+/// By the key of its object.
+async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress)> {
+    let (cluster_id, node) = (image.cluster_id(), shard.partitions().config().node_id);
+    let (mut all, mut ends) = (Vec::new(), Progress::default());
+    for key in tiered_replicas(shard, image) {
+        if let Ok(partition) = shard.partitions().get(key) {
+            let known = (key.topic_id, key.partition, partition.high_watermark());
+            ends.high_watermarks.push(known);
+        }
+    }
+    all.push((catalog::ends_key(cluster_id, node, shard.id()), ends));
+    for hosted in shard.coordinators().active() {
+        let (mut progress, mut last) = (Progress::default(), None);
+        loop {
+            let group = hosted.machine.borrow().progress_after(last.as_ref());
+            let Some(group) = group else { break };
+            for (topic, offsets) in group.offsets {
+                let topic = image.topic(&topic).filter(|it| is_tiered(&it.overrides));
+                progress.offsets.extend(topic.map(|it| SavedOffsets {
+                    group: group.group.to_string(),
+                    topic_id: it.id,
+                    offsets,
+                }));
+            }
+            last = Some(group.group);
+            executor::yield_if_needed().await;
+        }
+        if hosted.is_active() {
+            let key = catalog::offsets_key(cluster_id, hosted.key().partition);
+            all.push((key, progress));
+        }
+    }
+    all
+}

@@ -1,0 +1,65 @@
+//! What tiered storage asks of a log beside its batches.
+
+use std::borrow::Cow;
+
+use super::Log;
+use crate::base::{Offset, TimestampMs};
+use crate::io::disk::Disk;
+use crate::protocol::contents::{BatchContents, ContentsError};
+use crate::storage::derived::DerivedState;
+use crate::storage::error::ReadError;
+
+/// The bytes of a log from an offset on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct BytesFrom {
+    /// Of the segments that begin there or later.
+    pub at_least: u64,
+    /// Without the active segment. Of one that begins earlier, a share by its offsets counts.
+    pub closed: u64,
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// The end of the segment that contains `offset`, unless that is the active one.
+    pub(crate) fn closed_segment_end(&self, offset: Offset) -> Option<Offset> {
+        let segments = &self.inner.state.borrow().segments;
+        let next = segments.partition_point(|it| it.base <= offset);
+        segments.get(next).map(|it| it.base)
+    }
+
+    pub(crate) fn bytes_from(&self, offset: Offset) -> BytesFrom {
+        let (mut sum, mut end) = (BytesFrom::default(), None::<Offset>);
+        for segment in self.inner.state.borrow().segments.iter().rev() {
+            let bytes = segment.size_bytes.get();
+            if segment.base < offset {
+                let share =
+                    |end: Offset| (end.0 - offset.0) as f64 / (end.0 - segment.base.0) as f64;
+                sum.closed += (end.map_or(0.0, share) * bytes as f64) as u64;
+                break;
+            }
+            sum.at_least += bytes;
+            sum.closed += end.map_or(0, |_| bytes);
+            end = Some(segment.base);
+        }
+        sum
+    }
+
+    /// The greatest timestamp of the segment that contains `offset`.
+    pub(crate) async fn segment_time(&self, offset: Offset) -> Result<TimestampMs, ReadError> {
+        let segment = {
+            let segments = &self.inner.state.borrow().segments;
+            let next = segments.partition_point(|it| it.base <= offset);
+            segments[next.saturating_sub(1)].clone()
+        };
+        self.inner.greatest_timestamp(&[segment], 0).await
+    }
+
+    /// Calls `work` with the records of a batch, whose CRC must be right. A large one takes a worker thread.
+    pub(crate) async fn with_records<T: Send + 'static>(
+        &self,
+        batch: &[u8],
+        work: impl FnOnce(&BatchContents<Cow<'_, [u8]>>) -> Result<T, ContentsError> + Send + 'static,
+    ) -> Result<T, ContentsError> {
+        let core = &self.inner.core;
+        core.with_contents(batch, move |_, it| work(it)).await
+    }
+}

@@ -1,0 +1,415 @@
+//! The store of `ringmain.tier.url`. Requests run on threads of its own, and any executor can await them.
+
+mod s3;
+mod upload;
+
+use std::fmt;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_lite::{StreamExt, stream};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use tokio::runtime::Runtime;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+
+use super::directory;
+use super::store::{Listed, Store, StoreError};
+use crate::base::TimestampMs;
+use crate::base::sync::lock;
+use crate::base::time::monotonic_now;
+use crate::config::tier::{Location, StoreConfig};
+use crate::io::ring::across_threads;
+use crate::observability::rate_limit::RateLimit;
+use crate::observability::tier::{Operation, TierMetrics};
+use upload::BucketUpload;
+
+/// Of each operation; further ones wait. So uploads and deletions cannot hold up reads.
+const REQUESTS_MAX: usize = 64;
+/// The threads yield to the shards, whose cores they share.
+const NICENESS: i32 = 5;
+
+/// Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Bucket(Arc<Threads>);
+
+struct Threads {
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+    client: Arc<Client>,
+    serial: AtomicU64,
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+struct Client {
+    config: StoreConfig,
+    objects: Box<dyn ObjectStore>,
+    /// Of all keys; empty, or with a slash at its end.
+    prefix: String,
+    /// Of a store that is a directory.
+    root: Option<PathBuf>,
+    requests: [Semaphore; Operation::ALL.len()],
+    /// One permit for each part of an upload that is in memory.
+    parts: Arc<Semaphore>,
+    copy_rate: Rate,
+    fetch_rate: Rate,
+    metrics: Arc<TierMetrics>,
+    failures: RateLimit<3, 30>,
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.url())
+    }
+}
+
+impl Bucket {
+    /// Sends no request.
+    pub fn open(config: StoreConfig, metrics: Arc<TierMetrics>) -> Result<Self, String> {
+        let (objects, prefix, root): (Box<dyn ObjectStore>, _, _) = match &config.location {
+            Location::Directory(root) => {
+                let path = Path::from_absolute_path(root).map_err(|error| error.to_string())?;
+                let files = LocalFileSystem::new().with_fsync(true);
+                (Box::new(files), path.to_string(), Some(root.clone()))
+            }
+            Location::S3(s3) => (Box::new(s3::connect(s3)?), s3.prefix.clone(), None),
+        };
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(config.threads)
+            .max_blocking_threads(16)
+            .thread_name("tier")
+            .on_thread_start(|| _ = rustix::process::setpriority_process(None, NICENESS))
+            .enable_all()
+            .build()
+            .map_err(|error| format!("cannot start its threads: {error}"))?;
+        let client = Client {
+            objects,
+            prefix: if prefix.is_empty() {
+                prefix
+            } else {
+                prefix + "/"
+            },
+            root,
+            requests: Operation::ALL.map(|_| Semaphore::new(REQUESTS_MAX)),
+            parts: Arc::new(Semaphore::new(
+                (config.upload_bytes / upload::PART_BYTES).max(1),
+            )),
+            copy_rate: Rate::default(),
+            fetch_rate: Rate::default(),
+            metrics,
+            failures: RateLimit::new(),
+            config,
+        };
+        Ok(Self(Arc::new(Threads {
+            runtime: Some(runtime),
+            client: Arc::new(client),
+            // Epochs can repeat after the metadata was restored from a backup.
+            serial: AtomicU64::new(TimestampMs::now().0.unsigned_abs()),
+        })))
+    }
+
+    /// Creates a directory store that does not exist. Blocks.
+    pub fn create(&self) -> Result<(), String> {
+        match &self.0.client.root {
+            Some(root) => directory::create(root)
+                .map_err(|error| format!("cannot create {}: {error}", root.display())),
+            None => Ok(()),
+        }
+    }
+
+    pub fn url(&self) -> &str {
+        &self.0.client.config.url
+    }
+
+    pub fn metrics(&self) -> &TierMetrics {
+        &self.0.client.metrics
+    }
+
+    /// Higher with each call.
+    pub fn next_serial(&self) -> u64 {
+        self.0.serial.fetch_add(1, Relaxed)
+    }
+
+    /// In bytes per second, for the whole node.
+    pub fn set_rates(&self, copy: u64, fetch: u64) {
+        let client = &self.0.client;
+        client.copy_rate.bytes_per_second.store(copy, Relaxed);
+        client.fetch_rate.bytes_per_second.store(fetch, Relaxed);
+    }
+
+    /// The task runs to its end even if nobody awaits the result.
+    fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = Result<T, StoreError>> + Send + 'static,
+    ) -> Outcome<T> {
+        let (sender, outcome) = flume::bounded(1);
+        if let Some(runtime) = &self.0.runtime {
+            runtime.spawn(async move { drop(sender.try_send(task.await)) });
+        }
+        Outcome(outcome)
+    }
+
+    fn client(&self) -> Arc<Client> {
+        Arc::clone(&self.0.client)
+    }
+}
+
+struct Outcome<T>(flume::Receiver<Result<T, StoreError>>);
+
+impl<T> Outcome<T> {
+    async fn wait(&self) -> Result<T, StoreError> {
+        let received = across_threads(self.0.recv_async()).await;
+        received.unwrap_or_else(|_| Err(unavailable("the request was cancelled")))
+    }
+}
+
+fn unavailable(reason: impl ToString) -> StoreError {
+    StoreError::Unavailable(reason.to_string())
+}
+
+impl Store for Bucket {
+    type Upload = BucketUpload;
+
+    async fn get<T: Send + 'static>(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        decode: impl FnOnce(Bytes) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let client = self.client();
+        let task = async move {
+            if let Some(range) = &range {
+                client.fetch_rate.admit(range.end - range.start).await;
+            }
+            let request = async {
+                let bytes = client.get(&key, range).await?;
+                client.metrics.count_downloaded(bytes.len());
+                let key = key.clone();
+                decode(bytes).map_err(|reason| StoreError::Damaged { key, reason })
+            };
+            client.run(Operation::Get, request).await
+        };
+        self.spawn(task).wait().await
+    }
+
+    async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
+        let client = self.client();
+        let task = async move { client.put(&key, vec![bytes]).await };
+        self.spawn(task).wait().await
+    }
+
+    fn upload(&self, key: String) -> BucketUpload {
+        BucketUpload::start(self, key)
+    }
+
+    async fn list(&self, prefix: String) -> Result<Vec<Listed>, StoreError> {
+        let client = self.client();
+        let task = async move { client.run(Operation::List, client.list(prefix)).await };
+        self.spawn(task).wait().await
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let client = self.client();
+        let task = async move { client.run(Operation::Delete, client.delete(keys)).await };
+        self.spawn(task).wait().await
+    }
+}
+
+impl Client {
+    /// Counts a request, and logs its failure.
+    async fn run<T>(
+        &self,
+        operation: Operation,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let _permit = self.requests[operation as usize].acquire().await;
+        let result = match self.check_directory().await {
+            Ok(()) => request.await,
+            Err(error) => Err(error),
+        };
+        let url = &self.config.url;
+        match &result {
+            Ok(_) if self.metrics.count_success(operation) => {
+                info!(
+                    url,
+                    operation = operation.name(),
+                    "the object store works again"
+                );
+            }
+            Ok(_) => {}
+            Err(error) => {
+                let is_outage = matches!(error, StoreError::Unavailable(_));
+                self.metrics
+                    .count_failure(operation, error.to_string(), is_outage);
+                if self.failures.allows() {
+                    warn!(url, operation = operation.name(), %error, "a request to the object store failed; see docs/tiering.md#failures");
+                }
+            }
+        }
+        result
+    }
+
+    async fn check_directory(&self) -> Result<(), StoreError> {
+        let Some(root) = self.root.clone() else {
+            return Ok(());
+        };
+        let checked = spawn_blocking(move || directory::check(&root)).await;
+        checked.map_err(unavailable)?.map_err(unavailable)
+    }
+
+    fn path(&self, key: &str) -> Result<Path, StoreError> {
+        Path::parse(format!("{}{key}", self.prefix)).map_err(unavailable)
+    }
+
+    fn failure(&self, error: &object_store::Error) -> StoreError {
+        unavailable(s3::explain(error, &self.config.location))
+    }
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let path = self.path(key)?;
+        let read = match range.clone() {
+            Some(range) => self.objects.get_range(&path, range).await,
+            None => match self.objects.get(&path).await {
+                Ok(found) => found.bytes().await,
+                Err(error) => Err(error),
+            },
+        };
+        let error = match read {
+            Ok(bytes) => return Ok(bytes),
+            Err(error) => error,
+        };
+        let text = error.to_string();
+        if matches!(error, object_store::Error::NotFound { .. }) && !text.contains("NoSuchBucket") {
+            self.check_directory().await?;
+            return Err(StoreError::Missing(key.to_owned()));
+        }
+        // A range beyond the end of an object that was cut.
+        if let Some(range) = range
+            && (self.root.is_some() || text.contains("InvalidRange"))
+            && let Ok(found) = self.objects.head(&path).await
+            && found.size < range.end
+        {
+            return Err(StoreError::Damaged {
+                key: key.to_owned(),
+                reason: format!("it ends at byte {}", found.size),
+            });
+        }
+        Err(self.failure(&error))
+    }
+
+    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), StoreError> {
+        let bytes: usize = pieces.iter().map(Bytes::len).sum();
+        let request = async {
+            let path = self.path(key)?;
+            let written = self.objects.put(&path, pieces.into_iter().collect()).await;
+            written.map_err(|error| self.failure(&error))
+        };
+        self.run(Operation::Put, request).await?;
+        self.metrics.count_uploaded(bytes);
+        Ok(())
+    }
+
+    async fn list(&self, prefix: String) -> Result<Vec<Listed>, StoreError> {
+        if let Some(root) = self.root.clone() {
+            let listed = spawn_blocking(move || directory::list(&root, &prefix)).await;
+            return listed.map_err(unavailable)?.map_err(unavailable);
+        }
+        let (mut objects, mut found) = (self.objects.list(Some(&self.path(&prefix)?)), Vec::new());
+        while let Some(object) = objects.next().await {
+            let object = object.map_err(|error| self.failure(&error))?;
+            let location = object.location.to_string();
+            found.extend(location.strip_prefix(&self.prefix).map(|key| Listed {
+                key: key.to_owned(),
+                bytes: object.size,
+            }));
+        }
+        Ok(found)
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
+        if let Some(root) = self.root.clone() {
+            let deleted = spawn_blocking(move || directory::delete(&root, &keys)).await;
+            return deleted.map_err(unavailable)?.map_err(unavailable);
+        }
+        let mut paths: Vec<object_store::Result<Path>> = Vec::new();
+        for key in &keys {
+            paths.push(Ok(self.path(key)?));
+        }
+        let mut results = self.objects.delete_stream(Box::pin(stream::iter(paths)));
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(self.failure(&error)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A limit in bytes per second, which a transfer may exceed and then repays.
+#[derive(Default)]
+struct Rate {
+    /// 0 is no limit.
+    bytes_per_second: AtomicU64,
+    /// The bytes to repay, and when they were counted.
+    debt: Mutex<(f64, Duration)>,
+    queue: tokio::sync::Mutex<()>,
+}
+
+impl Rate {
+    async fn admit(&self, bytes: u64) {
+        /// A new limit takes effect within this time.
+        const PAUSE_MAX: Duration = Duration::from_millis(200);
+        let _turn = self.queue.lock().await;
+        while let Some(seconds) = self.try_admit(bytes, monotonic_now()) {
+            let pause = Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()));
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// The seconds to wait, if any.
+    fn try_admit(&self, bytes: u64, now: Duration) -> Option<f64> {
+        let rate = Some(self.bytes_per_second.load(Relaxed)).filter(|it| *it > 0)? as f64;
+        let (debt, counted_at) = &mut *lock(&self.debt);
+        let elapsed = now.saturating_sub(std::mem::replace(counted_at, now));
+        *debt = (*debt - rate * elapsed.as_secs_f64()).max(0.0);
+        // Timers are coarse, so a debt of a few milliseconds passes.
+        if *debt > rate / 100.0 {
+            return Some(*debt / rate - 0.005);
+        }
+        *debt += bytes as f64;
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_waits_until_the_one_before_it_is_repaid() {
+        let (rate, second) = (Rate::default(), Duration::from_secs(1));
+        assert_eq!(rate.try_admit(1 << 40, second), None);
+        rate.bytes_per_second.store(1_000, Relaxed);
+        assert_eq!(rate.try_admit(3_000, second), None);
+        assert!(rate.try_admit(1, 2 * second).is_some_and(|it| it > 1.9));
+        assert_eq!(rate.try_admit(1, 4 * second), None);
+    }
+}

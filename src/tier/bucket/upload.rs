@@ -1,0 +1,149 @@
+//! Streams an object into the store: with one request if it is small, and else in parts.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use object_store::{MultipartUpload, ObjectStoreExt};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
+
+use super::{Bucket, Client, Outcome, unavailable};
+use crate::io::ring::across_threads;
+use crate::observability::tier::Operation;
+use crate::tier::store::{StoreError, Upload};
+
+/// S3 takes up to 10,000 parts, of at least 5 MiB but for the last. Some stores need them all of one size.
+pub(super) const PART_BYTES: usize = 8 << 20;
+/// Of one upload.
+const PARTS_IN_FLIGHT_MAX: usize = 4;
+
+pub(crate) struct BucketUpload {
+    /// `None` ends the object.
+    pieces: flume::Sender<Option<Bytes>>,
+    outcome: Outcome<()>,
+}
+
+impl BucketUpload {
+    pub(super) fn start(bucket: &Bucket, key: String) -> Self {
+        let (pieces, received) = flume::bounded(1);
+        let source = Source {
+            client: bucket.client(),
+            pieces: received,
+            rest: Bytes::new(),
+        };
+        let outcome = bucket.spawn(source.upload(key));
+        Self { pieces, outcome }
+    }
+}
+
+impl Upload for BucketUpload {
+    async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
+        match across_threads(self.pieces.send_async(Some(bytes))).await {
+            Ok(()) => Ok(()),
+            Err(_) => self.outcome.wait().await,
+        }
+    }
+
+    async fn finish(self) -> Result<(), StoreError> {
+        // If nobody receives it, the outcome says why.
+        let _ = across_threads(self.pieces.send_async(None)).await;
+        self.outcome.wait().await
+    }
+}
+
+struct Source {
+    client: Arc<Client>,
+    pieces: flume::Receiver<Option<Bytes>>,
+    /// Of the last piece, for the next part.
+    rest: Bytes,
+}
+
+struct Part {
+    pieces: Vec<Bytes>,
+    bytes: usize,
+    memory: OwnedSemaphorePermit,
+}
+
+impl Source {
+    async fn upload(mut self, key: String) -> Result<(), StoreError> {
+        let client = Arc::clone(&self.client);
+        let first = self.next_part().await?;
+        if first.bytes < PART_BYTES {
+            let _memory = first.memory;
+            return client.put(&key, first.pieces).await;
+        }
+        let path = client.path(&key)?;
+        let begin = async {
+            let begun = client.objects.put_multipart(&path).await;
+            begun.map_err(|error| client.failure(&error))
+        };
+        let mut upload = client.run(Operation::Put, begin).await?;
+        let result = self.upload_parts(&mut upload, first).await;
+        if result.is_err() {
+            // The bucket's lifecycle rule removes what this leaves.
+            let _ = upload.abort().await;
+        }
+        result
+    }
+
+    async fn upload_parts(
+        &mut self,
+        upload: &mut Box<dyn MultipartUpload>,
+        mut part: Part,
+    ) -> Result<(), StoreError> {
+        let mut in_flight = JoinSet::new();
+        while part.bytes > 0 {
+            let (client, bytes, memory) = (Arc::clone(&self.client), part.bytes, part.memory);
+            let sent = upload.put_part(part.pieces.into_iter().collect());
+            in_flight.spawn(async move {
+                let _memory = memory;
+                let request = async { sent.await.map_err(|error| client.failure(&error)) };
+                let result = client.run(Operation::Put, request).await;
+                result.map(|()| client.metrics.count_uploaded(bytes))
+            });
+            while in_flight.len() >= PARTS_IN_FLIGHT_MAX
+                && let Some(result) = in_flight.join_next().await
+            {
+                result.map_err(unavailable)??;
+            }
+            if bytes < PART_BYTES {
+                break;
+            }
+            part = self.next_part().await?;
+        }
+        while let Some(result) = in_flight.join_next().await {
+            result.map_err(unavailable)??;
+        }
+        let client = &self.client;
+        let complete = async {
+            let completed = upload.complete().await;
+            completed.map(drop).map_err(|error| client.failure(&error))
+        };
+        client.run(Operation::Put, complete).await
+    }
+
+    /// Only the last one is shorter than [`PART_BYTES`].
+    async fn next_part(&mut self) -> Result<Part, StoreError> {
+        let memory = Arc::clone(&self.client.parts).acquire_owned().await;
+        let mut part = Part {
+            pieces: Vec::new(),
+            bytes: 0,
+            memory: memory.map_err(unavailable)?,
+        };
+        while part.bytes < PART_BYTES {
+            if self.rest.is_empty() {
+                let received = self.pieces.recv_async().await;
+                let Some(piece) = received.map_err(|_| unavailable("the upload was given up"))?
+                else {
+                    break;
+                };
+                self.client.copy_rate.admit(piece.len() as u64).await;
+                self.rest = piece;
+            }
+            let len = self.rest.len().min(PART_BYTES - part.bytes);
+            part.pieces.push(self.rest.split_to(len));
+            part.bytes += len;
+        }
+        Ok(part)
+    }
+}

@@ -1,0 +1,156 @@
+//! What a restore needs beside the partitions' objects. These objects are JSON behind a magic, a version and a CRC-32C,
+//! and are overwritten when they change.
+//!
+//! ```text
+//! catalogs/CLUSTER_ID/metadata         a Catalog, from one node
+//! catalogs/CLUSTER_ID/ends-NODE-SHARD  a Progress with the high watermarks of one core
+//! catalogs/CLUSTER_ID/offsets-N        a Progress with the groups of one partition of the offsets topic
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::keys::Origin;
+use super::store::{Store, StoreError};
+use crate::base::{NodeId, Offset, PartitionIndex, ProducerId, ShardId, TopicId};
+use crate::config::Entries;
+use crate::security::image::SecurityChange;
+use crate::storage::framing::{frame, unframe};
+
+pub(crate) const CATALOGS: &str = "catalogs";
+const MAGIC: &[u8; 4] = b"RMTC";
+
+/// An object's contents, and when they were written.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Saved<T> {
+    pub saved_at_ms: i64,
+    pub contents: T,
+}
+
+/// It holds no credentials and no broker settings.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Catalog {
+    pub topics: Vec<SavedTopic>,
+    pub group_configs: BTreeMap<String, Entries>,
+    /// ACLs and quotas.
+    pub security: Vec<SecurityChange>,
+    pub next_producer_id: ProducerId,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SavedTopic {
+    pub name: String,
+    pub id: TopicId,
+    pub partition_count: i32,
+    pub replication_factor: i16,
+    pub configs: Entries,
+    /// The retention that it took from the brokers. A cluster with shorter defaults must not expire its records.
+    pub inherited: Entries,
+    pub is_tiered: bool,
+    pub generation: u32,
+    pub origins: Vec<Origin>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// Of the core's replicas of tiered partitions.
+    pub high_watermarks: Vec<(TopicId, PartitionIndex, Offset)>,
+    /// In tiered topics.
+    pub offsets: Vec<SavedOffsets>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SavedOffsets {
+    pub group: String,
+    pub topic_id: TopicId,
+    pub offsets: Vec<(PartitionIndex, Offset)>,
+}
+
+pub(crate) fn catalog_key(cluster_id: &str) -> String {
+    format!("{CATALOGS}/{cluster_id}/metadata")
+}
+
+pub(crate) fn ends_key(cluster_id: &str, node: NodeId, shard: ShardId) -> String {
+    format!("{CATALOGS}/{cluster_id}/ends-{node}-{shard}")
+}
+
+pub(crate) fn offsets_key(cluster_id: &str, coordinator: PartitionIndex) -> String {
+    format!("{CATALOGS}/{cluster_id}/offsets-{coordinator}")
+}
+
+pub(crate) fn encode(contents: &impl Serialize, saved_at_ms: i64) -> Bytes {
+    let saved = Saved {
+        saved_at_ms,
+        contents,
+    };
+    let json = serde_json::to_vec(&saved).expect("catalogs have string keys and go to memory");
+    frame(MAGIC, &json).into()
+}
+
+async fn load<T: DeserializeOwned + Send + 'static>(
+    store: &impl Store,
+    key: String,
+) -> Result<Saved<T>, StoreError> {
+    let decode = |bytes: Bytes| {
+        let json = unframe(MAGIC, &bytes)?;
+        serde_json::from_slice(json).map_err(|error| error.to_string())
+    };
+    store.get(key, None, decode).await
+}
+
+/// The ids of the clusters that have a catalog.
+pub(crate) async fn list_clusters(store: &impl Store) -> Result<Vec<String>, StoreError> {
+    let listed = store.list(CATALOGS.to_owned()).await?;
+    let id = |key: &str| {
+        let id = key.split('/').nth(1)?;
+        (catalog_key(id) == key).then(|| id.to_owned())
+    };
+    Ok(listed.iter().filter_map(|it| id(&it.key)).collect())
+}
+
+pub(crate) async fn load_catalog(
+    store: &impl Store,
+    cluster_id: &str,
+) -> Result<Saved<Catalog>, StoreError> {
+    load(store, catalog_key(cluster_id)).await
+}
+
+/// What all cores have saved.
+#[derive(Debug, Default)]
+pub(crate) struct LastProgress {
+    pub high_watermarks: BTreeMap<(TopicId, PartitionIndex), Offset>,
+    pub offsets: Vec<SavedOffsets>,
+    /// The objects that were left out.
+    pub problems: Vec<String>,
+}
+
+pub(crate) async fn load_progress(
+    store: &impl Store,
+    cluster_id: &str,
+) -> Result<LastProgress, StoreError> {
+    let mut last = LastProgress::default();
+    for listed in store.list(format!("{CATALOGS}/{cluster_id}")).await? {
+        // A directory lists unfinished uploads too.
+        if listed.key == catalog_key(cluster_id) || listed.key.contains('#') {
+            continue;
+        }
+        let saved: Saved<Progress> = match load(store, listed.key).await {
+            Ok(saved) => saved,
+            Err(error @ StoreError::Unavailable(_)) => return Err(error),
+            Err(error) => {
+                last.problems.push(error.to_string());
+                continue;
+            }
+        };
+        for (topic_id, partition, offset) in saved.contents.high_watermarks {
+            let known = last.high_watermarks.entry((topic_id, partition));
+            let known = known.or_default();
+            *known = offset.max(*known);
+        }
+        last.offsets.extend(saved.contents.offsets);
+    }
+    Ok(last)
+}

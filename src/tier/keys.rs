@@ -1,0 +1,120 @@
+//! The names of objects, below the prefix of `ringmain.tier.url`.
+//!
+//! ```text
+//! CLUSTER_ID/TOPIC_ID/PARTITION/STAMP/BASE.log     batches, as in a segment file
+//! CLUSTER_ID/TOPIC_ID/PARTITION/STAMP/BASE.meta    their index, aborted transactions and producers
+//! CLUSTER_ID/TOPIC_ID/PARTITION/STAMP/manifest     all objects of the partition
+//! ```
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::manifest::Object;
+use crate::base::{LeaderEpoch, TopicId};
+use crate::storage::log_manager::PartitionKey;
+
+pub(crate) const MANIFEST: &str = "manifest";
+
+/// Names one attempt of a leader to change the manifest, so no key is written twice. A commit needs a higher stamp than
+/// the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Stamp {
+    /// Of the topic. It rises when tiering is switched off, and with a restore.
+    pub generation: u32,
+    pub leader_epoch: LeaderEpoch,
+    /// A sole replica keeps its leader epoch over a restart.
+    pub broker_epoch: i64,
+    pub serial: u64,
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (generation, serial) = (self.generation, self.serial);
+        write!(
+            f,
+            "{generation}-{}-{}-{serial}",
+            self.leader_epoch, self.broker_epoch
+        )
+    }
+}
+
+impl Stamp {
+    /// `None` for a key that no leader has written.
+    pub fn of_key(key: &str) -> Option<Self> {
+        let mut numbers = key.rsplit('/').nth(1)?.splitn(4, '-');
+        Some(Self {
+            generation: numbers.next()?.parse().ok()?,
+            leader_epoch: LeaderEpoch(numbers.next()?.parse().ok()?),
+            broker_epoch: numbers.next()?.parse().ok()?,
+            serial: numbers.next()?.parse().ok()?,
+        })
+    }
+}
+
+/// A topic from which another one was restored. Its objects are read in place.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Origin {
+    pub cluster_id: String,
+    pub topic_id: TopicId,
+    /// Of its objects.
+    pub generation: u32,
+    /// Whether its objects may be deleted.
+    pub is_adopted: bool,
+}
+
+impl Origin {
+    pub fn prefix(&self) -> String {
+        topic_prefix(&self.cluster_id, self.topic_id)
+    }
+}
+
+pub(crate) fn topic_prefix(cluster_id: &str, topic_id: TopicId) -> String {
+    format!("{cluster_id}/{topic_id}")
+}
+
+/// Where the objects of one partition are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub cluster_id: Arc<str>,
+    pub key: PartitionKey,
+    pub generation: u32,
+    /// By generation.
+    pub origins: Vec<Origin>,
+}
+
+impl Place {
+    pub fn manifest_key(&self, stamp: Stamp) -> String {
+        format!("{}/{MANIFEST}", self.folder(stamp))
+    }
+
+    pub fn log_key(&self, object: &Object) -> String {
+        format!("{}/{:020}.log", self.folder(object.stamp), object.base.0)
+    }
+
+    pub fn meta_key(&self, object: &Object) -> String {
+        format!("{}/{:020}.meta", self.folder(object.stamp), object.base.0)
+    }
+
+    /// The partition's own prefix, and those of the origins that are `wanted`.
+    pub fn prefixes(&self, wanted: impl Fn(&Origin) -> bool) -> Vec<String> {
+        let origins = self.origins.iter().filter(|it| wanted(it));
+        let own = topic_prefix(&self.cluster_id, self.key.topic_id);
+        let topics = origins.map(Origin::prefix).chain([own]);
+        topics
+            .map(|topic| format!("{topic}/{}", self.key.partition))
+            .collect()
+    }
+
+    fn folder(&self, stamp: Stamp) -> String {
+        let mut origins = self.origins.iter();
+        let topic = match origins.find(|it| it.generation == stamp.generation) {
+            Some(origin) => origin.prefix(),
+            None => topic_prefix(&self.cluster_id, self.key.topic_id),
+        };
+        format!("{topic}/{}/{stamp}", self.key.partition)
+    }
+}

@@ -1,0 +1,78 @@
+//! What tiered storage needs of an object store.
+//!
+//! An object is complete or absent, and can be read once its write has succeeded. A request that failed may still take
+//! effect, at any later time. A listing may lack objects, which only delays their deletion.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::keys::{Place, Stamp};
+use super::manifest::{Manifest, Meta, Object};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum StoreError {
+    /// It is down, slow or throttling, or refuses the credentials.
+    #[error("the object store is unavailable: {0}")]
+    Unavailable(String),
+    #[error("the object {0} is missing")]
+    Missing(String),
+    #[error("the object {key} is damaged: {reason}")]
+    Damaged { key: String, reason: String },
+}
+
+impl From<StoreError> for String {
+    fn from(error: StoreError) -> Self {
+        error.to_string()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Listed {
+    pub key: String,
+    pub bytes: u64,
+}
+
+/// No method blocks its thread.
+pub(crate) trait Store {
+    type Upload: Upload;
+
+    /// `decode` runs on the store's threads. Its error means that the object is damaged.
+    async fn get<T: Send + 'static>(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        decode: impl FnOnce(Bytes) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, StoreError>;
+
+    async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError>;
+
+    /// For an object that is too large for memory.
+    fn upload(&self, key: String) -> Self::Upload;
+
+    /// All keys that begin with `prefix` and a slash, in no order.
+    async fn list(&self, prefix: String) -> Result<Vec<Listed>, StoreError>;
+
+    /// A key that does not exist is no error.
+    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError>;
+
+    async fn get_manifest(&self, place: &Place, stamp: Stamp) -> Result<Manifest, StoreError> {
+        let decode = move |bytes: Bytes| Manifest::decode(&bytes, stamp);
+        self.get(place.manifest_key(stamp), None, decode).await
+    }
+
+    async fn get_meta(&self, place: &Place, object: &Object) -> Result<Meta, StoreError> {
+        let stamp = object.stamp;
+        let decode = move |bytes: Bytes| Meta::decode(&bytes, stamp);
+        self.get(place.meta_key(object), None, decode).await
+    }
+}
+
+/// Dropping it aborts the upload.
+pub(crate) trait Upload {
+    /// Resolves when there is room for more.
+    async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError>;
+
+    /// Resolves when the object is durable.
+    async fn finish(self) -> Result<(), StoreError>;
+}

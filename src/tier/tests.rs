@@ -1,0 +1,322 @@
+//! The formats, the directory store, and the S3 client against a mock on loopback.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_lite::future::block_on;
+
+use super::bucket::Bucket;
+use super::keys::Stamp;
+use super::manifest::{Batches, Manifest, Meta, Object};
+use super::store::{Store, StoreError, Upload};
+use crate::base::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use crate::config::tier::{Credentials, Location, S3Config, StoreConfig};
+use crate::protocol::batch::{self, Compression};
+use crate::protocol::builder::BatchBuilder;
+use crate::storage::BatchView;
+
+const STAMP: Stamp = Stamp {
+    generation: 1,
+    leader_epoch: LeaderEpoch(2),
+    broker_epoch: 3,
+    serial: 4,
+};
+
+fn manifest() -> Manifest {
+    Manifest {
+        stamp: STAMP,
+        start: Offset(5),
+        end: Offset(9),
+        end_epoch: LeaderEpoch(2),
+        objects: vec![Object {
+            stamp: STAMP,
+            base: Offset(0),
+            end: Offset(9),
+            end_epoch: LeaderEpoch(2),
+            bytes: 100,
+            max_timestamp: 7,
+            aged_from: 8,
+        }],
+        epochs: vec![(LeaderEpoch(2), Offset(5))],
+    }
+}
+
+/// Three batches of two records each, in one range.
+fn batches() -> (Vec<u8>, Meta) {
+    let mut meta = Meta {
+        stamp: STAMP,
+        ranges: Vec::new(),
+        aborted: vec![(ProducerId(6), Offset(2), Offset(3))],
+        producers: vec![9],
+    };
+    let mut all = Vec::new();
+    for base in [0, 2, 4] {
+        let mut builder = BatchBuilder::new(TimestampMs(base));
+        builder.push(TimestampMs(base), None, Some(b"a"), &[]);
+        builder.push(TimestampMs(base), None, Some(b"b"), &[]);
+        let mut bytes = bytes::BytesMut::from(&builder.build(Compression::None)[..]);
+        batch::assign(&mut bytes, Offset(base), LeaderEpoch(2));
+        meta.add(&BatchView::whole(&bytes).unwrap(), 1 << 20);
+        all.extend_from_slice(&bytes);
+    }
+    (all, meta)
+}
+
+/// Buckets outlive releases, so these bytes must stay readable.
+#[test]
+fn the_formats_do_not_change() {
+    let stamp = [1, 4, 6, 4];
+    let object = [&stamp[..], &[0, 18, 4, 100, 14, 16]].concat();
+    let body = [&stamp[..], &[10, 18, 4, 1], &object, &[1, 4, 10]].concat();
+    let encoded = manifest().encode();
+    assert_eq!(
+        (&encoded[..8], &encoded[12..]),
+        (&b"RMTM\0\0\0\x01"[..], &body[..])
+    );
+    assert_eq!(Manifest::decode(&encoded, STAMP), Ok(manifest()));
+
+    let mut meta = batches().1;
+    (meta.ranges[0].bytes, meta.ranges[0].checksum) = (50, 60);
+    let body = [&stamp[..], &[1, 0, 50, 12, 8, 60, 1, 12, 4, 6, 1, 9]].concat();
+    let encoded = meta.encode();
+    assert_eq!(
+        (&encoded[..8], &encoded[12..]),
+        (&b"RMTI\0\0\0\x01"[..], &body[..])
+    );
+    assert_eq!(Stamp::of_key("c/t/0/1-2-3-4/manifest"), Some(STAMP));
+}
+
+#[test]
+fn any_changed_or_missing_byte_is_noticed() {
+    let (bytes, meta) = batches();
+    let is_read = |bytes: &[u8]| Batches::decode(bytes.to_vec().into(), &meta.ranges[0]).is_ok();
+    let is_manifest = |bytes: &[u8]| Manifest::decode(bytes, STAMP).is_ok();
+    let is_meta = |bytes: &[u8]| Meta::decode(bytes, STAMP).is_ok();
+    type Check<'a> = &'a dyn Fn(&[u8]) -> bool;
+    let objects: [(Vec<u8>, Check<'_>); 3] = [
+        (bytes, &is_read),
+        (manifest().encode().to_vec(), &is_manifest),
+        (meta.encode().to_vec(), &is_meta),
+    ];
+    for (intact, is_accepted) in objects {
+        assert!(is_accepted(&intact));
+        for at in 0..intact.len() {
+            let mut changed = intact.clone();
+            changed[at] ^= 0x20;
+            assert!(
+                !is_accepted(&changed) && !is_accepted(&intact[..at]),
+                "{at}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_read_takes_whole_visible_batches_within_its_limit() {
+    let (bytes, meta) = batches();
+    let one = bytes.len() / 3;
+    let batches = Batches::decode(bytes.into(), &meta.ranges[0]).unwrap();
+    // From, until, the limit, whether one batch may exceed it; batches and the offset behind them.
+    for row in [
+        (0, 9, 3 * one, false, 3, 6),
+        (3, 9, 3 * one, false, 2, 6),
+        (0, 5, 3 * one, true, 2, 4),
+        (0, 9, 2 * one - 1, false, 1, 2),
+        (1, 9, 1, true, 1, 2),
+        (1, 9, 1, false, 0, 1),
+        (2, 3, 3 * one, true, 0, 2),
+    ] {
+        let (found, end) = batches.select((Offset(row.0), Offset(row.1)), row.2, row.3);
+        assert_eq!((found.len(), end), (row.4 * one, Offset(row.5)), "{row:?}");
+    }
+    let aborted = |from, until| meta.aborted_within(Offset(from), Offset(until)).len();
+    assert_eq!(
+        [aborted(0, 2), aborted(0, 3), aborted(3, 6), aborted(4, 6)],
+        [0, 1, 1, 0]
+    );
+}
+
+fn open(location: Location) -> Bucket {
+    let config = StoreConfig {
+        url: "test".to_owned(),
+        location,
+        threads: 1,
+        upload_bytes: 0,
+    };
+    Bucket::open(config, Arc::default()).unwrap()
+}
+
+fn read(
+    bucket: &Bucket,
+    key: &str,
+    range: Option<std::ops::Range<u64>>,
+) -> Result<Bytes, StoreError> {
+    block_on(bucket.get(key.to_owned(), range, Ok))
+}
+
+#[test]
+fn a_directory_holds_objects_of_any_size_and_tells_an_outage_from_a_missing_one() {
+    let home = tempfile::tempdir().unwrap();
+    let root = home.path().join("a store");
+    let bucket = open(Location::Directory(root.clone()));
+    bucket.create().unwrap();
+    let piece = Bytes::from_iter((0..1 << 20).map(|it: u32| (it % 251) as u8));
+    for (key, pieces) in [("t/0/a", 0), ("t/0/b", 8), ("t/0/c", 17)] {
+        let mut upload = bucket.upload(key.to_owned());
+        (0..pieces).for_each(|_| block_on(upload.write(piece.clone())).unwrap());
+        block_on(upload.finish()).unwrap();
+        assert!(
+            read(&bucket, key, None).unwrap() == piece.repeat(pieces),
+            "{key}"
+        );
+    }
+    assert_eq!(read(&bucket, "t/0/c", Some(3..5)).unwrap(), piece[3..5]);
+    let beyond = read(&bucket, "t/0/b", Some(9 << 20..10 << 20));
+    assert!(
+        matches!(beyond, Err(StoreError::Damaged { .. })),
+        "{beyond:?}"
+    );
+    assert!(matches!(
+        read(&bucket, "t/0/d", None),
+        Err(StoreError::Missing(_))
+    ));
+
+    let moved = home.path().join("moved");
+    std::fs::rename(&root, &moved).unwrap();
+    assert!(matches!(
+        read(&bucket, "t/0/a", None),
+        Err(StoreError::Unavailable(_))
+    ));
+    assert!(block_on(bucket.put("t/0/d".to_owned(), piece)).is_err() && !root.exists());
+    std::fs::rename(&moved, &root).unwrap();
+
+    // What a crash leaves of an upload.
+    std::fs::write(root.join("t/0/e#1"), "part").unwrap();
+    let listed = block_on(bucket.list("t".to_owned())).unwrap();
+    assert_eq!(listed.len(), 4);
+    block_on(bucket.delete(listed.into_iter().map(|it| it.key).collect())).unwrap();
+    assert!(root.exists() && !root.join("t").exists());
+}
+
+/// The heads of the requests that a mock has got.
+type Heads = Arc<Mutex<Vec<String>>>;
+
+/// An HTTP server for requests without a body. `respond` gets a request's head and number.
+fn mock(respond: fn(&str, usize) -> (u16, String)) -> (String, Heads) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (url, heads) = (
+        format!("http://{}", listener.local_addr().unwrap()),
+        Heads::default(),
+    );
+    let seen = Arc::clone(&heads);
+    std::thread::spawn(move || {
+        for (number, stream) in listener.incoming().map_while(Result::ok).enumerate() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = Vec::from_iter(lines.take_while(|it| !it.is_empty())).join("\n");
+            let (status, body) = respond(&head, number);
+            seen.lock().unwrap().push(head);
+            let length = body.len();
+            let head =
+                format!("HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {length}");
+            let _ = write!(&stream, "{head}\r\n\r\n{body}");
+        }
+    });
+    (url, heads)
+}
+
+fn s3(endpoint: String, credentials: Credentials) -> Bucket {
+    open(Location::S3(S3Config {
+        bucket: "bucket".to_owned(),
+        prefix: "prefix".to_owned(),
+        endpoint,
+        region: "us-east-1".to_owned(),
+        is_path_style: true,
+        ca_file: None,
+        request_timeout: Duration::from_secs(60),
+        credentials,
+    }))
+}
+
+fn keys() -> Credentials {
+    Credentials::Keys {
+        id: "the-id".to_owned(),
+        secret: "hunter2".to_owned(),
+    }
+}
+
+fn page(key: &str, token: &str) -> (u16, String) {
+    let contents = format!(
+        "<Contents><Key>prefix/{key}</Key><Size>3</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+    );
+    (
+        200,
+        format!("<ListBucketResult>{contents}{token}</ListBucketResult>"),
+    )
+}
+
+#[test]
+fn a_listing_outlasts_throttling_and_takes_all_pages() {
+    let (url, heads) = mock(
+        |head, number| match head.contains("continuation-token=more") {
+            _ if number == 0 => (503, "<Error><Code>SlowDown</Code></Error>".to_owned()),
+            false => page("t/a", "<NextContinuationToken>more</NextContinuationToken>"),
+            true => page("t/b", ""),
+        },
+    );
+    let listed = block_on(s3(url, keys()).list("t".to_owned())).unwrap();
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|it| &it.key)),
+        ["t/a", "t/b"]
+    );
+    let heads = heads.lock().unwrap();
+    assert!(
+        heads
+            .iter()
+            .all(|it| it.contains("prefix=prefix%2Ft%2F") && it.contains("the-id/"))
+    );
+}
+
+#[test]
+fn a_refusal_is_named_without_the_rest_of_its_body() {
+    let (url, _) = mock(|head, _| {
+        match head.contains("/denied") {
+        true => (403, "<Error><Code>SignatureDoesNotMatch</Code><Message>not hunter2</Message><StringToSign>private</StringToSign></Error>".to_owned()),
+        false if head.contains("/absent") => (404, "<Error><Code>NoSuchKey</Code></Error>".to_owned()),
+        false => (404, "<Error><Code>NoSuchBucket</Code></Error>".to_owned()),
+    }
+    });
+    let bucket = s3(url, keys());
+    let error = |key| read(&bucket, key, None).unwrap_err().to_string();
+    let denied = error("denied");
+    assert!(
+        denied.contains("SignatureDoesNotMatch") && denied.contains("check the credentials"),
+        "{denied}"
+    );
+    assert!(
+        !denied.contains("hunter2") && !denied.contains("private"),
+        "{denied}"
+    );
+    assert_eq!(error("absent"), "the object absent is missing");
+    assert!(error("other").contains("create the bucket"));
+}
+
+#[test]
+fn an_instance_role_comes_from_the_address_that_the_setting_names() {
+    let (metadata_url, asked) = mock(|head, _| {
+        let role = r#"{"AccessKeyId":"role-id","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
+        let body = match head.contains("security-credentials/the-role") {
+            true => role,
+            false => "the-role",
+        };
+        (200, body.to_owned())
+    });
+    let (url, heads) = mock(|_, _| page("t/a", ""));
+    let bucket = s3(url, Credentials::InstanceRole { metadata_url });
+    assert!(asked.lock().unwrap().is_empty());
+    assert_eq!(block_on(bucket.list("t".to_owned())).unwrap().len(), 1);
+    assert!(asked.lock().unwrap()[0].starts_with("PUT /latest/api/token"));
+    assert!(heads.lock().unwrap()[0].contains("role-id/"));
+}
