@@ -42,5 +42,6 @@ mod scaling;
 mod security;
 mod silent_sockets;
 mod startup;
+mod tiering;
 mod versions;
 mod voters;

@@ -4,6 +4,7 @@
 //! - `RINGMAIN_FAULT_NODES`: 3 by default.
 //! - `RINGMAIN_FAULT_CONTROLLERS`: so many dedicated controllers beside those nodes, which are then only brokers.
 //! - `RINGMAIN_FAULT_SECURED`: with 1, peers and clients authenticate, and clients work under ACLs.
+//! - `RINGMAIN_FAULT_TIERED`: with 1, the topic is tiered to a MinIO, which is killed during some of the faults.
 //! - `RINGMAIN_FAULT_SEED`: repeats the order of faults, but not their timing; random by default.
 //! - `RINGMAIN_FAULT_CLIENT_DEBUG`: librdkafka's `debug` setting, such as `cgrp,eos`.
 
@@ -17,7 +18,7 @@ mod writers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -26,6 +27,7 @@ use serde_json::json;
 
 use crate::harness::network::Network;
 use crate::harness::node::Node;
+use crate::harness::object_store::ObjectStore;
 use crate::harness::replicas::latest_values;
 use crate::harness::security::{APP, Operation, Peers, Resource};
 use crate::harness::{Cluster, wait_equal, wait_for};
@@ -82,6 +84,11 @@ fn clients_lose_nothing_while_nodes_fail() {
     if !is_unavailable("the fault run's second disk", true) {
         cluster[2].add_second_disk(2 << 30);
     }
+    if variable("RINGMAIN_FAULT_TIERED", 0) != 0 {
+        let store = ObjectStore::minio(&cluster);
+        cluster.nodes.iter_mut().for_each(|it| store.configure(it));
+        cluster.store = Some(store);
+    }
     cluster.revive();
     cluster.wait_healthy();
     let (writers, readers) = start_clients(&cluster, seed);
@@ -96,12 +103,20 @@ fn check_end_state(cluster: &mut Cluster, mut writers: Workers, mut readers: Wor
     check_history(&mut readers);
     let keys = latest_values(&cluster.batches(COMPACTED));
     assert_eq!(keys, readers.shared.state().keys, "the compacted topic");
+    if let Some(store) = &cluster.store {
+        assert!(!store.logs().is_empty(), "nothing was uploaded");
+        cluster.run("tier verify");
+    }
     cluster.stop_and_compare(&[COMPACTED]);
 }
 
 fn start_clients(cluster: &Cluster, seed: u64) -> (Workers, Workers) {
+    let tiered = match cluster.store {
+        Some(_) => " -c remote.storage.enable=true -c segment.ms=1000 -c local.retention.bytes=1",
+        None => "",
+    };
     cluster.run(&format!(
-        "topic create {EVENTS} -p {PARTITIONS} -c segment.bytes=1048576"
+        "topic create {EVENTS} -p {PARTITIONS} -c segment.bytes=1048576{tiered}"
     ));
     cluster.run(&format!(
         "topic create {COMPACTED} -p 1 -c cleanup.policy=compact -c segment.ms=1000 \
@@ -199,6 +214,12 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
             jiff::Timestamp::now(),
             number + 1
         );
+        let stops_store = cluster.store.is_some() && random.random_bool(0.4);
+        if let Some(store) = cluster.store.as_mut().filter(|_| stops_store) {
+            eprintln!("  and the store is killed");
+            store.stop();
+            store.resume_after(Duration::from_millis(random.random_range(500..4_000)));
+        }
         fault.inject(cluster, network, &nodes, &mut random);
         if fault == Fault::FullDisk {
             wait_for_progress(cluster, clients);

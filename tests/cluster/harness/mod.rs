@@ -5,6 +5,7 @@ pub mod disk;
 pub mod names;
 pub mod network;
 pub mod node;
+pub mod object_store;
 pub mod reassigning;
 pub mod replicas;
 pub mod requests;
@@ -50,6 +51,8 @@ const SETTINGS: &[(&str, &str)] = &[
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub security: Option<Security>,
+    /// Of a fault run with tiered storage.
+    pub store: Option<object_store::ObjectStore>,
     home: TempDir,
     subnet: String,
     /// Keeps other tests out of the subnet.
@@ -79,6 +82,7 @@ impl Cluster {
         let mut cluster = Self {
             nodes: Vec::new(),
             security: None,
+            store: None,
             home: temp_dir(),
             subnet,
             _reservation: reservation,

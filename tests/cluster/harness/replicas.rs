@@ -9,7 +9,7 @@ use crate::support::batch::Received;
 
 impl Cluster {
     /// Waits for full ISRs, stops all nodes, and verifies and compares their logs.
-    /// Replicas of `cleaned` and of internal topics may have removed different records.
+    /// Replicas of `cleaned`, internal and tiered topics may have removed different records.
     pub fn stop_and_compare(&mut self, cleaned: &[&str]) {
         self.wait_healthy();
         let topics = self[1].metadata().topics;
@@ -40,7 +40,7 @@ impl Cluster {
                             latest_values(&leader) == latest_values(&replica),
                             "keys of {what} differ"
                         );
-                    } else if !topic.is_internal {
+                    } else if !topic.is_internal && self.store.is_none() {
                         assert_eq!(leader.len(), replica.len(), "batches of {what}");
                         assert!(leader == replica, "batches of {what} differ");
                     }

@@ -1,0 +1,147 @@
+//! The object store of a cluster with tiered storage: a directory, or a MinIO that `.ci/packages` installs.
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::node::{Node, signal};
+use super::{Cluster, wait_until};
+use crate::support::temp_dir;
+
+pub const SECRET: &str = "a-secret-of-the-store";
+const MINIO_PORT: u16 = 19099;
+
+pub struct ObjectStore {
+    home: TempDir,
+    /// Of MinIO.
+    address: Option<String>,
+    process: Option<Child>,
+}
+
+impl ObjectStore {
+    pub fn directory() -> Self {
+        Self {
+            home: temp_dir(),
+            address: None,
+            process: None,
+        }
+    }
+
+    /// On the address that the test has in the cluster's subnet.
+    pub fn minio(cluster: &Cluster) -> Self {
+        let mut store = Self::directory();
+        store.address = Some(format!("{}.254:{MINIO_PORT}", cluster.subnet));
+        // MinIO takes a folder for a bucket.
+        fs::create_dir_all(store.root()).unwrap();
+        store.resume();
+        store
+    }
+
+    /// With MinIO, each object is a folder below it.
+    pub fn root(&self) -> PathBuf {
+        self.home.path().join("data/bucket")
+    }
+
+    /// Takes effect at the node's next start.
+    pub fn configure(&self, node: &mut Node) {
+        node.set("remote.log.manager.task.interval.ms", "200");
+        node.set("ringmain.tier.catalog.interval.ms", "200");
+        node.set("ringmain.tier.sweep.interval.ms", "2000");
+        let Some(address) = &self.address else {
+            return node.set(
+                "ringmain.tier.url",
+                &format!("file://{}", self.root().display()),
+            );
+        };
+        node.set("ringmain.tier.url", "s3://bucket/some/prefix");
+        node.set("ringmain.tier.s3.endpoint", &format!("http://{address}"));
+        node.set("ringmain.tier.s3.access.key.id", "ringmain");
+        node.set("ringmain.tier.s3.secret.access.key", SECRET);
+    }
+
+    /// Kills MinIO, or takes the directory away.
+    pub fn stop(&mut self) {
+        match self.process.take() {
+            Some(mut process) => {
+                signal(&process, libc::SIGKILL);
+                process.wait().unwrap();
+            }
+            None => fs::rename(self.root(), self.home.path().join("away")).unwrap(),
+        }
+    }
+
+    pub fn resume(&mut self) {
+        let Some(address) = self.address.clone() else {
+            return fs::rename(self.home.path().join("away"), self.root()).unwrap();
+        };
+        self.resume_after(Duration::ZERO);
+        wait_until("minio, which .ci/packages installs", || {
+            is_healthy(&address)
+        });
+    }
+
+    /// Returns at once. Only for MinIO.
+    pub fn resume_after(&mut self, pause: Duration) {
+        let address = self.address.as_ref().expect("MinIO");
+        let log = File::create(self.home.path().join("minio.log")).unwrap();
+        let process = Command::new("sh")
+            .args(["-c", r#"sleep "$0" && exec minio "$@""#])
+            .arg(pause.as_secs_f32().to_string())
+            .args(["server", "--address", address])
+            .arg(self.home.path().join("data"))
+            .env("HOME", self.home.path())
+            .envs([
+                ("MINIO_ROOT_USER", "ringmain"),
+                ("MINIO_ROOT_PASSWORD", SECRET),
+            ])
+            .envs(["UPDATE", "BROWSER", "CALLHOME_ENABLE"].map(|it| (format!("MINIO_{it}"), "off")))
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn();
+        self.process = Some(process.unwrap());
+    }
+
+    /// The objects with batches, by their first offset.
+    pub fn logs(&self) -> Vec<PathBuf> {
+        let mut found = self.objects(".log");
+        found.sort_by_key(|it| it.file_name().map(ToOwned::to_owned));
+        found
+    }
+
+    pub fn objects(&self, suffix: &str) -> Vec<PathBuf> {
+        fn below(dir: &Path, suffix: &str) -> Vec<PathBuf> {
+            let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+            let found = entries.map(|it| it.path()).flat_map(|path| {
+                match path.to_string_lossy().ends_with(suffix) {
+                    true => vec![path],
+                    false => below(&path, suffix),
+                }
+            });
+            found.collect()
+        }
+        below(&self.root(), suffix)
+    }
+}
+
+fn is_healthy(address: &str) -> bool {
+    let mut response = String::new();
+    let asked = TcpStream::connect(address).and_then(|mut it| {
+        it.write_all(b"GET /minio/health/cluster HTTP/1.0\r\nHost: minio\r\n\r\n")?;
+        it.read_to_string(&mut response)
+    });
+    asked.is_ok() && response.contains(" 200 ")
+}
+
+impl Drop for ObjectStore {
+    fn drop(&mut self) {
+        if self.process.is_some() {
+            self.stop();
+        }
+        self.home.disable_cleanup(std::thread::panicking());
+    }
+}
