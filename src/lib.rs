@@ -28,11 +28,15 @@ pub mod broker;
 pub mod admin;
 pub mod client;
 
+mod mirror;
+
 mod console;
 
 mod node;
 
 pub mod cli;
 
+#[cfg(fuzzing)]
+pub use mirror::fuzzing as mirror_fuzzing;
 #[cfg(fuzzing)]
 pub use node::fuzzing as node_fuzzing;

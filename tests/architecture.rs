@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders of `src`, lowest first. Each may import those before it, but for the rows below.
-const LAYERS: [&str; 18] = [
+const LAYERS: [&str; 19] = [
     "base",
     "config",
     "observability",
@@ -21,6 +21,7 @@ const LAYERS: [&str; 18] = [
     "broker",
     "admin",
     "client",
+    "mirror",
     "console",
     "node",
     "cli",

@@ -297,7 +297,7 @@ impl AdminState {
         }
     }
 
-    pub(super) fn metrics(&self) -> &MetricsRegistry {
+    pub(crate) fn metrics(&self) -> &MetricsRegistry {
         &self.0.metrics
     }
 

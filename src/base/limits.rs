@@ -9,6 +9,18 @@ pub const DISK_BLOCK_BYTES: usize = 4096;
 /// INVALID_TOPIC_EXCEPTION.
 pub const TOPIC_NAME_CHARS_MAX: usize = 249;
 
+/// Links of a cluster; each takes three threads on every node. Beyond it: INVALID_REQUEST.
+pub(crate) const LINKS_MAX: usize = 32;
+
+/// A request of `ringmain link`, with its key and trust stores, in bytes. Beyond it: INVALID_REQUEST.
+pub(crate) const LINK_REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// Offsets that a mirror skips at once; each 2^31 of them take a segment. Beyond it, the partition stops.
+pub(crate) const MIRROR_GAP_OFFSETS_MAX: i64 = 1 << 42;
+
+/// Transactions that are open in one mirror partition. Beyond it, the partition stops.
+pub(crate) const MIRROR_OPEN_TRANSACTIONS_MAX: usize = 100_000;
+
 /// The fixed part of a record batch of magic 2, in bytes (Kafka protocol, record batch).
 pub const BATCH_HEADER_BYTES: usize = 61;
 

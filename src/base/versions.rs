@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Of both controller connections and inter-broker connections. Version 2 adds the request for high watermarks.
 /// In version 3, a controller listener says which node it is, quorum messages carry their sender's history, and a follower
 /// that returns compares its log with the leader's. Heartbeats name the replicas that are on a full or forgotten disk.
+/// A link commits offsets at their coordinator.
 /// A core names its pool.
 pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.

@@ -114,6 +114,11 @@ impl BrokerService {
         charge: &Rc<ReplyCharge>,
     ) -> BrokerStarted {
         let Some(api) = versions::find(header.api_key) else {
+            if header.api_key == crate::protocol::link::LINK_API_KEY {
+                return done(
+                    Box::pin(super::links::handle(&self.0, connection, &header, frame)).await,
+                );
+            }
             return close(format!(
                 "API key {} (version {}) is not served: see the answer to ApiVersions",
                 header.api_key, header.api_version

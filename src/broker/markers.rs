@@ -7,7 +7,8 @@ use kafka_protocol::messages::write_txn_markers_response::{
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use super::Broker;
-use super::errors::partition_code;
+use super::errors::{ResponseError, partition_code};
+use super::links::is_mirror;
 use super::offsets::ask;
 use super::producer_ids::session_of;
 use crate::protocol::marker::{EndMarker, TransactionResult};
@@ -38,7 +39,13 @@ pub async fn write_txn_markers(
         let topics = asked.topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().zip(&mut answers);
             let partitions = partitions.map(|(partition, answer)| {
-                let code = answer.map_or_else(|error| partition_code(&error).code(), |()| 0);
+                let code = match answer {
+                    _ if is_mirror(&broker.image(), &topic.name) => {
+                        ResponseError::PolicyViolation.code()
+                    }
+                    Ok(()) => 0,
+                    Err(error) => partition_code(&error).code(),
+                };
                 WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(*partition)
                     .with_error_code(code)

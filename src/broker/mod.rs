@@ -22,6 +22,7 @@ pub mod fetch;
 pub mod fetch_session;
 pub mod groups;
 mod handover;
+pub(crate) mod links;
 pub mod log_dirs;
 pub mod markers;
 pub mod members;
@@ -69,6 +70,8 @@ use view::ClusterView;
 pub struct Broker {
     shard: Rc<Shard>,
     control: ControlHandle,
+    /// `None` outside of a whole node.
+    link_calls: Option<flume::Sender<links::LinkCall>>,
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
     has_rack_selector: bool,
@@ -95,6 +98,7 @@ impl Broker {
             rules: RefCell::default(),
             shard,
             control,
+            link_calls: None,
             listener: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             producer_ids: Rc::default(),
@@ -104,11 +108,17 @@ impl Broker {
         }
     }
 
+    pub(crate) fn with_links(mut self, calls: flume::Sender<links::LinkCall>) -> Self {
+        self.link_calls = Some(calls);
+        self
+    }
+
     /// The same broker, for the clients of the named listener.
     pub(crate) fn on_listener(&self, name: String) -> Self {
         Self {
             shard: Rc::clone(&self.shard),
             control: self.control.clone(),
+            link_calls: self.link_calls.clone(),
             listener: Some(name.into()),
             has_rack_selector: self.has_rack_selector,
             authorizer: self.authorizer.clone(),

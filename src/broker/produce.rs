@@ -65,6 +65,7 @@ pub(super) async fn handle(
         } else {
             (!(-1..=1).contains(&request.acks)).then_some(ResponseError::InvalidRequiredAcks)
         };
+        let as_mirror = known.and_then(|it| super::links::produce_refusal(&image, it.id));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.index;
@@ -77,6 +78,12 @@ pub(super) async fn handle(
                     let code = ResponseError::InvalidTopicException;
                     failed(index, code, Vec::new(), Some(message))
                 }
+                (None, Some(_)) if as_mirror.is_some() => failed(
+                    index,
+                    ResponseError::PolicyViolation,
+                    Vec::new(),
+                    as_mirror.clone(),
+                ),
                 (None, None) => {
                     if image.brokers().len() > 1 {
                         broker.early_batches.refuse(

@@ -29,7 +29,7 @@ const MATCH_DEFAULT: i8 = 1;
 const MATCH_SPECIFIED: i8 = 2;
 
 /// Entity types with their names; `None` is the default.
-type Components<'a> = BTreeMap<&'a str, Option<&'a str>>;
+pub(crate) type Components<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
 pub(super) fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
     DescribeClientQuotasResponse::default()
@@ -173,6 +173,11 @@ pub(crate) async fn handle_alter(
 
 fn parse_address(name: &str) -> Option<IpAddr> {
     name.parse().ok().map(|it: IpAddr| it.to_canonical())
+}
+
+/// `None` for an entity that a request could not name.
+pub(crate) fn entity_of(components: &Components<'_>) -> Option<QuotaEntity> {
+    parse_entity(components).ok()
 }
 
 fn parse_entity(components: &Components<'_>) -> Result<QuotaEntity, Refusal> {

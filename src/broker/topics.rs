@@ -19,7 +19,8 @@ use crate::base::{NodeId, TopicId};
 use crate::cluster::controller::{
     CreatedTopic, DeleteTopicResult, NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector,
 };
-use crate::cluster::{Command, ControllerError, Reply, TopicImage};
+use crate::cluster::{Command, ControllerError, MetadataImage, Reply, TopicImage};
+use crate::config::BrokerConfig;
 use crate::config::describe::{DescribedSetting, describe_topic};
 use crate::io::executor;
 use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -36,7 +37,7 @@ impl Broker {
     /// Makes a topic because somebody asked for it. False if it was there already.
     pub(super) async fn auto_create(&self, name: &str) -> Result<bool, ResponseError> {
         let topics = vec![match name {
-            OFFSETS_TOPIC => self.offsets_topic(),
+            OFFSETS_TOPIC => offsets_topic(&self.config(), &self.image()),
             TRANSACTIONS_TOPIC => self.transactions_topic(),
             _ => NewTopic::with_defaults(name),
         }];
@@ -71,30 +72,29 @@ fn possible_segment_bytes(wanted: i64) -> String {
     wanted.max(SEGMENT_BYTES_MIN).to_string()
 }
 
-impl Broker {
-    /// The topic that groups live in, as its own settings say.
-    fn offsets_topic(&self) -> NewTopic {
-        let config = self.config();
-        let config = &config.groups;
-        let segment_bytes = possible_segment_bytes(config.offsets_topic_segment_bytes);
-        let configs = [
-            ("cleanup.policy", "compact"),
-            ("segment.bytes", &segment_bytes),
-        ];
-        NewTopic {
-            name: OFFSETS_TOPIC.to_owned(),
-            num_partitions: config.offsets_topic_partitions,
-            replication_factor: self.possible_replicas(config.offsets_topic_replication_factor),
-            assignments: Vec::new(),
-            configs: owned(&configs),
-        }
+/// The topic that groups live in, as its own settings say.
+pub(crate) fn offsets_topic(config: &BrokerConfig, image: &MetadataImage) -> NewTopic {
+    let config = &config.groups;
+    let segment_bytes = possible_segment_bytes(config.offsets_topic_segment_bytes);
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", &segment_bytes),
+    ];
+    NewTopic {
+        name: OFFSETS_TOPIC.to_owned(),
+        num_partitions: config.offsets_topic_partitions,
+        replication_factor: possible_replicas(image, config.offsets_topic_replication_factor),
+        assignments: Vec::new(),
+        configs: owned(&configs),
     }
+}
 
+impl Broker {
     /// The topic that transactions live in, as its own settings say.
     fn transactions_topic(&self) -> NewTopic {
         let config = self.config();
         let config = &config.transactions;
-        let replicas = self.possible_replicas(config.topic_replication_factor);
+        let replicas = possible_replicas(&self.image(), config.topic_replication_factor);
         let segment_bytes = possible_segment_bytes(config.topic_segment_bytes);
         let min_isr = config.topic_min_isr.min(replicas).to_string();
         let configs = [
@@ -112,13 +112,13 @@ impl Broker {
             configs: owned(&configs),
         }
     }
+}
 
-    /// Fewer replicas are better than no groups and transactions; Kafka refuses that. The controller adds the
-    /// rest when brokers join.
-    fn possible_replicas(&self, wanted: i16) -> i16 {
-        let broker_count = self.image().uncordoned_broker_count();
-        wanted.min(i16::try_from(broker_count).unwrap_or(i16::MAX))
-    }
+/// Fewer replicas are better than no groups and transactions; Kafka refuses that. The controller adds the
+/// rest when brokers join.
+fn possible_replicas(image: &MetadataImage, wanted: i16) -> i16 {
+    let broker_count = image.uncordoned_broker_count();
+    wanted.min(i16::try_from(broker_count).unwrap_or(i16::MAX))
 }
 
 fn owned<C: FromIterator<(String, Option<String>)>>(configs: &[(&str, &str)]) -> C {

@@ -23,6 +23,7 @@ mod config;
 mod disk;
 mod generate;
 mod interrupt;
+mod link;
 mod options;
 mod output;
 mod quota;
@@ -77,6 +78,7 @@ enum Command {
     Quota(quota::QuotaArgs),
     Cluster(cluster::ClusterArgs),
     Disk(disk::DiskArgs),
+    Link(link::LinkArgs),
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
@@ -140,6 +142,7 @@ pub fn main() -> ExitCode {
             Command::Quota(args) => quota::run(args),
             Command::Cluster(args) => cluster::run(args),
             Command::Disk(args) => disk::run(args),
+            Command::Link(args) => link::run(args),
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),

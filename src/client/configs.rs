@@ -158,6 +158,23 @@ impl Client {
         })
     }
 
+    /// All settings of each topic, by its name.
+    pub(crate) fn describe_topics_configs(
+        &mut self,
+        topics: &[&str],
+    ) -> Result<Vec<(String, Described)>, ClientError> {
+        let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
+        let resources = topics.iter().map(|topic| {
+            DescribeConfigsResource::default()
+                .with_resource_type(Resource::Topic(topic).kind())
+                .with_resource_name(text(topic))
+                .with_configuration_keys(None)
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
+        read_resources(&body, version).map_err(|it| self.unreadable(ApiKey::DescribeConfigs, it))
+    }
+
     /// Changes settings of a topic, all or none. Ask the controller.
     pub fn alter_topic_configs(
         &mut self,
@@ -209,23 +226,28 @@ impl Client {
 /// An error code and the broker's words.
 type Refusal = (i16, Option<String>);
 
+pub(crate) type Described = Result<Vec<DescribedConfig>, Refusal>;
+
 /// DescribeConfigs 1 to 4, of one resource.
-fn read_configs(
+fn read_configs(body: &[u8], version: i16) -> Result<Described, WireError> {
+    let first = read_resources(body, version)?.into_iter().next();
+    Ok(first.map_or(Ok(Vec::new()), |(_, described)| described))
+}
+
+pub(crate) fn read_resources(
     body: &[u8],
     version: i16,
-) -> Result<Result<Vec<DescribedConfig>, Refusal>, WireError> {
+) -> Result<Vec<(String, Described)>, WireError> {
     let flexible = version >= 4;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
-    let mut entries = Vec::new();
+    let mut resources = Vec::new();
     for _ in 0..reader.read_count(flexible, 6)? {
         let code = reader.read_i16()?;
         let message = reader.read_nullable_string(flexible)?.map(str::to_owned);
-        if code != 0 {
-            return Ok(Err((code, message)));
-        }
         reader.read_i8()?;
-        reader.read_string(flexible)?;
+        let resource = reader.read_string(flexible)?.to_owned();
+        let mut entries = Vec::new();
         for _ in 0..reader.read_count(flexible, 6)? {
             let name = reader.read_string(flexible)?.to_owned();
             let value = reader.read_nullable_string(flexible)?.map(str::to_owned);
@@ -253,9 +275,17 @@ fn read_configs(
             });
         }
         reader.skip_tagged_fields(flexible)?;
+        entries.sort_compact_by(|a, b| a.name.cmp(&b.name));
+        resources.push((
+            resource,
+            if code == 0 {
+                Ok(entries)
+            } else {
+                Err((code, message))
+            },
+        ));
     }
-    entries.sort_compact_by(|a, b| a.name.cmp(&b.name));
-    Ok(Ok(entries))
+    Ok(resources)
 }
 
 /// IncrementalAlterConfigs 0 and 1, of one resource.

@@ -14,11 +14,16 @@ use super::stream::Stream;
 use crate::protocol::versions::response_header_is_flexible;
 use crate::protocol::wire::{Reader, WireError};
 
+mod link;
 mod login;
 mod throttle;
 
 /// The largest response that is read whole, in bytes: the metadata of about a million partitions.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// Once so much of a response has come, room is made for the rest, up to the second number. That saves copies.
+const FIRST_READ_BYTES: usize = 64 << 10;
+const RESERVED_BYTES_MAX: usize = 16 << 20;
 
 const UNSUPPORTED_VERSION: i16 = 35;
 
@@ -343,10 +348,16 @@ impl Client {
             })?;
         // Grows as bytes arrive: the announcement alone allocates nothing.
         let mut frame = Vec::new();
-        Read::by_ref(&mut self.stream)
-            .take(len as u64)
-            .read_to_end(&mut frame)
-            .map_err(|source| self.broken(source))?;
+        for until in [len.min(FIRST_READ_BYTES), len] {
+            Read::by_ref(&mut self.stream)
+                .take((until - frame.len()) as u64)
+                .read_to_end(&mut frame)
+                .map_err(|source| self.broken(source))?;
+            if frame.len() < until {
+                break;
+            }
+            frame.reserve_exact((len - until).min(RESERVED_BYTES_MAX));
+        }
         if frame.len() < len {
             return Err(self.broken(io::ErrorKind::UnexpectedEof.into()));
         }

@@ -194,7 +194,7 @@ impl ClientError {
     }
 
     /// What is said of a broker that was not named by the person but by the cluster.
-    pub(super) fn of_advertised(self) -> Self {
+    pub(crate) fn of_advertised(self) -> Self {
         match self {
             _ if self.is_security_failure() => self,
             Self::Resolve { address, reason } => Self::Advertised {

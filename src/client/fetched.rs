@@ -1,13 +1,15 @@
-//! Responses to Fetch, versions 4 to 12, read down to record batches.
+//! Responses to Fetch, versions 4 to 13, read down to record batches.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::base::TopicId;
 use crate::protocol::batch::LOG_OVERHEAD_BYTES;
 use crate::protocol::wire::{Reader, WireError};
 
 const FLEXIBLE_FROM: i16 = 12;
+pub(crate) const TOPIC_IDS_FROM: i16 = 13;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FetchAnswer {
@@ -26,35 +28,67 @@ pub struct FetchedPartition {
     pub records: Range<usize>,
 }
 
+/// What else a response says of a partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct FetchedFrom<'a> {
+    /// Empty in the versions with topic ids, which are zero in the others.
+    pub topic: &'a str,
+    pub topic_id: TopicId,
+    pub high_watermark: i64,
+    pub log_start: i64,
+}
+
 /// Reads a response's body, behind its header.
 pub fn read_fetch_answer(body: &[u8], version: i16) -> Result<FetchAnswer, WireError> {
+    let mut partitions = Vec::new();
+    let error_code = read_fetch_with(body, version, |_, partition| partitions.push(partition))?;
+    Ok(FetchAnswer {
+        error_code,
+        partitions,
+    })
+}
+
+/// Hands out the partitions in the order of the body, and returns the error code of the whole request.
+pub(crate) fn read_fetch_with<'a>(
+    body: &'a [u8],
+    version: i16,
+    mut take: impl FnMut(FetchedFrom<'a>, FetchedPartition),
+) -> Result<i16, WireError> {
     let flexible = version >= FLEXIBLE_FROM;
     let mut reader = Reader::of_response(body);
-    let mut answer = FetchAnswer::default();
+    let mut error_code = 0;
     reader.read_i32()?; // throttle time
     if version >= 7 {
-        answer.error_code = reader.read_i16()?;
+        error_code = reader.read_i16()?;
         reader.read_i32()?; // session id
     }
     for _ in 0..reader.read_count(flexible, 2)? {
-        reader.read_string(flexible)?;
+        let mut from = FetchedFrom::default();
+        match version >= TOPIC_IDS_FROM {
+            true => from.topic_id = TopicId(reader.read_uuid()?),
+            false => from.topic = reader.read_string(flexible)?,
+        }
         for _ in 0..reader.read_count(flexible, 22)? {
-            let partition = read_partition(&mut reader, version)?;
-            answer.partitions.push(partition);
+            let partition = read_partition(&mut reader, version, &mut from)?;
+            take(from, partition);
         }
         reader.skip_tagged_fields(flexible)?;
     }
-    Ok(answer)
+    Ok(error_code)
 }
 
-fn read_partition(reader: &mut Reader<'_>, version: i16) -> Result<FetchedPartition, WireError> {
+fn read_partition(
+    reader: &mut Reader<'_>,
+    version: i16,
+    from: &mut FetchedFrom<'_>,
+) -> Result<FetchedPartition, WireError> {
     let flexible = version >= FLEXIBLE_FROM;
     let partition = reader.read_i32()?;
     let error_code = reader.read_i16()?;
-    reader.read_i64()?; // high watermark
+    from.high_watermark = reader.read_i64()?;
     reader.read_i64()?; // last stable offset
     if version >= 5 {
-        reader.read_i64()?; // log start offset
+        from.log_start = reader.read_i64()?;
     }
     let mut aborted = Vec::new();
     for _ in 0..reader.read_count(flexible, 16)? {

@@ -102,7 +102,7 @@ impl Cluster {
 }
 
 impl Client {
-    fn list_groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
+    pub(crate) fn list_groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
         let version = self.version(ApiKey::ListGroups, 0, 5)?;
         let body = self.call(ApiKey::ListGroups, version, &ListGroupsRequest::default())?;
         let (code, groups) = read_groups(&body, version)

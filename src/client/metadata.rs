@@ -12,6 +12,9 @@ use crate::base::TopicId;
 use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 
+/// More than a DNS name has.
+const HOST_BYTES_MAX: usize = 300;
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterInfo {
     pub cluster_id: Option<String>,
@@ -66,6 +69,15 @@ impl Client {
     /// The cluster with all topics, or those named; unknown ones come with their error code.
     /// Creates none.
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
+        self.metadata_with_epochs(topics, &mut |_, _, _| ())
+    }
+
+    /// [`Self::metadata`], which also tells the topic, number and leader epoch of each partition.
+    pub(crate) fn metadata_with_epochs(
+        &mut self,
+        topics: Option<&[&str]>,
+        epochs: &mut dyn FnMut(&str, i32, i32),
+    ) -> Result<ClusterInfo, ClientError> {
         let version = self.version(ApiKey::Metadata, 1, 12)?;
         let topics = topics.map(|names| {
             names
@@ -78,12 +90,17 @@ impl Client {
             // Before version 4 it cannot be said, and the encoder refuses anything but the default.
             .with_allow_auto_topic_creation(version < 4);
         let body = self.call(ApiKey::Metadata, version, &request)?;
-        read_metadata(&body, version).map_err(|source| self.unreadable(ApiKey::Metadata, source))
+        read_metadata(&body, version, epochs)
+            .map_err(|source| self.unreadable(ApiKey::Metadata, source))
     }
 }
 
 /// Metadata 1 to 12.
-fn read_metadata(body: &[u8], version: i16) -> Result<ClusterInfo, WireError> {
+pub(crate) fn read_metadata(
+    body: &[u8],
+    version: i16,
+    epochs: &mut dyn FnMut(&str, i32, i32),
+) -> Result<ClusterInfo, WireError> {
     let flexible = version >= 9;
     let mut reader = Reader::of_response(body);
     if version >= 3 {
@@ -97,7 +114,8 @@ fn read_metadata(body: &[u8], version: i16) -> Result<ClusterInfo, WireError> {
         let port = reader.read_i32()?;
         let rack = reader.read_nullable_string(flexible)?.map(str::to_owned);
         reader.skip_tagged_fields(flexible)?;
-        let address = address(host, port);
+        // Each partition gets a copy.
+        let address = address(&crate::base::text::shortened_to(host, HOST_BYTES_MAX), port);
         addresses.insert(id, address.clone());
         info.brokers.push(BrokerInfo { id, address, rack });
     }
@@ -117,7 +135,9 @@ fn read_metadata(body: &[u8], version: i16) -> Result<ClusterInfo, WireError> {
         let is_internal = reader.read_bool()?;
         let mut partitions = Vec::new();
         for _ in 0..reader.read_count(flexible, 12)? {
-            partitions.push(read_partition(&mut reader, version, &addresses)?);
+            let (partition, epoch) = read_partition(&mut reader, version, &addresses)?;
+            epochs(name, partition.index, epoch);
+            partitions.push(partition);
         }
         if version >= 8 {
             reader.read_i32()?; // authorized operations
@@ -141,14 +161,12 @@ fn read_partition(
     reader: &mut Reader<'_>,
     version: i16,
     addresses: &BTreeMap<i32, String>,
-) -> Result<PartitionInfo, WireError> {
+) -> Result<(PartitionInfo, i32), WireError> {
     let flexible = version >= 9;
     let error_code = reader.read_i16()?;
     let index = reader.read_i32()?;
     let leader_id = reader.read_i32()?;
-    if version >= 7 {
-        reader.read_i32()?; // leader epoch
-    }
+    let leader_epoch = if version >= 7 { reader.read_i32()? } else { -1 };
     let replicas = read_brokers(reader, flexible)?;
     let in_sync = read_brokers(reader, flexible)?;
     let offline = match version {
@@ -156,7 +174,7 @@ fn read_partition(
         _ => Vec::new(),
     };
     reader.skip_tagged_fields(flexible)?;
-    Ok(PartitionInfo {
+    let partition = PartitionInfo {
         index,
         error_code,
         leader: addresses.get(&leader_id).cloned(),
@@ -164,7 +182,8 @@ fn read_partition(
         replicas,
         in_sync,
         offline,
-    })
+    };
+    Ok((partition, leader_epoch))
 }
 
 pub(super) fn read_brokers(reader: &mut Reader<'_>, flexible: bool) -> Result<Vec<i32>, WireError> {
@@ -218,7 +237,7 @@ mod tests {
         for version in 1..=12 {
             let mut body = BytesMut::new();
             response.encode(&mut body, version).unwrap();
-            let info = read_metadata(&body, version).unwrap();
+            let info = read_metadata(&body, version, &mut |_, _, _| ()).unwrap();
             assert_eq!(info.controller, Some(5), "version {version}");
             assert_eq!(info.broker(4).unwrap().address, "a.example:9092");
             assert_eq!(info.topics.len(), 2, "version {version}");
@@ -243,7 +262,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_make_the_reader_panic(body: Vec<u8>, version in 1_i16..=12) {
-            let _ = read_metadata(&body, version);
+            let _ = read_metadata(&body, version, &mut |_, _, _| ());
         }
     }
 }

@@ -47,6 +47,7 @@ pub(crate) mod responses;
 pub(crate) mod retry;
 pub(crate) mod scan;
 mod single_record;
+pub(crate) mod source;
 pub(crate) mod stream;
 pub(crate) mod survey;
 pub(crate) mod topic_description;

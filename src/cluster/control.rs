@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::controller::elect_leaders::{ElectionResults, ElectionType};
 use super::controller::group_configs::{GroupEdits, GroupRefusals};
+use super::controller::links::{LinkCommand, LinkReply};
 use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::security::SecurityRefusals;
 use super::controller::{
@@ -126,6 +127,15 @@ impl ControlHandle {
     /// Resolves when the reassignments have started. Without any, it resolves when the shards' image is current.
     pub(crate) async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
         self.call(|reply| Request::Reassign(request, reply)).await
+    }
+
+    /// Resolves as [`ControlHandle::submit`] does.
+    pub(crate) async fn change_link(
+        &self,
+        name: String,
+        command: LinkCommand,
+    ) -> Answer<LinkReply> {
+        self.call(|reply| Request::Link(name, command, reply)).await
     }
 
     pub(crate) async fn unregister_broker(&self, node: NodeId) -> Answer<()> {

@@ -17,6 +17,7 @@ use crate::security::image::SecurityImage;
 use crate::storage::log_manager::PartitionKey;
 
 use super::entries::MetadataEntry;
+use super::links::{LinkChange, Links};
 use super::records::MetadataRecord;
 
 mod reassignment;
@@ -36,6 +37,7 @@ pub struct MetadataImage {
     version: i64,
     cluster_id: Arc<str>,
     metadata_level: u16,
+    links: Links,
     brokers: Arc<BTreeMap<NodeId, BrokerImage>>,
     topics_by_name: Arc<BTreeMap<Arc<str>, Arc<TopicImage>>>,
     topics_by_id: Arc<HashMap<TopicId, Arc<TopicImage>>>,
@@ -178,6 +180,7 @@ impl MetadataImage {
             version: 0,
             cluster_id: cluster_id.into(),
             metadata_level: FIRST_METADATA_LEVEL,
+            links: Links::default(),
             brokers: Arc::default(),
             topics_by_name: Arc::default(),
             topics_by_id: Arc::default(),
@@ -192,6 +195,10 @@ impl MetadataImage {
             election_defaults: None,
             security: SecurityImage::default(),
         }
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.links
     }
 
     /// ACLs, SCRAM credentials and quotas.
@@ -340,6 +347,14 @@ impl MetadataImage {
         for entry in entries {
             match entry {
                 MetadataEntry::Record(record) => self.apply(record)?,
+                MetadataEntry::Link(change) => {
+                    if let LinkChange::MirrorReplaced { id, .. } = &**change {
+                        // The shards look only at topics that have changed.
+                        self.put_topic(TopicImage::clone(&*self.existing_topic(*id)?))?;
+                    }
+                    self.links.apply(change);
+                    self.version += 1;
+                }
                 MetadataEntry::MetadataLevelSet(level) => {
                     self.metadata_level = *level;
                     self.version += 1;
@@ -412,6 +427,7 @@ impl MetadataImage {
             MetadataRecord::TopicDeleted { id } => {
                 let topic = self.existing_topic(*id)?;
                 Arc::make_mut(&mut self.topics_by_name).remove(&topic.name);
+                self.links.forget_topic(*id);
                 Arc::make_mut(&mut self.topics_by_id).remove(id);
                 self.partition_count -= topic.partitions.len();
                 self.prune_replica_states(Some(*id));
@@ -470,6 +486,7 @@ impl MetadataImage {
             .map(MetadataEntry::MetadataLevelSet)
             .into_iter()
             .chain(records)
+            .chain(self.links.to_changes().map(MetadataEntry::from_link))
             .chain(groups)
             .chain(self.replication_entries())
             .chain(self.security.to_changes().map(MetadataEntry::from_security))

@@ -8,6 +8,7 @@
 
 pub mod entries;
 pub mod image;
+pub(crate) mod links;
 pub mod records;
 pub(crate) mod reports;
 

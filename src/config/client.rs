@@ -1,11 +1,18 @@
 //! Kafka's client properties, as its tools take them with `--command-config`.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
 
 use super::layers::Entries;
-use super::security::{SecurityProtocol, SecuritySettings};
+use super::security::{SecurityProtocol, SecuritySettings, SentFiles};
 use super::{encoding, properties, table};
 
 /// Keeps a wrong path, such as a device, from filling the memory.
@@ -26,6 +33,42 @@ const TYPOS_MAX: usize = 2;
 pub(crate) struct ClientProperties {
     pub protocol: SecurityProtocol,
     entries: Entries,
+    sent_files: Option<SentFiles>,
+}
+
+/// Client properties for a broker to use, with the stores that they name, so that it reads no file.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SentProperties {
+    entries: Entries,
+    /// In base64, by path.
+    files: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for SentProperties {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(super::secrets::HIDDEN)
+    }
+}
+
+impl SentProperties {
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub fn receive(&self) -> Result<ClientProperties, String> {
+        let mut files = BTreeMap::new();
+        for (path, text) in &self.files {
+            let bytes = STANDARD
+                .decode(text)
+                .map_err(|_| "a store is not in base64")?;
+            files.insert(path.clone(), bytes);
+        }
+        Ok(ClientProperties {
+            sent_files: Some(Arc::new(files)),
+            ..ClientProperties::of_entries(self.entries.clone())?
+        })
+    }
 }
 
 impl ClientProperties {
@@ -54,6 +97,10 @@ impl ClientProperties {
             check_key(&property.key).map_err(|it| format!("line {}: {it}", property.line))?;
             entries.insert(property.key, property.value);
         }
+        Self::of_entries(entries)
+    }
+
+    fn of_entries(entries: Entries) -> Result<Self, String> {
         let protocol = match entries.get("security.protocol") {
             None => SecurityProtocol::Plaintext,
             Some(name) => SecurityProtocol::from_name(name).ok_or_else(|| {
@@ -62,7 +109,28 @@ impl ClientProperties {
                 )
             })?,
         };
-        Ok(Self { protocol, entries })
+        Ok(Self {
+            protocol,
+            entries,
+            sent_files: None,
+        })
+    }
+
+    /// The security settings and `client.id`. Reads the stores.
+    pub fn to_sent(&self) -> Result<SentProperties, String> {
+        let mut entries = self.entries.clone();
+        entries.retain(|key, _| {
+            key == "client.id" || SECURITY_PREFIXES.iter().any(|it| key.starts_with(it))
+        });
+        let (mut files, settings) = (BTreeMap::new(), self.security_settings());
+        for key in ["ssl.keystore.location", "ssl.truststore.location"] {
+            if let Some(path) = settings.get(key).filter(|_| self.protocol.has_tls()) {
+                let bytes = super::load::read_bytes(path.as_ref());
+                let bytes = bytes.map_err(|error| format!("`{key}` cannot be read: {error}"))?;
+                files.insert(path.to_owned(), STANDARD.encode(bytes));
+            }
+        }
+        Ok(SentProperties { entries, files })
     }
 
     /// `None` if it is not set or empty.
@@ -72,7 +140,7 @@ impl ClientProperties {
     }
 
     pub fn security_settings(&self) -> SecuritySettings {
-        SecuritySettings::of_client(self.entries.clone())
+        SecuritySettings::of_client(self.entries.clone()).with_sent_files(self.sent_files.clone())
     }
 }
 

@@ -1,6 +1,8 @@
 //! The security settings of one listener or one client, with Kafka's prefixes resolved.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use super::layers::{BrokerSettings, Entries};
 use super::table;
@@ -61,7 +63,11 @@ pub(crate) struct SecuritySettings {
     entries: Entries,
     /// The most specific first; the last is empty.
     prefixes: Vec<String>,
+    /// For settings that came in a request: the files that came with them, by path. No other may be read.
+    sent_files: Option<SentFiles>,
 }
+
+pub(crate) type SentFiles = Arc<BTreeMap<String, Vec<u8>>>;
 
 impl SecuritySettings {
     /// The properties of a client, as in Kafka's `--command-config` file.
@@ -69,7 +75,16 @@ impl SecuritySettings {
         Self {
             entries,
             prefixes: vec![String::new()],
+            sent_files: None,
         }
+    }
+
+    pub fn with_sent_files(self, sent_files: Option<SentFiles>) -> Self {
+        Self { sent_files, ..self }
+    }
+
+    pub fn sent_files(&self) -> Option<&SentFiles> {
+        self.sent_files.as_ref()
     }
 
     pub fn of_listener(settings: &BrokerSettings, listener: &str) -> Self {
@@ -82,6 +97,7 @@ impl SecuritySettings {
                 format!("{LISTENER_PREFIX}{}.", listener.to_ascii_lowercase()),
                 String::new(),
             ],
+            sent_files: None,
         }
     }
 

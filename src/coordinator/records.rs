@@ -55,6 +55,18 @@ pub struct CommittedOffset {
     pub expires_at: Option<TimestampMs>,
 }
 
+/// In place of a leader epoch, marks an offset that a link has copied. Clients are told -1: the source's epochs mean
+/// nothing here.
+pub(crate) const LINKED_OFFSET_EPOCH: LeaderEpoch = LeaderEpoch(i32::MIN);
+
+/// The leader epoch of an offset that comes from a client, or goes to one.
+pub(crate) fn client_epoch(epoch: i32) -> i32 {
+    match LeaderEpoch(epoch) {
+        LINKED_OFFSET_EPOCH => LeaderEpoch::UNKNOWN.0,
+        _ => epoch,
+    }
+}
+
 /// A generation of a classic group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMetadata {

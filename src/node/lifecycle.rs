@@ -24,6 +24,7 @@ use crate::base::TopicId;
 use crate::base::compact::CollectCompact;
 use crate::broker::Broker;
 use crate::broker::dispatch::BrokerService;
+use crate::broker::links::LinkCall;
 use crate::cluster::MetadataImage;
 use crate::cluster::identity::Identity;
 use crate::cluster::log_dirs::LogDirs;
@@ -32,6 +33,7 @@ use crate::cluster::reports::{BrokerEpoch, Incarnation};
 use crate::config::cluster::ClusterConfig;
 use crate::config::{BrokerConfig, format_cores};
 use crate::io::open_files::OpenFiles;
+use crate::mirror::{Mirrors, QUEUED_CALLS_MAX};
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
@@ -106,8 +108,19 @@ impl Lifecycle {
                 data_dir.display()
             ))
         })?;
-        let shards = self.spawn_shards(&image, &log_dirs, open_files)?;
+        let (link_calls, link_requests) = flume::bounded(QUEUED_CALLS_MAX);
+        let shards = self.spawn_shards(&image, &log_dirs, open_files, link_calls)?;
         let handle = shards.handle();
+        let mirrors = Mirrors::start(
+            (
+                self.state.clone(),
+                self.quorum.control.clone(),
+                shards.handle(),
+            ),
+            &self.config,
+            self.security.authorizer().is_some(),
+            link_requests,
+        );
         // A signal stays pending until the shards have started: one that was stopped earlier would never respond.
         let (is_open, shards) = spawn_blocking(move || (shards.wait_ready(), shards))
             .await
@@ -128,7 +141,7 @@ impl Lifecycle {
                 })
                 .await;
             let publishing = Arc::default();
-            self.spawn_tasks(&shards, &log_dirs, &moving, &publishing);
+            self.spawn_tasks(&shards, &log_dirs, &moving, &publishing, &mirrors);
             let forgetter = Forgetter {
                 dirs: Arc::clone(&log_dirs),
                 state: self.state.clone(),
@@ -144,6 +157,7 @@ impl Lifecycle {
             epoch = self.serve(&mut signals).await;
             info!("stopping: flushing and closing all partitions");
         }
+        mirrors.stop();
         // A partition between two cores would not be closed.
         let _no_moves = timeout(MOVE_WAIT_MAX, moving.lock()).await;
         handle.stop().await;
@@ -195,6 +209,7 @@ impl Lifecycle {
         image: &Arc<MetadataImage>,
         log_dirs: &Arc<LogDirs>,
         open_files: OpenFiles,
+        link_calls: flume::Sender<LinkCall>,
     ) -> Result<Shards, NodeError> {
         let setup = ShardsSetup {
             config: Arc::clone(&self.config),
@@ -220,7 +235,7 @@ impl Lifecycle {
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {
-            let broker = Broker::new(shard, control.clone());
+            let broker = Broker::new(shard, control.clone()).with_links(link_calls.clone());
             let service = |name| BrokerService(Rc::new(broker.on_listener(name)));
             names.iter().cloned().map(service).collect()
         })
@@ -233,6 +248,7 @@ impl Lifecycle {
         log_dirs: &Arc<LogDirs>,
         moving: &MoveTurn,
         publishing: &Arc<Mutex<()>>,
+        mirrors: &Arc<Mirrors>,
     ) {
         let bridge = Bridge {
             quorum: self.quorum.clone(),
@@ -241,6 +257,7 @@ impl Lifecycle {
             log_dirs: Arc::clone(log_dirs),
             config: Arc::clone(&self.config),
             publishing: Arc::clone(publishing),
+            mirrors: Arc::clone(mirrors),
         };
         if self.cluster.is_clustered() {
             tokio::spawn(
@@ -316,6 +333,7 @@ struct Bridge {
     config: Arc<BrokerConfig>,
     /// Held while the map of replicas and an image go to the shards.
     publishing: Arc<Mutex<()>>,
+    mirrors: Arc<Mirrors>,
 }
 
 impl Bridge {
@@ -336,6 +354,7 @@ impl Bridge {
             self.shards.publish(Arc::clone(&image)).await;
             (self.log_dirs).forget(former.topics_gone_in(&image).map(|it| it.id));
             self.state.set_image(image);
+            self.mirrors.follow();
             self.quorum.send(Event::Published).await;
         }
     }

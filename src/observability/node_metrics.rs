@@ -1,5 +1,6 @@
 //! What belongs to the node and to no single core. No lock here is on a record's path.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
@@ -15,9 +16,27 @@ pub(crate) struct NodeMetrics {
     /// `None` until the shards have started.
     limits: Mutex<Option<MetricsLimits>>,
     history_bytes: AtomicU64,
+    links: Mutex<BTreeMap<String, LinkMetrics>>,
+}
+
+/// This node's part of one link.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LinkMetrics {
+    pub partitions: u64,
+    pub stopped_partitions: u64,
+    pub source_written_partitions: u64,
+    pub lag: u64,
+    pub seconds_left: Option<u64>,
+    pub problems: u64,
+    pub copied_bytes: u64,
+    pub copied_records: u64,
 }
 
 impl NodeMetrics {
+    pub fn links(&self) -> MutexGuard<'_, BTreeMap<String, LinkMetrics>> {
+        lock(&self.links)
+    }
+
     pub fn traffic(&self) -> MutexGuard<'_, TrafficTotals> {
         lock(&self.traffic)
     }

@@ -42,6 +42,12 @@ pub(crate) enum Flaw {
     OutputBeforeCommit,
     /// A new coordinator replays only what its high watermark covers.
     LoadBeforeCommit,
+    /// A mirror remembers the producers of its source.
+    MirroredProducersKept,
+    /// A mirror continues its log without looking whether the source still has its last batch.
+    NoSourceComparison,
+    /// A mirror is promoted with open transactions.
+    SealWithoutAborts,
     /// A new coordinator does not resume the transactions and groups that it has loaded.
     NoResumeAfterLoad,
 }

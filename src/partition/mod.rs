@@ -27,6 +27,7 @@ pub(crate) mod fetch_plan;
 mod flaws;
 mod leadership;
 pub mod list_offsets;
+pub(crate) mod mirror;
 pub mod producers;
 pub(crate) mod redirection;
 pub(crate) mod repair;

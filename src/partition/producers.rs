@@ -225,6 +225,13 @@ impl ProducerStates {
         }
     }
 
+    pub(crate) fn forget_unless_open(&mut self, producer_id: ProducerId) {
+        let producer = self.producers.get(&producer_id);
+        if producer.is_some_and(|it| it.transaction_first_offset.is_none()) {
+            self.forget(producer_id);
+        }
+    }
+
     /// How many producers are remembered.
     pub fn len(&self) -> usize {
         self.producers.len()

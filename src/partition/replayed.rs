@@ -8,6 +8,7 @@ use super::epochs::LeaderEpochs;
 use super::producers::expiry::ReplayBound;
 use super::producers::{AppendedBatch, ProducerStates, last_sequence};
 use crate::base::{Offset, ProducerId, TimestampMs};
+use crate::cluster::links::PROMOTED_EPOCH;
 use crate::protocol::batch::Attributes;
 use crate::protocol::marker::EndMarker;
 use crate::storage::{AbortedTransaction, BatchView, DerivedState};
@@ -24,6 +25,8 @@ pub struct Replayed {
     opened_at: TimestampMs,
     /// Until the replay is finished.
     bound: ReplayBound,
+    /// Whether its batches below [`PROMOTED_EPOCH`] are another cluster's.
+    pub(crate) was_mirror: bool,
 }
 
 /// What a batch does to the transaction of its producer.
@@ -40,6 +43,7 @@ impl Replayed {
             epochs,
             opened_at,
             bound: ReplayBound::None,
+            was_mirror: false,
         }
     }
 
@@ -47,10 +51,15 @@ impl Replayed {
         Self { bound, ..self }
     }
 
+    pub(crate) fn of_mirror(self, was_mirror: bool) -> Self {
+        Self { was_mirror, ..self }
+    }
+
     pub(crate) fn without_producers(&self, now: TimestampMs) -> Self {
         Self {
             saved_epochs: self.saved_epochs.clone(),
             bound: self.producers.known(),
+            was_mirror: self.was_mirror,
             ..Self::new(self.epochs.clone(), now)
         }
     }
@@ -62,11 +71,30 @@ impl Replayed {
     }
 
     /// Updates the producers with a stored batch, without judging it.
+    ///
+    /// Of a mirrored batch, only an open transaction is remembered. Both clusters count producer ids from 0, so a
+    /// remembered sequence would make a new producer's batch a duplicate: acknowledged, and lost.
     pub(crate) fn apply(
         &mut self,
         batch: &BatchView<'_>,
         now: TimestampMs,
     ) -> Option<TransactionChange> {
+        if !self.was_mirror
+            || batch.leader_epoch() >= PROMOTED_EPOCH
+            || flaw!(MirroredProducersKept)
+        {
+            return self.apply_own(batch, now);
+        }
+        let attributes = Attributes(batch.attributes());
+        if !attributes.is_transactional() || batch.records_count() == 0 {
+            return None;
+        }
+        let change = self.apply_own(batch, now);
+        self.producers.forget_unless_open(batch.producer_id());
+        change
+    }
+
+    fn apply_own(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> Option<TransactionChange> {
         let attributes = Attributes(batch.attributes());
         let base_offset = batch.base_offset();
         if attributes.is_control() {

@@ -11,6 +11,7 @@ pub(crate) mod flush_times;
 pub(crate) mod follower;
 mod follower_reads;
 mod leader;
+pub(crate) mod mirror;
 mod moving;
 mod producer_expiry;
 mod role;
@@ -163,11 +164,21 @@ impl<D: Disk> Partition<D> {
         setup: PartitionSetup,
         bound: ReplayBound,
     ) -> Result<Self, String> {
+        Self::open_linked(core, setup, bound, false).await
+    }
+
+    /// [`Partition::open_replica`] of a partition that a link may have created.
+    pub(crate) async fn open_linked(
+        core: &Rc<CoreStorage<D>>,
+        setup: PartitionSetup,
+        bound: ReplayBound,
+        was_mirror: bool,
+    ) -> Result<Self, String> {
         let disk = &core.disk;
         let epochs = prepare_folder(disk, &setup).await?;
         let has_epochs = epochs.is_some();
         let replayed = Replayed::new(epochs.unwrap_or_default(), setup.now).within(bound);
-        let replayed = Rc::new(RefCell::new(replayed));
+        let replayed = Rc::new(RefCell::new(replayed.of_mirror(was_mirror)));
         let replication = Rc::new(Replication::new(RoleState::default(), setup.on_commit));
         let assignment = Assignment::none();
         // The real range is known after recovery; until then nothing is visible.
@@ -534,7 +545,8 @@ impl<D: Disk> Partition<D> {
     ) -> std::io::Result<Option<Expiry>> {
         let retention = {
             let config = self.config.borrow();
-            if !config.cleanup_policy.delete {
+            // A mirror's log start follows its source's.
+            if !config.cleanup_policy.delete || self.is_mirror() {
                 return Ok(None);
             }
             Retention {

@@ -26,6 +26,7 @@ pub mod fuzzing;
 pub mod guard;
 pub(crate) mod ingest;
 pub(crate) mod leader_hints;
+pub(crate) mod link;
 pub mod marker;
 pub(crate) mod pattern;
 pub mod produce;

@@ -10,7 +10,7 @@
 //! [`compaction`], `events` (for the event log), `layout` (core pools), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
 //! before the start). In a cluster also: `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
-//! Consumers are served by `reads`; `snapshots` and `watermarks` feed the metrics.
+//! Consumers are served by `reads`; `snapshots` and `watermarks` feed the metrics. Links use `mirrors`.
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
@@ -31,6 +31,7 @@ mod layout;
 pub mod mailbox;
 pub mod markers;
 pub mod messages;
+pub(crate) mod mirrors;
 pub mod moves;
 pub(crate) mod offsets;
 pub mod openings;

@@ -194,6 +194,22 @@ impl ShardsHandle {
         let _ = ended.recv_async().await;
     }
 
+    /// Runs a task on the first shard. The caller bounds their number. There is no result if the shard stops.
+    pub(super) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<T> + Send + 'static,
+    ) -> flume::Receiver<T> {
+        let (sender, result) = flume::bounded(1);
+        let start = move |shard: &Rc<Shard>| {
+            let task = task(Rc::clone(shard));
+            executor::spawn_local(async move { drop(sender.try_send(task.await)) }).detach();
+        };
+        if let Some(address) = self.0.first() {
+            let _ = address.send_job(Job::Run(Box::new(start)));
+        }
+        result
+    }
+
     /// Asks all shards to flush and end.
     pub async fn stop(&self) {
         for address in &self.0 {

@@ -8,6 +8,7 @@ use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::cluster::controller::draft::Drafts;
 use crate::cluster::controller::elect_leaders::{self, ElectionResults, ElectionType};
 use crate::cluster::controller::group_configs::{self, GroupEdits, GroupRefusals};
+use crate::cluster::controller::links::{self, LinkCommand, LinkReply};
 use crate::cluster::controller::reassign::{self, ReassignErrors, Reassignments};
 use crate::cluster::controller::security::{self, SecurityRefusals};
 use crate::cluster::controller::{
@@ -31,6 +32,7 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 /// Each channel has room for its one answer.
 pub(crate) enum Request {
     Command(Command, flume::Sender<Answer>),
+    Link(String, LinkCommand, flume::Sender<Answer<LinkReply>>),
     Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
     Unregister(NodeId, flume::Sender<Answer<()>>),
     /// The control plane passes it to the quorum's leader.
@@ -58,6 +60,7 @@ impl Request {
         match self {
             Self::Quorum(_, reply) => drop(reply.try_send(Err(error))),
             Self::Command(_, reply) => drop(reply.try_send(Err(error))),
+            Self::Link(_, _, reply) => drop(reply.try_send(Err(error))),
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
@@ -167,6 +170,11 @@ impl Batch {
                 let (drafts, results) =
                     elect_leaders::decide(&self.image, *kind, partitions.as_ref(), &self.damaged);
                 respond(reply, self.add_drafts(drafts).map(|()| results))
+            }
+            Request::Link(name, command, reply) => {
+                let decided = links::decide(&self.image, name, command, context);
+                let answer = decided.and_then(|(entries, it)| self.add(entries).map(|()| it));
+                respond(reply, answer)
             }
             Request::Reassign(request, reply) => {
                 let (drafts, errors) = reassign::decide(&self.image, request);

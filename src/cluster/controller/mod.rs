@@ -32,6 +32,7 @@ pub(crate) mod elect_leaders;
 mod failover;
 mod internal_topics;
 mod isr;
+pub(crate) mod links;
 pub(crate) mod reassign;
 pub(crate) mod recovery;
 pub(crate) mod registration;

@@ -98,6 +98,11 @@ fn grow(
         return Err(ControllerErrorKind::InvalidPartitions
             .with("The number of partitions for the transaction topic cannot be changed."));
     }
+    if image.links().unpromoted(topic.id).is_some() {
+        return Err(ControllerErrorKind::PolicyViolation.with(
+            "The topic is a mirror; add the partitions at its source, or promote it first.",
+        ));
+    }
     let present = topic.partitions.len();
     let wanted = usize::try_from(growth.count).unwrap_or(0);
     if wanted == present {

@@ -32,6 +32,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ClusterWide, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
        its segment, in bytes. It is four times as much while the partition writes to the backlog. `ringmain tune profile` recommends a value."],
+    ["ringmain.links.enable", Boolean, "true", Any, Medium, ReadOnly, Effective,
+      "Whether this node takes part in links. If false, it refuses `ringmain link create` and connects to no source."],
     ["ringmain.log.dir.io.timeout.ms", Int, "30000", AtLeast(1000), Low, ReadOnly, Effective,
       "One of several data directories fails when an operation on it takes longer than this, in milliseconds."],
     ["ringmain.log.format", String, "text", OneOfIgnoringCase(&["text", "json"]), Medium, ReadOnly, Effective,

@@ -11,7 +11,7 @@ use crate::coordinator::messages::{
     CommitRequest, Decision, Membership, OffsetToCommit, TopicPartitions,
 };
 use crate::coordinator::offsets::{OFFSET_OVERHEAD_BYTES, UnusedSince};
-use crate::coordinator::records::{CommittedOffset, Record};
+use crate::coordinator::records::{CommittedOffset, LINKED_OFFSET_EPOCH, Record};
 use crate::coordinator::{GroupError, Text};
 
 impl GroupCoordinator {
@@ -54,6 +54,21 @@ impl GroupCoordinator {
             }
             if self.is_too_long(&offset.metadata) {
                 return Err(GroupError::MetadataTooLarge);
+            }
+            if offset.leader_epoch == LINKED_OFFSET_EPOCH.0
+                && let Some((last, _)) =
+                    known.and_then(|it| it.newest(&offset.topic, offset.partition))
+            {
+                if last.leader_epoch != LINKED_OFFSET_EPOCH {
+                    // A link never replaces what the group has committed here.
+                    return Err(GroupError::Subscribed);
+                }
+                let is_same = last.offset.0 == offset.offset && last.metadata == offset.metadata;
+                let age_ms = now.0.saturating_sub(last.committed_at.0);
+                // It is written again now and then, so that it does not expire before the source's.
+                if is_same && age_ms < self.settings.offsets_retention_ms / 100 {
+                    return Ok(());
+                }
             }
             let committed_at = known.map_or(now, |it| {
                 it.commit_time(&offset.topic, offset.partition, now)

@@ -2,6 +2,7 @@
 
 mod cores;
 mod groups;
+mod links;
 mod process;
 mod requests;
 mod resources;
@@ -34,6 +35,7 @@ pub(super) fn register(
         node: Arc::clone(node),
     };
     registry.register_collector(Box::new(resources::Resources(sources())));
+    registry.register_collector(Box::new(links::Links(Arc::clone(node))));
     registry.register_collector(Box::new(Bounded(sources())));
 }
 

@@ -194,7 +194,7 @@ impl<D: Disk> Partition<D> {
         self.fill_until(gap.end, epoch, now)
     }
 
-    fn fill_until(
+    pub(super) fn fill_until(
         &self,
         end: Offset,
         epoch: LeaderEpoch,
@@ -212,7 +212,11 @@ impl<D: Disk> Partition<D> {
         self.place_copied(&gap_filler(base, delta, epoch.max(LeaderEpoch(0))), now)
     }
 
-    fn place_copied(&self, bytes: &Bytes, now: TimestampMs) -> Result<(), PartitionError> {
+    pub(super) fn place_copied(
+        &self,
+        bytes: &Bytes,
+        now: TimestampMs,
+    ) -> Result<(), PartitionError> {
         let batch = BatchView::header(bytes).map_err(storage_error)?;
         let (base_offset, last_offset, leader_epoch) = (
             batch.base_offset(),

@@ -46,6 +46,7 @@ impl<D: Disk> Partition<D> {
         now: TimestampMs,
     ) -> Result<Produced, PartitionError> {
         self.check_writable()?;
+        self.check_not_mirror()?;
         let Ingested {
             records,
             valid,
@@ -112,6 +113,10 @@ impl<D: Disk> Partition<D> {
         now: TimestampMs,
     ) -> Result<Offset, PartitionError> {
         self.check_in_sync()?;
+        if self.is_mirror() {
+            // No producer of this cluster has records here, and one of the source may have the same id.
+            return Ok(self.log_end());
+        }
         self.replayed.borrow().producers.check_marker(marker)?;
         let records = marker.encode(now);
         let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;

@@ -51,6 +51,8 @@ pub(super) struct RoleState {
     pub may_lose_committed: bool,
     /// See [`crate::partition::cut_off`].
     pub is_cut_off: bool,
+    /// A mirror that takes no more batches from its source.
+    pub is_sealed: bool,
     /// The time of the last tick.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.
@@ -152,6 +154,8 @@ impl<D: Disk> Partition<D> {
             return false;
         }
         replication.image_version = image.version();
+        replication.is_sealed =
+            (image.links().mirror(topic.id)).is_some_and(|it| !it.is_fetching());
         replication.is_suspended = image
             .replica_states(key)
             .is_some_and(|it| it.awaits_rebuild(node))

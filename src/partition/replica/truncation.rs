@@ -65,6 +65,7 @@ impl<D: Disk> Partition<D> {
         if let Some(Ok(batch)) = first_batch.as_deref().map(BatchView::header) {
             epochs.assign(batch.leader_epoch(), batch.base_offset());
         }
+        let was_mirror = self.replayed.borrow().was_mirror;
         let cut = Cut::Reset {
             start,
             epochs: epochs.encode(),
@@ -73,7 +74,7 @@ impl<D: Disk> Partition<D> {
         self.log
             .truncate(
                 cut,
-                || Replayed::new(epochs, now),
+                || Replayed::new(epochs, now).of_mirror(was_mirror),
                 || self.follow_cut(Offset::ZERO),
                 now,
             )

@@ -49,7 +49,10 @@ impl Identity {
         for warning in leaf.iter().flat_map(|it| warnings(it, role, now)) {
             origin.warn(warning);
         }
-        let metadata = settings.get("ssl.keystore.location").map(std::fs::metadata);
+        let path = settings.get("ssl.keystore.location");
+        let metadata = path
+            .filter(|_| settings.sent_files().is_none())
+            .map(std::fs::metadata);
         if matches!(metadata, Some(Ok(it)) if it.permissions().mode() & 0o004 != 0) {
             origin.warn(
                 "holds a private key, and all users can read it; restrict it with `chmod o-r`",

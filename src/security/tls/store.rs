@@ -65,8 +65,13 @@ pub(super) fn read(
         return Err(Origin::of_setting(settings, &location_key).error(sentence));
     }
     let origin = Origin(format!("`{location_key_shown}` ({path})"));
-    let bytes =
-        read_file(path).map_err(|error| origin.error(format!("cannot be read: {error}")))?;
+    let bytes = match settings.sent_files() {
+        Some(sent) => (sent.get(path).cloned()).ok_or_else(|| {
+            io::Error::other("a link reads no files; give the PEM text in the setting instead")
+        }),
+        None => read_file(path),
+    };
+    let bytes = bytes.map_err(|error| origin.error(format!("cannot be read: {error}")))?;
     let content = match bytes[..] {
         [0xfe, 0xed, 0xfe, 0xed, ..] => return Err(origin.error(conversion(path, "JKS"))),
         [0xce, 0xce, 0xce, 0xce, ..] => return Err(origin.error(conversion(path, "JCEKS"))),

@@ -84,7 +84,14 @@ impl Partitions {
         let mut budget = self.producer_budget();
         // One too many shows that the replay has exceeded the budget.
         budget.count_max += 1;
-        Partition::open_replica(&store.storage, setup, ReplayBound::Budget(budget)).await
+        let was_mirror = self.0.image.borrow().links().was_mirror(key);
+        Partition::open_linked(
+            &store.storage,
+            setup,
+            ReplayBound::Budget(budget),
+            was_mirror,
+        )
+        .await
     }
 
     /// The registration has told the controller.

@@ -9,6 +9,7 @@ use crate::partition::replication::{
     FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
 };
 use crate::shard::messages::PartitionKey;
+use crate::shard::mirrors::{LinkedOffsets, LinkedOutcome};
 
 /// A frame without batches that is larger ends its connection.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -59,6 +60,7 @@ pub(crate) enum PeerRequest {
     Markers(Vec<StampedMarker>),
     Verify(Verify),
     Watermarks(Vec<PartitionKey>),
+    LinkedOffsets(LinkedOffsets),
 }
 
 impl PeerRequest {
@@ -67,6 +69,7 @@ impl PeerRequest {
         match self {
             Self::Markers(_) | Self::Verify(_) => 1,
             Self::Watermarks(_) => 2,
+            Self::LinkedOffsets(_) => 3,
         }
     }
 }
@@ -79,6 +82,7 @@ pub(crate) enum PeerResponse {
     Busy,
     /// `None` for a partition that the node does not lead.
     Watermarks(Vec<Option<ReadableRange>>),
+    LinkedOffsets(LinkedOutcome),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

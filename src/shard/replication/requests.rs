@@ -172,7 +172,7 @@ async fn receive_requests(
         let permits = match request {
             PeerRequest::Markers(_) => &markers,
             PeerRequest::Verify(_) => &verifications,
-            PeerRequest::Watermarks(_) => &watermarks,
+            PeerRequest::Watermarks(_) | PeerRequest::LinkedOffsets(_) => &watermarks,
         };
         let Some(permit) = permits.try_acquire(1) else {
             responses
@@ -204,6 +204,10 @@ async fn start(
         PeerRequest::Watermarks(keys) => {
             let ranges = shard.fan_out(ReadWatermarks, keys).await;
             Box::pin(async { PeerResponse::Watermarks(ranges.await) })
+        }
+        PeerRequest::LinkedOffsets(linked) => {
+            let shard = Rc::clone(shard);
+            Box::pin(async move { PeerResponse::LinkedOffsets(shard.commit_linked(linked).await) })
         }
         PeerRequest::Verify(request) => {
             let shard = Rc::clone(shard);

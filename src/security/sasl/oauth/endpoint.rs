@@ -115,6 +115,12 @@ impl Endpoint {
         };
         let (scheme, rest) = url.split_once(':').ok_or_else(invalid)?;
         let https = match scheme.to_ascii_lowercase().as_str() {
+            "file" if settings.sent_files().is_some() => {
+                return Err(SecurityError(format!(
+                    "{}: a link reads no files; give the issuer's https:// URL",
+                    settings.name_of(key)
+                )));
+            }
             "file" => return Ok(Some(Self::File(file_path(rest).ok_or_else(invalid)?))),
             // Only a redirect would need it, so a system without authorities is no error yet.
             "http" => Https::or_refusal(load_https(settings, entry)),
@@ -199,7 +205,8 @@ fn on_same_server(from: &Uri, location: &str) -> Option<Uri> {
 fn load_https(settings: &SecuritySettings, entry: &jaas::Entry) -> Result<Https, SecurityError> {
     let options = entry.options_under("ssl.");
     let options = options.map(|(name, value)| (format!("ssl.{name}"), value.to_owned()));
-    Https::load(&SecuritySettings::of_client(options.collect_compact()))
+    let options = SecuritySettings::of_client(options.collect_compact());
+    Https::load(&options.with_sent_files(settings.sent_files().cloned()))
         .map_err(|error| SecurityError(format!("{}: {error}", settings.name_of(jaas::KEY))))
 }
 

@@ -1,0 +1,125 @@
+//! Passes the requests of `ringmain link` to the node's links, and keeps clients from changing mirrors.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+
+use super::Broker;
+use super::errors::ResponseError;
+use crate::base::TopicId;
+use crate::base::limits::LINK_REQUEST_BYTES_MAX;
+use crate::cluster::MetadataImage;
+use crate::cluster::links::Phase;
+use crate::io::ring::across_threads;
+use crate::net::{ConnectionContext, Frame};
+use crate::protocol::frame::{RequestHeader, ResponseFrame};
+use crate::protocol::link::{LINK_API_VERSION, LinkError};
+use crate::security::acl::{CLUSTER, Caller, Operation, ResourceType};
+use crate::security::audit;
+
+/// What the audit log calls the request.
+pub(crate) const LINK_API_NAME: &str = "Link";
+
+/// A request of a caller who may at least describe links.
+pub(crate) struct LinkCall {
+    pub body: Vec<u8>,
+    pub principal: String,
+    pub address: IpAddr,
+    pub may_alter: bool,
+    /// Has room for the one response body.
+    pub reply: flume::Sender<Vec<u8>>,
+}
+
+pub(super) async fn handle(
+    broker: &Broker,
+    connection: &ConnectionContext,
+    header: &RequestHeader,
+    frame: Frame,
+) -> Bytes {
+    let body = frame.bytes.get(header.body_start..).unwrap_or_default();
+    let sent = send(broker, connection, header.api_version, body);
+    drop(frame);
+    let body = match sent {
+        Ok(reply) => across_threads(reply.recv_async()).await.map_err(|_| busy()),
+        Err(error) => Err(error),
+    };
+    let mut response = ResponseFrame::start(header);
+    (response.buffer).extend_from_slice(&body.unwrap_or_else(LinkError::into_body));
+    response.finish()
+}
+
+fn send(
+    broker: &Broker,
+    connection: &ConnectionContext,
+    version: i16,
+    body: &[u8],
+) -> Result<flume::Receiver<Vec<u8>>, LinkError> {
+    let caller = Caller {
+        principal: &connection.principal,
+        address: connection.peer.ip(),
+    };
+    let rules = broker.rules();
+    let may = |operation| {
+        (rules.as_ref())
+            .is_none_or(|it| it.allows(caller, operation, ResourceType::Cluster, CLUSTER))
+    };
+    let may_alter = may(Operation::Alter);
+    if !may_alter && !may(Operation::DescribeConfigs) {
+        let operation = Operation::DescribeConfigs;
+        audit::denied(
+            caller,
+            LINK_API_NAME,
+            operation,
+            ResourceType::Cluster,
+            CLUSTER,
+        );
+        let message =
+            "links need DescribeConfigs on the cluster for their status, and Alter for all else";
+        return Err(LinkError::new(
+            ResponseError::ClusterAuthorizationFailed,
+            message,
+        ));
+    }
+    if version != LINK_API_VERSION {
+        let message = "this node does not know the request; use the command of its release";
+        return Err(LinkError::new(ResponseError::UnsupportedVersion, message));
+    }
+    if body.len() > LINK_REQUEST_BYTES_MAX {
+        let message = format!(
+            "the request has more than {LINK_REQUEST_BYTES_MAX} bytes; use smaller key and trust stores"
+        );
+        return Err(LinkError::new(ResponseError::InvalidRequest, message));
+    }
+    let (reply, response) = flume::bounded(1);
+    let call = LinkCall {
+        body: body.to_vec(),
+        principal: caller.principal.to_owned(),
+        address: caller.address,
+        may_alter,
+        reply,
+    };
+    let calls = broker.link_calls.as_ref().ok_or_else(busy)?;
+    calls.try_send(call).map_err(|_| busy())?;
+    Ok(response)
+}
+
+fn busy() -> LinkError {
+    let message = "the node is stopping, or has too many requests about links; try again";
+    LinkError::new(ResponseError::RequestTimedOut, message)
+}
+
+/// Why producers are refused for good. During the promotion, the partition has them try again.
+pub(super) fn produce_refusal(image: &MetadataImage, topic: TopicId) -> Option<String> {
+    let mirror = image.links().mirror(topic)?;
+    let link = mirror
+        .link
+        .as_deref()
+        .filter(|_| mirror.phase == Phase::Copying)?;
+    Some(format!(
+        "the topic is a read-only mirror until `ringmain link promote {link}`"
+    ))
+}
+
+pub(super) fn is_mirror(image: &MetadataImage, topic: &str) -> bool {
+    (image.topic(topic)).is_some_and(|it| image.links().unpromoted(it.id).is_some())
+}

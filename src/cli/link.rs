@@ -1,0 +1,483 @@
+//! `ringmain link`: copies another cluster into this one, with every offset kept.
+
+mod cutover;
+mod report;
+mod status;
+mod verify;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueHint};
+use serde_json::json;
+
+use super::Failure;
+use super::options::{ConnectArgs, parse_address};
+use super::output::{confirm, counted, print_json, print_line};
+use super::units::parse_seconds;
+use crate::base::units::parse_bytes;
+use crate::client::connector::Connector;
+use crate::client::{Cluster, ConnectOptions};
+use crate::cluster::links::{LinkSpec, NameFilter};
+use crate::config::client::{ClientProperties, SentProperties};
+use crate::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
+
+/// Copy a running Kafka or Ringmain cluster into this one, with every offset kept
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link create old --source kafka-1:9092 --dry-run   # what would be copied
+  ringmain link create old --source kafka-1:9092
+  ringmain link status old
+  ringmain link verify old
+  ringmain link promote old                                  # once the source's clients have stopped
+
+--bootstrap names the Ringmain cluster that is copied to. A link never changes its source.
+docs/migration.md leads through a migration.")]
+pub struct LinkArgs {
+    #[command(subcommand)]
+    command: LinkCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum LinkCommand {
+    Create(CreateArgs),
+    Status(status::StatusArgs),
+    Verify(verify::VerifyArgs),
+    Promote(cutover::PromoteArgs),
+    Failover(cutover::FailoverArgs),
+    Resume(ResumeArgs),
+    Alter(AlterArgs),
+    Abort(AbortArgs),
+    Delete(DeleteArgs),
+}
+
+/// Create a link, and start copying
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link create old --source kafka-1:9092,kafka-2:9092 --dry-run
+  ringmain link create old --source kafka-1:9093 --command-config kafka.properties --acls --quotas
+  ringmain link create old --source kafka-1:9092 --topic 'orders.*' --exclude-group 'test-.*'
+
+The nodes of this cluster connect to the source, so its addresses must work from there.")]
+struct CreateArgs {
+    /// A name for the link
+    name: String,
+    /// Comma-separated addresses of the source's brokers
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_addresses)]
+    source: String,
+    #[command(flatten)]
+    filters: FilterArgs,
+    /// Copy the source's ACLs too
+    #[arg(long)]
+    acls: bool,
+    /// Copy the source's quotas too
+    #[arg(long)]
+    quotas: bool,
+    /// Copy at most so many bytes per second, such as 50M, for all nodes together
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    throttle: Option<u64>,
+    /// Replicas of each partition [default: as at the source, and at least default.replication.factor]
+    #[arg(long, short = 'r', value_name = "N")]
+    replication_factor: Option<i16>,
+    /// Only report what would be copied, and what would not
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: BothArgs,
+}
+
+/// Change a link's throttle, credentials, addresses or filters
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link alter old --throttle 20M
+  ringmain link alter old --throttle off
+  ringmain link alter old --command-config new-password.properties
+
+A filter replaces the former one of its kind. Topics that have a mirror stay; `link abort` removes them.")]
+struct AlterArgs {
+    /// The link
+    name: String,
+    /// Other addresses of the same source cluster
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_addresses)]
+    source: Option<String>,
+    #[command(flatten)]
+    filters: FilterArgs,
+    /// Copy at most so many bytes per second, such as 50M, or `off`
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    throttle: Option<u64>,
+    #[command(flatten)]
+    connect: BothArgs,
+}
+
+/// Go on copying stopped partitions, or cancel a promotion that is still waiting
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link resume old
+  ringmain link resume old --topic orders --skip   # without what the source has deleted
+
+A partition whose cause still holds stops again.")]
+struct ResumeArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Go on behind records or tombstones that the source has deleted before they were copied
+    #[arg(long)]
+    skip: bool,
+}
+
+/// Delete a link with its mirrors that are not promoted, or only some mirrors
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link abort old
+  ringmain link abort old --topic clicks   # the link goes on without it
+
+The source and promoted topics stay as they are.")]
+struct AbortArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Do not ask
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+/// Delete a link whose topics are all promoted, and its stored credentials
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link delete old")]
+struct DeleteArgs {
+    /// The link
+    name: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// A link, or some of its topics.
+#[derive(Debug, Args)]
+struct Selection {
+    /// The link
+    name: String,
+    /// Only these topics, separated by commas or repeated [default: all]
+    #[arg(
+        long = "topic",
+        short = 't',
+        alias = "topics",
+        value_name = "TOPIC",
+        value_delimiter = ','
+    )]
+    topics: Vec<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+struct FilterArgs {
+    /// Copy only these topics: names or regular expressions, separated by commas or repeated [default: all]
+    #[arg(long, short = 't', alias = "topics", value_name = "PATTERN")]
+    topic: Vec<String>,
+    /// Leave out these topics
+    #[arg(long, alias = "exclude-topics", value_name = "PATTERN")]
+    exclude_topic: Vec<String>,
+    /// Copy the offsets of only these groups [default: all]
+    #[arg(long, short = 'g', alias = "groups", value_name = "PATTERN")]
+    group: Vec<String>,
+    /// Leave out these groups
+    #[arg(long, alias = "exclude-groups", value_name = "PATTERN")]
+    exclude_group: Vec<String>,
+}
+
+/// For the commands that name both clusters.
+#[derive(Debug, Args)]
+struct BothArgs {
+    /// Kafka client properties for TLS and SASL at the source. The cluster stores them, with the key and trust stores
+    #[arg(long, visible_alias = "source-config", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    command_config: Option<PathBuf>,
+    /// Comma-separated addresses of the Ringmain cluster that is copied to [default: 127.0.0.1:9092]
+    #[arg(
+        long,
+        short = 'b',
+        visible_alias = "bootstrap-server",
+        value_name = "HOST:PORT",
+        env = "RINGMAIN_BOOTSTRAP"
+    )]
+    bootstrap: Option<String>,
+    /// Kafka client properties for TLS and SASL at that Ringmain cluster
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RINGMAIN_COMMAND_CONFIG")]
+    target_config: Option<String>,
+    /// Timeout for requests to the cluster
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_time)]
+    timeout: Duration,
+}
+
+pub fn run(args: LinkArgs) -> Result<(), Failure> {
+    match args.command {
+        LinkCommand::Create(args) => create(args),
+        LinkCommand::Status(args) => status::run(&args),
+        LinkCommand::Verify(args) => verify::run(&args),
+        LinkCommand::Promote(args) => cutover::promote(&args),
+        LinkCommand::Failover(args) => cutover::failover(&args),
+        LinkCommand::Resume(args) => resume(&args),
+        LinkCommand::Alter(args) => alter(args),
+        LinkCommand::Abort(args) => abort(&args),
+        LinkCommand::Delete(args) => {
+            let name = args.name.clone();
+            api::change::<Vec<String>>(&mut args.connect.connect()?, &Request::Delete { name })?;
+            print_line(&format!("deleted link {}", args.name))
+        }
+    }
+}
+
+fn create(args: CreateArgs) -> Result<(), Failure> {
+    let (topics, groups) = args.filters.filters();
+    let spec = Box::new(LinkSpec {
+        source: args.source.clone(),
+        client: args.connect.source_properties()?.unwrap_or_default(),
+        topics: topics.unwrap_or_default(),
+        groups: groups.unwrap_or_default(),
+        copies_acls: args.acls,
+        copies_quotas: args.quotas,
+        throttle_bytes_per_second: args.throttle.filter(|it| *it > 0),
+        replication_factor: args.replication_factor,
+    });
+    let request = Request::Create {
+        name: args.name.clone(),
+        spec,
+        is_dry_run: args.dry_run,
+    };
+    let report: Report = api::change(&mut args.connect.connect()?, &request)?;
+    match args.json {
+        true => print_json(&report),
+        false => report::print(&report, &args),
+    }
+}
+
+fn alter(args: AlterArgs) -> Result<(), Failure> {
+    let (topics, groups) = args.filters.filters();
+    let client = args.connect.source_properties()?;
+    if args.source.is_none()
+        && client.is_none()
+        && topics.is_none()
+        && groups.is_none()
+        && args.throttle.is_none()
+    {
+        return Err(Failure::usage(
+            "say what to change: --throttle, --command-config, --source, or a filter",
+        ));
+    }
+    let changes = Box::new(Changes {
+        source: args.source,
+        client,
+        topics,
+        groups,
+        throttle_bytes_per_second: args.throttle,
+    });
+    let name = args.name.clone();
+    api::change::<Vec<String>>(
+        &mut args.connect.connect()?,
+        &Request::Alter { name, changes },
+    )?;
+    print_line(&format!("altered link {}", args.name))
+}
+
+fn resume(args: &ResumeArgs) -> Result<(), Failure> {
+    let Selection { name, topics, .. } = &args.selection;
+    let request = Request::Resume {
+        name: name.clone(),
+        topics: topics.clone(),
+        skips: args.skip,
+    };
+    let resumed: Vec<String> = api::change(&mut args.selection.connect.connect()?, &request)?;
+    if args.selection.json {
+        return print_json(&json!({"link": name, "resumed": resumed}));
+    }
+    print_line(&match resumed.is_empty() {
+        true => format!(
+            "nothing waits for a resume; `ringmain link status {name}` has the cause of any other stop"
+        ),
+        false => format!(
+            "resumed {}; see `ringmain link status {name}`",
+            listed(&resumed)
+        ),
+    })
+}
+
+fn abort(args: &AbortArgs) -> Result<(), Failure> {
+    let Selection { name, topics, .. } = &args.selection;
+    let mut cluster = args.selection.connect.connect()?;
+    let status = args.selection.status(&mut cluster)?.0;
+    let mirrors = status
+        .topics
+        .iter()
+        .filter(|it| it.state != Stage::Promoted);
+    let mirrors: Vec<String> = mirrors.map(|it| it.name.clone()).collect();
+    let question = || {
+        format!(
+            "Delete {} with their records here: {}?",
+            counted(mirrors.len() as u64, "mirror"),
+            listed(&mirrors)
+        )
+    };
+    confirm(
+        args.yes || mirrors.is_empty(),
+        question,
+        "nothing was deleted",
+    )?;
+    let request = Request::Abort {
+        name: name.clone(),
+        topics: topics.clone(),
+    };
+    let deleted: Vec<String> = api::change(&mut cluster, &request)?;
+    if args.selection.json {
+        return print_json(&json!({"link": name, "deleted": deleted}));
+    }
+    let link = if topics.is_empty() {
+        format!("link {name} and ")
+    } else {
+        String::new()
+    };
+    print_line(&format!(
+        "deleted {link}{}; the source is unchanged",
+        counted(deleted.len() as u64, "mirror")
+    ))
+}
+
+impl Selection {
+    /// With the selected topics only, and whether all nodes have answered.
+    fn status(&self, cluster: &mut Cluster) -> Result<(LinkStatus, bool), Failure> {
+        let name = &self.name;
+        let (mut links, is_complete) = api::status(cluster, Some(name))?;
+        let mut link = links
+            .pop()
+            .ok_or_else(|| Failure::run("the node is starting or stopping; try again"))?;
+        if let Some(unknown) = self
+            .topics
+            .iter()
+            .find(|name| link.topics.iter().all(|it| it.name != **name))
+        {
+            return Err(Failure::run(format!(
+                "link `{name}` has no topic `{unknown}`; `ringmain link status {name}` lists its topics"
+            )));
+        }
+        link.topics
+            .retain(|it| self.topics.is_empty() || self.topics.contains(&it.name));
+        Ok((link, is_complete))
+    }
+}
+
+impl FilterArgs {
+    /// For topics and for groups; `None` where no option is given.
+    fn filters(&self) -> (Option<NameFilter>, Option<NameFilter>) {
+        // A comma in braces is part of a repetition.
+        let split = |values: &[String]| -> Vec<String> {
+            let parts = values
+                .iter()
+                .flat_map(|it| it.splitn(if it.contains('{') { 1 } else { usize::MAX }, ','));
+            parts.map(|it| it.trim().to_owned()).collect()
+        };
+        let filter = |include: &[String], exclude: &[String]| {
+            (!include.is_empty() || !exclude.is_empty()).then(|| NameFilter {
+                include: split(include),
+                exclude: split(exclude),
+            })
+        };
+        (
+            filter(&self.topic, &self.exclude_topic),
+            filter(&self.group, &self.exclude_group),
+        )
+    }
+}
+
+impl BothArgs {
+    fn source_properties(&self) -> Result<Option<SentProperties>, Failure> {
+        let Some(path) = &self.command_config else {
+            return Ok(None);
+        };
+        let sent = load(path).and_then(|(properties, _)| properties.to_sent());
+        sent.map(Some)
+            .map_err(|it| Failure::usage(format!("--command-config {}: {it}", path.display())))
+    }
+
+    fn connect(&self) -> Result<Cluster, Failure> {
+        let (properties, connector) =
+            match self.target_config.as_deref().filter(|it| !it.is_empty()) {
+                Some(path) => load(path.as_ref())
+                    .map_err(|it| Failure::usage(format!("--target-config {path}: {it}")))?,
+                None => Default::default(),
+            };
+        let bootstrap = self
+            .bootstrap
+            .as_deref()
+            .or(properties.get("bootstrap.servers"));
+        let connector = connector.with_options(ConnectOptions {
+            timeout: self.timeout,
+            ..ConnectOptions::default()
+        });
+        let connected = Cluster::connect_with(
+            bootstrap.unwrap_or(super::command_config::BOOTSTRAP_DEFAULT),
+            &connector,
+        );
+        connected
+            .and_then(|mut cluster| cluster.discover().map(|()| cluster))
+            .map_err(|it| {
+                Failure::run(
+                    it.to_string()
+                        .replace("--command-config", "--target-config"),
+                )
+            })
+    }
+}
+
+fn load(path: &std::path::Path) -> Result<(ClientProperties, Connector), String> {
+    let properties = ClientProperties::read(path)?;
+    let connector = Connector::load(&properties).map_err(|it| it.to_string())?;
+    Ok((properties, connector))
+}
+
+/// The first few names.
+fn listed(names: &[String]) -> String {
+    const SHOWN: usize = 8;
+    match names.len().checked_sub(SHOWN) {
+        Some(more @ 1..) => format!("{} and {more} more", names[..SHOWN].join(", ")),
+        _ => names.join(", "),
+    }
+}
+
+fn parse_addresses(text: &str) -> Result<String, String> {
+    let addresses = text.split(',').map(|it| match it.split_once("://") {
+        Some((_, address)) => Err(format!(
+            "give {address}; TLS and SASL are set with --command-config"
+        )),
+        None => parse_address(it.trim()),
+    });
+    Ok(addresses.collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+/// 0 is no limit.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match text {
+        "off" | "none" => Ok(0),
+        _ => parse_bytes(text.strip_suffix("/s").unwrap_or(text)).and_then(|rate| {
+            Some(rate)
+                .filter(|it| *it > 0)
+                .ok_or_else(|| "give a rate above 0, or `off`".to_owned())
+        }),
+    }
+}
+
+fn parse_time(text: &str) -> Result<Duration, String> {
+    let time = Duration::try_from_secs_f64(parse_seconds(text)?).ok();
+    let is_usable =
+        |it: &Duration| (Duration::from_millis(1)..Duration::from_secs(1 << 32)).contains(it);
+    time.filter(is_usable)
+        .ok_or_else(|| "give a time above 0, such as 30 or 10m".to_owned())
+}

@@ -1,0 +1,294 @@
+//! `ringmain link promote` and `failover`. The cluster carries them out; the command only begins and watches them.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+
+use super::report::print_notes;
+use super::status::{ago, causes, time_left};
+use super::{Selection, listed, parse_time};
+use crate::cli::Failure;
+use crate::cli::output::{
+    Column, Listing, confirm, counted, print_json, print_line, print_lines, tell,
+};
+use crate::client::Cluster;
+use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The least time between two lines about what it waits for, and the most.
+const NEWS_INTERVAL: Duration = Duration::from_secs(2);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Wait until mirrors have all that the source has, and make them writable
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link promote old
+  ringmain link promote old --topic orders,payments --yes --max-wait 10m
+
+Stop the topics' producers and consumers at the source first, and restart them against this cluster
+afterwards. The promotion goes on if this command is interrupted; `link resume` cancels it while it waits.")]
+pub(super) struct PromoteArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Cancel the promotion if the source has not come to rest by then [default: no limit]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_time)]
+    max_wait: Option<Duration>,
+    /// Do not ask
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+/// Make mirrors writable as they are, without the source, and say what was lost
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link failover primary
+  ringmain link failover primary --topic orders --yes
+
+What was not copied is lost, and open transactions are aborted, so a transaction may end up
+committed in one partition and aborted in another. While the source works, use `link promote`.")]
+pub(super) struct FailoverArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Do not ask
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
+    let selection = &args.selection;
+    let mut cluster = selection.connect.connect()?;
+    let (before, _) = selection.status(&mut cluster)?;
+    let active = |link: &LinkStatus| match link.groups_active_at_source.is_empty() {
+        true => String::new(),
+        false => format!(
+            " These groups still have members at the source: {}.",
+            listed(&link.groups_active_at_source)
+        ),
+    };
+    let question = || {
+        format!(
+            "Promote {}? From then on, nothing more is copied, and this cannot be undone.{}",
+            unpromoted(&before),
+            active(&before)
+        )
+    };
+    confirm(args.yes, question, "nothing was promoted")?;
+    let after = carry_out(selection, cluster, false, args.max_wait)?;
+    if selection.json {
+        return print_json(&after);
+    }
+    print_line(&format!(
+        "promoted {} with {}; restart their clients against this cluster",
+        counted(after.topics.len() as u64, "topic"),
+        counted(after.partitions().count() as u64, "partition"),
+    ))?;
+    if selection.topics.is_empty() && !after.groups_active_at_source.is_empty() {
+        print_line(&format!(
+            "{} What they commit from now on is not copied.",
+            active(&after).trim_start()
+        ))?;
+    }
+    causes(&after).iter().try_for_each(|it| print_line(it))?;
+    let mut notes = after.not_copied;
+    notes.retain(|it| it.kind == "group" || (it.kind == "topic" && selection.topics.is_empty()));
+    print_notes(&notes)
+}
+
+pub(super) fn failover(args: &FailoverArgs) -> Result<(), Failure> {
+    let selection = &args.selection;
+    let mut cluster = selection.connect.connect()?;
+    let (before, _) = selection.status(&mut cluster)?;
+    let question = || {
+        format!(
+            "Make {} writable without the source? What is not copied is lost, and this cannot be undone.",
+            unpromoted(&before)
+        )
+    };
+    confirm(args.yes, question, "nothing was changed")?;
+    let after = carry_out(selection, cluster, true, None)?;
+    match selection.json {
+        true => print_json(&after),
+        false => print_losses(&before, &after),
+    }
+}
+
+fn unpromoted(link: &LinkStatus) -> String {
+    let topics = link.topics.iter().filter(|it| it.state != Stage::Promoted);
+    let names: Vec<String> = topics.map(|it| it.name.clone()).collect();
+    format!(
+        "{} ({})",
+        counted(names.len() as u64, "topic"),
+        listed(&names)
+    )
+}
+
+/// Returns the status once all nodes that answer have the topics as promoted.
+fn carry_out(
+    selection: &Selection,
+    mut cluster: Cluster,
+    is_failover: bool,
+    max_wait: Option<Duration>,
+) -> Result<LinkStatus, Failure> {
+    let (name, topics) = (selection.name.clone(), selection.topics.clone());
+    let (addresses, connector) = (cluster.addresses()?, cluster.connector().clone());
+    api::change::<Vec<String>>(
+        &mut cluster,
+        &Request::Promote {
+            name,
+            topics,
+            is_failover,
+        },
+    )?;
+    let (started, mut cluster) = (Instant::now(), Some(cluster));
+    let (mut answered_at, mut told) = (started, (started, String::new()));
+    let mut begun = BTreeSet::new();
+    loop {
+        std::thread::sleep(POLL_INTERVAL);
+        let connected = cluster
+            .take()
+            .map_or_else(|| Cluster::connect_with(&addresses, &connector), Ok);
+        let asked = connected
+            .map_err(Failure::from)
+            .and_then(|mut it| Ok((selection.status(&mut it)?, it)));
+        let ((link, is_complete), mut connected) = match asked {
+            Ok(asked) => asked,
+            Err(_) if answered_at.elapsed() < selection.connect.timeout => continue,
+            Err(failure) => {
+                tell(&format!(
+                    "the promotion may still go on; see `ringmain link status {}`",
+                    selection.name
+                ));
+                return Err(failure);
+            }
+        };
+        answered_at = Instant::now();
+        if link.topics.iter().all(|it| it.state == Stage::Promoted) {
+            return Ok(link);
+        }
+        // A node that has yet to hear of the promotion has its topics as copying too.
+        for topic in &link.topics {
+            if topic.state != Stage::Copying {
+                begun.insert(topic.name.clone());
+            } else if begun.contains(&topic.name) && started.elapsed() > selection.connect.timeout {
+                return Err(Failure::run(
+                    "the promotion was cancelled with `link resume`",
+                ));
+            }
+        }
+        let is_stopped = link.partitions().any(|(topic, it)| {
+            topic.state == Stage::Draining && it.state == PartitionState::Stopped
+        });
+        let reason = link
+            .waiting_for
+            .iter()
+            .cloned()
+            .chain(causes(&link))
+            .chain(link.problems.clone())
+            .next();
+        let reason = reason.unwrap_or_else(|| "the leaders to seal their partitions".to_owned());
+        let is_overdue = max_wait.is_some_and(|it| started.elapsed() > it);
+        if (is_stopped || is_overdue) && cancel(selection, &mut connected)? {
+            let reason = causes(&link)
+                .into_iter()
+                .next()
+                .filter(|_| is_stopped)
+                .unwrap_or(reason);
+            return Err(Failure::run(format!(
+                "the promotion is cancelled, and the link goes on copying: {reason}"
+            )));
+        }
+        if told.0.elapsed()
+            > if reason == told.1 {
+                REMINDER_INTERVAL
+            } else {
+                NEWS_INTERVAL
+            }
+        {
+            let lag = link.lag.filter(|it| *it > 0 && !is_failover);
+            let lag = lag.map(|it| {
+                format!(
+                    " (lag {}, time left {})",
+                    counted(it, "record"),
+                    time_left(&link)
+                )
+            });
+            tell(&format!("waiting: {reason}{}", lag.unwrap_or_default()));
+            told = (Instant::now(), reason);
+        }
+        cluster = is_complete.then_some(connected);
+    }
+}
+
+/// False if it is too late for that.
+fn cancel(selection: &Selection, cluster: &mut Cluster) -> Result<bool, Failure> {
+    let request = Request::Resume {
+        name: selection.name.clone(),
+        topics: selection.topics.clone(),
+        skips: false,
+    };
+    Ok(!api::change::<Vec<String>>(cluster, &request)?.is_empty())
+}
+
+fn print_losses(before: &LinkStatus, after: &LinkStatus) -> Result<(), Failure> {
+    print_line(&format!(
+        "failed over {} with {}; restart their clients against this cluster",
+        counted(after.topics.len() as u64, "topic"),
+        counted(after.partitions().count() as u64, "partition"),
+    ))?;
+    let mut listing = Listing::new(&[
+        Column::Text("TOPIC"),
+        Column::Number("PARTITION"),
+        Column::Number("COPIED UNTIL"),
+        Column::Number("SOURCE END"),
+        Column::Number("LOST"),
+        Column::Number("ABORTED TRANSACTIONS"),
+    ]);
+    let (mut lost, mut unknown, mut aborted, mut has_rows) = (0_u64, 0, 0, false);
+    for (topic, it) in after
+        .partitions()
+        .filter(|(_, it)| it.lag != Some(0) || it.aborted_transactions > 0)
+    {
+        let shown = |number: Option<i64>| number.map_or("?".to_owned(), |it| it.to_string());
+        listing.row([
+            topic.name.clone(),
+            it.partition.to_string(),
+            shown(it.end),
+            shown(it.source_end),
+            it.lag.map_or("?".to_owned(), |it| it.to_string()),
+            it.aborted_transactions.to_string(),
+        ]);
+        (lost, has_rows) = (lost.saturating_add(it.lag.unwrap_or(0)), true);
+        unknown += u64::from(it.lag.is_none());
+        aborted += u64::from(it.aborted_transactions);
+    }
+    if has_rows {
+        print_lines(&format!("\n{}\n", listing.text()))?;
+    }
+    print_line(&format!(
+        "lost: {} that the source was known to have, and whatever it took after it was last seen, {}",
+        counted(lost, "record"),
+        ago(before.source_seen_ms)
+    ))?;
+    if unknown > 0 {
+        print_line(&format!(
+            "the source's end is unknown for {}, whose leaders here have not seen it",
+            counted(unknown, "partition")
+        ))?;
+    }
+    if aborted > 0 {
+        print_line(&format!(
+            "aborted: {}, counted in each partition; one may be committed in another partition",
+            counted(aborted, "open transaction")
+        ))?;
+    }
+    print_line(&format!(
+        "groups go on from the offsets that were copied {}",
+        ago(before.groups_synced_ms)
+    ))?;
+    let mut notes = before.not_copied.clone();
+    notes.retain(|it| it.kind == "group" || it.kind == "topic");
+    print_notes(&notes)
+}

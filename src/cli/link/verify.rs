@@ -1,0 +1,188 @@
+//! `ringmain link verify`: has each partition's leader compare it with the source.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde_json::json;
+
+use super::Selection;
+use crate::cli::Failure;
+use crate::cli::output::{Column, Listing, counted, grouped, print_json, print_line, print_lines};
+use crate::cli::units::show_bytes;
+use crate::client::Client;
+use crate::mirror::api::{self, Request, Stage, Verified};
+use crate::partition::mirror::comparison::Tally;
+
+const PARTITIONS_PER_REQUEST: usize = 1000;
+
+/// Compare a link's topics with the source, batch by batch
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain link verify old
+  ringmain link verify old --topic orders --json
+
+It reads all that both sides have, and compares offsets and every byte under the checksum. Batches
+that compaction has changed on one side are counted apart. The exit code is 1 if the sides differ.")]
+pub(super) struct VerifyArgs {
+    #[command(flatten)]
+    selection: Selection,
+}
+
+pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
+    let selection = &args.selection;
+    let mut cluster = selection.connect.connect()?;
+    let (link, _) = selection.status(&mut cluster)?;
+    let mut by_leader = BTreeMap::<i32, Vec<Verified>>::new();
+    for (topic, partition) in link.partitions() {
+        by_leader
+            .entry(partition.leader)
+            .or_default()
+            .push(Verified {
+                topic: topic.name.clone(),
+                partition: partition.partition,
+                ..Verified::default()
+            });
+    }
+    let (info, mut nodes) = (cluster.metadata(Some(&[]))?, Vec::new());
+    for (leader, partitions) in by_leader {
+        let broker = info.broker(leader).ok_or_else(|| {
+            let Verified {
+                topic, partition, ..
+            } = &partitions[0];
+            Failure::run(format!(
+                "{topic}-{partition} has no leader; `ringmain cluster status` says why"
+            ))
+        })?;
+        nodes.push((cluster.connector().connect(&broker.address)?, partitions));
+    }
+    let mut results = BTreeMap::new();
+    std::thread::scope(|scope| {
+        let start =
+            |(client, partitions)| scope.spawn(move || verify(client, &selection.name, partitions));
+        for thread in nodes.into_iter().map(start).collect::<Vec<_>>() {
+            let verified = thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            results.extend(
+                verified
+                    .into_iter()
+                    .map(|it| ((it.topic.clone(), it.partition), it)),
+            );
+        }
+        Ok::<(), Failure>(())
+    })?;
+    for topic in link.topics.iter().filter(|it| it.state == Stage::Promoted) {
+        for partition in &topic.partitions {
+            if let Some(it) = results.get_mut(&(topic.name.clone(), partition.partition))
+                && it.source_end > it.until
+            {
+                let beyond = format!(
+                    "the source has offsets {} to {}, which were not copied",
+                    it.until,
+                    it.source_end - 1
+                );
+                it.difference.get_or_insert(beyond);
+            }
+        }
+    }
+    let results: Vec<Verified> = results.into_values().collect();
+    let differing = results.iter().filter(|it| it.difference.is_some()).count();
+    match selection.json {
+        true => print_json(
+            &json!({"link": link.name, "is_same": differing == 0, "partitions": results}),
+        )?,
+        false => print(&results, differing)?,
+    }
+    match differing {
+        0 => Ok(()),
+        count => Err(Failure::run(format!(
+            "the two sides differ in {}",
+            counted(count as u64, "partition")
+        ))),
+    }
+}
+
+fn verify(
+    mut client: Client,
+    name: &str,
+    mut open: Vec<Verified>,
+) -> Result<Vec<Verified>, Failure> {
+    let mut done = Vec::new();
+    while !open.is_empty() {
+        let request = Request::Verify {
+            name: name.to_owned(),
+            partitions: open.iter().take(PARTITIONS_PER_REQUEST).cloned().collect(),
+        };
+        let progress: Vec<Verified> = api::ask(&mut client, &request)?;
+        let count = progress.len().min(open.len());
+        let (finished, rest): (Vec<_>, Vec<_>) = progress.into_iter().partition(Verified::is_done);
+        open.splice(..count, rest);
+        done.extend(finished);
+    }
+    Ok(done)
+}
+
+fn print(results: &[Verified], differing: usize) -> Result<(), Failure> {
+    let mut listing = Listing::new(&[
+        Column::Text("TOPIC"),
+        Column::Number("BATCHES"),
+        Column::Number("RECORDS"),
+        Column::Number("SIZE"),
+        Column::Number("COMPACTED"),
+        Column::Number("NOT YET COPIED"),
+        Column::Text("RESULT"),
+    ]);
+    let (mut total, mut all_behind) = (Tally::default(), 0_u64);
+    for partitions in results.chunk_by(|a, b| a.topic == b.topic) {
+        let (mut tally, mut behind) = (Tally::default(), 0_u64);
+        for it in partitions {
+            tally.add(it.tally);
+            behind = behind.saturating_add(
+                it.source_end
+                    .saturating_sub(it.until.max(it.from))
+                    .max(0)
+                    .unsigned_abs(),
+            );
+        }
+        let differs = partitions.iter().any(|it| it.difference.is_some());
+        listing.row([
+            partitions[0].topic.clone(),
+            grouped(tally.batches),
+            grouped(tally.records),
+            show_bytes(tally.bytes),
+            grouped(tally.compacted_batches),
+            grouped(behind),
+            if differs { "DIFFERENT" } else { "same" }.to_owned(),
+        ]);
+        total.add(tally);
+        all_behind = all_behind.saturating_add(behind);
+    }
+    print_lines(&format!("{}\n", listing.text()))?;
+    for it in results {
+        if let Some(difference) = &it.difference {
+            print_line(&format!("{}-{}: {difference}", it.topic, it.partition))?;
+        }
+    }
+    if differing > 0 {
+        return Ok(());
+    }
+    let mut line = format!(
+        "the same on both sides: {} batches in {}",
+        grouped(total.batches),
+        counted(results.len() as u64, "partition")
+    );
+    if total.compacted_batches > 0 {
+        line += &format!(
+            "; {} more are compacted on one side, and were not compared",
+            grouped(total.compacted_batches)
+        );
+    }
+    if all_behind > 0 {
+        line += &format!(
+            "; the source has {} more, not yet copied",
+            counted(all_behind, "record")
+        );
+    }
+    print_line(&line)
+}

@@ -1,0 +1,238 @@
+//! What a link asks a broker of its source, about many topics at once. None of these requests changes anything there.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BytesMut};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{
+    ApiKey, BrokerId, FetchRequest, GroupId, ListOffsetsRequest, OffsetFetchRequest,
+};
+
+use super::connection::Client;
+use super::error::ClientError;
+use super::fetched::{FetchedFrom, TOPIC_IDS_FROM, read_fetch_with};
+use super::responses::text;
+use super::topics::topic_name;
+use crate::base::TopicId;
+use crate::protocol::wire::{Reader, WireError};
+
+/// The first version with zstd.
+const FETCH_VERSION_MIN: i16 = 10;
+
+/// One partition of a fetch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SourceFetch<'a> {
+    pub topic: &'a str,
+    /// Zero if the source has none.
+    pub topic_id: TopicId,
+    pub partition: i32,
+    /// -1 for any.
+    pub leader_epoch: i32,
+    pub offset: i64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FetchLimits {
+    pub wait_ms: i32,
+    pub bytes: i32,
+    pub partition_bytes: i32,
+}
+
+#[derive(Debug)]
+pub(crate) struct SourceFetched {
+    pub error_code: i16,
+    pub log_start: i64,
+    pub high_watermark: i64,
+    pub batches: BytesMut,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SourceOffset {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    pub metadata: String,
+}
+
+impl Client {
+    /// Fetches `read_uncommitted`. One result for each of `wanted`; `None` if the response lacks it.
+    pub(crate) fn fetch_from_source(
+        &mut self,
+        wanted: &[SourceFetch<'_>],
+        limits: FetchLimits,
+    ) -> Result<Vec<Option<SourceFetched>>, ClientError> {
+        let has_ids = wanted.iter().all(|it| it.topic_id != TopicId::ZERO);
+        let version_max = TOPIC_IDS_FROM - i16::from(!has_ids);
+        let version = self.version(ApiKey::Fetch, FETCH_VERSION_MIN, version_max)?;
+        let topics = wanted.chunk_by(|a, b| a.topic == b.topic).map(|run| {
+            let partitions = run.iter().map(|it| {
+                FetchPartition::default()
+                    .with_partition(it.partition)
+                    .with_current_leader_epoch(it.leader_epoch)
+                    .with_fetch_offset(it.offset)
+                    .with_partition_max_bytes(limits.partition_bytes)
+            });
+            let topic = FetchTopic::default().with_partitions(partitions.collect());
+            match version >= TOPIC_IDS_FROM {
+                true => topic.with_topic_id(run[0].topic_id.0),
+                false => topic.with_topic(topic_name(run[0].topic)),
+            }
+        });
+        let request = FetchRequest::default()
+            .with_max_wait_ms(limits.wait_ms)
+            .with_min_bytes(1)
+            .with_max_bytes(limits.bytes)
+            .with_topics(topics.collect());
+        let body = self.call(ApiKey::Fetch, version, &request)?;
+        // The only reference to its buffer, so this copies nothing.
+        let read = read_source_fetch(body.into(), version, wanted);
+        match read.map_err(|it| self.unreadable(ApiKey::Fetch, it))? {
+            (0, results) => Ok(results),
+            (code, _) => Err(ClientError::refused(
+                format!("{} refused a fetch", self.address()),
+                code,
+                None,
+            )),
+        }
+    }
+
+    /// The offset or the error code of each partition, at a time such as [`super::topics::LATEST`]. Ask their leader.
+    pub(crate) fn source_offsets(
+        &mut self,
+        wanted: &[(&str, i32)],
+        time: i64,
+        read_committed: bool,
+    ) -> Result<Vec<Result<i64, i16>>, ClientError> {
+        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
+        for (topic, partition) in wanted {
+            let partition = ListOffsetsPartition::default().with_partition_index(*partition);
+            by_topic
+                .entry(*topic)
+                .or_default()
+                .push(partition.with_timestamp(time));
+        }
+        let topics = by_topic.into_iter().map(|(topic, partitions)| {
+            ListOffsetsTopic::default()
+                .with_name(topic_name(topic))
+                .with_partitions(partitions)
+        });
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(BrokerId(-1))
+            .with_isolation_level(i8::from(read_committed))
+            .with_topics(topics.collect());
+        self.call_and_read(ApiKey::ListOffsets, 2, &request, |reader| {
+            read_offsets(reader, wanted)
+        })
+    }
+
+    /// All that a group has committed. With `must_be_stable`, an open transaction is an error. Ask its coordinator.
+    pub(crate) fn source_group_offsets(
+        &mut self,
+        group: &str,
+        must_be_stable: bool,
+    ) -> Result<Vec<SourceOffset>, ClientError> {
+        let request = OffsetFetchRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(None)
+            .with_require_stable(must_be_stable);
+        match self.call_and_read(ApiKey::OffsetFetch, 7, &request, read_group_offsets)? {
+            (0, offsets) => Ok(offsets),
+            (code, _) => Err(ClientError::refused("cannot read its offsets", code, None)),
+        }
+    }
+}
+
+/// The response's error code, and a result for each of `wanted`.
+pub(crate) fn read_source_fetch(
+    mut body: BytesMut,
+    version: i16,
+    wanted: &[SourceFetch<'_>],
+) -> Result<(i16, Vec<Option<SourceFetched>>), WireError> {
+    let mut places = BTreeMap::new();
+    places.extend(
+        wanted
+            .iter()
+            .enumerate()
+            .map(|(place, it)| match version >= TOPIC_IDS_FROM {
+                true => (("", it.topic_id, it.partition), place),
+                false => ((it.topic, TopicId::ZERO, it.partition), place),
+            }),
+    );
+    let mut found = Vec::new();
+    let code = read_fetch_with(&body, version, |from: FetchedFrom<'_>, partition| {
+        if let Some(place) = places.remove(&(from.topic, from.topic_id, partition.partition)) {
+            found.push((place, from.log_start, from.high_watermark, partition));
+        }
+    })?;
+    drop(places);
+    let mut results: Vec<_> = wanted.iter().map(|_| None).collect();
+    let mut position = 0;
+    for (place, log_start, high_watermark, partition) in found {
+        body.advance(partition.records.start - position);
+        position = partition.records.end;
+        results[place] = Some(SourceFetched {
+            error_code: partition.error_code,
+            log_start,
+            high_watermark,
+            batches: body.split_to(partition.records.len()),
+        });
+    }
+    Ok((code, results))
+}
+
+/// ListOffsets 2, behind the throttle time.
+pub(crate) fn read_offsets(
+    reader: &mut Reader<'_>,
+    wanted: &[(&str, i32)],
+) -> Result<Vec<Result<i64, i16>>, WireError> {
+    let missing = kafka_protocol::ResponseError::UnknownServerError.code();
+    let mut found = BTreeMap::new();
+    found.extend(wanted.iter().map(|it| (*it, Err(missing))));
+    for _ in 0..reader.read_count(false, 6)? {
+        let topic = reader.read_string(false)?;
+        for _ in 0..reader.read_count(false, 22)? {
+            let (partition, code) = (reader.read_i32()?, reader.read_i16()?);
+            reader.read_i64()?; // timestamp
+            let offset = reader.read_i64()?;
+            if let Some(result) = found.get_mut(&(topic, partition)) {
+                *result = match code {
+                    0 if offset >= 0 => Ok(offset),
+                    0 => Err(missing),
+                    _ => Err(code),
+                };
+            }
+        }
+    }
+    Ok(wanted.iter().map(|it| found[it]).collect())
+}
+
+/// OffsetFetch 7, behind the throttle time: the first error code, and the offsets.
+pub(crate) fn read_group_offsets(
+    reader: &mut Reader<'_>,
+) -> Result<(i16, Vec<SourceOffset>), WireError> {
+    let (mut offsets, mut first_code) = (Vec::new(), 0);
+    for _ in 0..reader.read_count(true, 3)? {
+        let topic = reader.read_string(true)?;
+        for _ in 0..reader.read_count(true, 20)? {
+            let (partition, offset) = (reader.read_i32()?, reader.read_i64()?);
+            reader.read_i32()?; // leader epoch
+            let metadata = reader.read_nullable_string(true)?.unwrap_or_default();
+            let code = reader.read_i16()?;
+            reader.skip_tagged_fields(true)?;
+            first_code = if first_code == 0 { code } else { first_code };
+            // Each offset gets a copy of the name.
+            if offset >= 0 && topic.len() <= crate::base::limits::TOPIC_NAME_CHARS_MAX {
+                offsets.push(SourceOffset {
+                    topic: topic.to_owned(),
+                    partition,
+                    offset,
+                    metadata: metadata.to_owned(),
+                });
+            }
+        }
+        reader.skip_tagged_fields(true)?;
+    }
+    let code = reader.read_i16()?;
+    Ok((if code == 0 { first_code } else { code }, offsets))
+}

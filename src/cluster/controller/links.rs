@@ -1,0 +1,381 @@
+//! Decisions about links. Each may be made again after an unknown outcome. [`following`] has those that follow the source.
+
+pub(crate) mod following;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ControllerContext, ControllerError, ControllerErrorKind};
+use crate::base::limits::LINKS_MAX;
+use crate::base::text::shortened;
+use crate::base::{PartitionIndex, TimestampMs, TopicId};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::{MetadataImage, TopicImage};
+use crate::cluster::links::{
+    Link, LinkChange, LinkSpec, Mirror, PROMOTED_EPOCH, Phase, Seal, Stop,
+};
+use crate::cluster::records::MetadataRecord;
+use crate::security::image::SecurityChange;
+use crate::storage::log_manager::PartitionKey;
+use following::SourceTopics;
+
+/// An empty list of topics means all mirrors of the link.
+#[derive(Debug, Clone)]
+pub(crate) enum LinkCommand {
+    Create {
+        spec: Box<LinkSpec>,
+        source_cluster_id: String,
+    },
+    Alter(Box<LinkSpec>),
+    Promote {
+        topics: Vec<String>,
+        is_failover: bool,
+    },
+    /// Clears stops, and ends a drain.
+    Resume {
+        topics: Vec<String>,
+        skips: bool,
+        now: TimestampMs,
+    },
+    Abort(Vec<String>),
+    Delete,
+    FollowTopics(SourceTopics),
+    FollowSecurity {
+        changes: Vec<SecurityChange>,
+        copied: BTreeSet<u64>,
+    },
+    Stopped(Vec<(PartitionKey, Stop)>),
+    Skipped(Vec<PartitionKey>),
+    /// These mirrors, with so many partitions each, have all that the source has.
+    Drained {
+        request: i64,
+        topics: BTreeMap<TopicId, usize>,
+    },
+    Sealed(Vec<(PartitionKey, Seal)>),
+}
+
+/// The topics that a user's command has changed, or what the link could not follow and why.
+pub(crate) type LinkReply = Vec<(String, String)>;
+
+type Decided<T> = Result<T, ControllerError>;
+
+pub(crate) fn decide(
+    image: &MetadataImage,
+    name: &str,
+    command: &LinkCommand,
+    context: &mut ControllerContext,
+) -> Decided<(Vec<MetadataEntry>, LinkReply)> {
+    let link = match (image.links().get(name), command) {
+        (Some(link), _) => Link::clone(link),
+        (None, LinkCommand::Create { .. }) => Link::default(),
+        (None, _) => return Err(no_link(image, name)),
+    };
+    let mut draft = LinkDraft {
+        image,
+        name,
+        link: Some(link.clone()),
+        mirrors: BTreeMap::new(),
+        before: Vec::new(),
+        after: Vec::new(),
+        reply: Vec::new(),
+    };
+    match command {
+        LinkCommand::Create {
+            spec,
+            source_cluster_id,
+        } => draft.create(spec, source_cluster_id)?,
+        LinkCommand::Alter(spec) => draft.edit_link(|it| it.spec = LinkSpec::clone(spec)),
+        LinkCommand::Promote {
+            topics,
+            is_failover,
+        } => draft.promote(topics, *is_failover)?,
+        LinkCommand::Resume { topics, skips, now } => draft.resume(topics, *skips, *now)?,
+        LinkCommand::Abort(topics) => draft.abort(topics)?,
+        LinkCommand::Delete => draft.delete()?,
+        LinkCommand::FollowTopics(source) => draft.follow_topics(&link, source, context),
+        LinkCommand::FollowSecurity { changes, copied } => draft.follow_security(changes, copied),
+        LinkCommand::Stopped(stops) => {
+            for (key, stop) in stops {
+                if let Some(mirror) = draft.mirror(key.topic_id).filter(|it| it.is_fetching()) {
+                    mirror.stops.insert(key.partition, *stop);
+                }
+            }
+        }
+        LinkCommand::Skipped(keys) => {
+            for key in keys {
+                if let Some(mirror) = draft.mirror(key.topic_id) {
+                    mirror.skipping.remove(&key.partition);
+                }
+            }
+        }
+        LinkCommand::Drained { request, topics } => draft.seal_drained(*request, topics),
+        LinkCommand::Sealed(seals) => draft.take_seals(seals),
+    }
+    Ok(draft.finish())
+}
+
+pub(crate) fn no_link(image: &MetadataImage, name: &str) -> ControllerError {
+    let names: Vec<&str> = image.links().iter().map(|(it, _)| it.as_str()).collect();
+    let advice = match names.is_empty() {
+        true => "create one with `ringmain link create`".to_owned(),
+        false => format!("the links are: {}", names.join(", ")),
+    };
+    invalid(format!("there is no link `{}`; {advice}", shortened(name)))
+}
+
+/// The named mirrors of a link, or all, by name.
+pub(crate) fn select<'a>(
+    image: &'a MetadataImage,
+    link: &'a str,
+    topics: &[String],
+) -> Decided<Vec<(&'a TopicImage, &'a Mirror)>> {
+    let mut all = BTreeMap::new();
+    for (id, mirror) in image.links().mirrors_of(link) {
+        all.extend(image.topic_by_id(id).map(|it| (&*it.name, (&**it, mirror))));
+    }
+    if let Some(unknown) = topics.iter().find(|it| !all.contains_key(it.as_str())) {
+        return Err(invalid(format!(
+            "link `{link}` has no topic `{}`; `ringmain link status {link}` lists its topics",
+            shortened(unknown)
+        )));
+    }
+    let named = BTreeSet::from_iter(topics.iter().map(String::as_str));
+    all.retain(|name, _| named.is_empty() || named.contains(name));
+    Ok(all.into_values().collect())
+}
+
+fn invalid(message: String) -> ControllerError {
+    ControllerErrorKind::InvalidRequest.with(message)
+}
+
+/// One link while a decision changes it.
+struct LinkDraft<'a> {
+    image: &'a MetadataImage,
+    name: &'a str,
+    /// `None` removes it.
+    link: Option<Link>,
+    mirrors: BTreeMap<TopicId, Mirror>,
+    /// Entries to go before and after those of the link and its mirrors.
+    before: Vec<MetadataEntry>,
+    after: Vec<MetadataEntry>,
+    reply: LinkReply,
+}
+
+impl LinkDraft<'_> {
+    fn edit_link(&mut self, edit: impl FnOnce(&mut Link)) {
+        if let Some(link) = &mut self.link {
+            edit(link);
+        }
+    }
+
+    /// `None` if the topic is no mirror of this link.
+    fn mirror(&mut self, id: TopicId) -> Option<&mut Mirror> {
+        let stored = self.image.links().mirror(id);
+        let stored = stored.filter(|it| it.link.as_deref() == Some(self.name))?;
+        Some(self.mirrors.entry(id).or_insert_with(|| stored.clone()))
+    }
+
+    fn note(&mut self, topic: &TopicImage) {
+        self.reply.push((topic.name.to_string(), String::new()));
+    }
+
+    fn create(&mut self, spec: &LinkSpec, source_cluster_id: &str) -> Decided<()> {
+        let (name, links) = (self.name, self.image.links());
+        match links.get(name) {
+            Some(it) if it.spec == *spec && !it.is_closing && it.released.is_empty() => {
+                return Ok(());
+            }
+            Some(_) => {
+                return Err(invalid(format!(
+                    "link `{name}` exists already; change it with `ringmain link alter`, or choose another name"
+                )));
+            }
+            None if links.iter().len() >= LINKS_MAX => {
+                return Err(invalid(format!(
+                    "a cluster may have {LINKS_MAX} links; delete one first"
+                )));
+            }
+            None => {}
+        }
+        self.edit_link(|link| {
+            link.spec = spec.clone();
+            source_cluster_id.clone_into(&mut link.source_cluster_id);
+        });
+        Ok(())
+    }
+
+    fn promote(&mut self, topics: &[String], is_failover: bool) -> Decided<()> {
+        let request = self.image.version();
+        for (topic, stored) in select(self.image, self.name, topics)? {
+            self.note(topic);
+            if !stored.is_fetching() {
+                continue;
+            }
+            if let Some((partition, stop)) = stored.stops.first_key_value().filter(|_| !is_failover)
+            {
+                return Err(invalid(format!(
+                    "partition {partition} of `{}` is stopped: {stop}",
+                    topic.name
+                )));
+            }
+            if let Some(mirror) = self.mirror(topic.id) {
+                mirror.phase = match is_failover {
+                    true => Phase::Sealed,
+                    false => Phase::Draining { request },
+                };
+            }
+        }
+        self.edit_link(|link| link.is_closing |= topics.is_empty());
+        Ok(())
+    }
+
+    fn resume(&mut self, topics: &[String], skips: bool, now: TimestampMs) -> Decided<()> {
+        for (topic, stored) in select(self.image, self.name, topics)? {
+            let is_draining = matches!(stored.phase, Phase::Draining { .. });
+            if !stored.is_fetching() || (!is_draining && stored.stops.is_empty()) {
+                continue;
+            }
+            self.note(topic);
+            self.edit_link(|link| link.is_closing &= !is_draining);
+            let Some(mirror) = self.mirror(topic.id) else {
+                continue;
+            };
+            mirror.phase = Phase::Copying;
+            // A partition whose cause still holds stops again.
+            for (partition, stop) in std::mem::take(&mut mirror.stops) {
+                if skips && matches!(stop, Stop::Outrun { .. } | Stop::Compacted { .. }) {
+                    mirror.skipping.insert(partition);
+                    mirror.since_ms = now.0;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn abort(&mut self, topics: &[String]) -> Decided<()> {
+        for (topic, mirror) in select(self.image, self.name, topics)? {
+            if !mirror.is_promoted() {
+                self.note(topic);
+                self.edit_link(|link| drop(link.released.insert(topic.name.to_string())));
+                let deleted = MetadataRecord::TopicDeleted { id: topic.id };
+                self.after.push(MetadataEntry::Record(deleted));
+            } else if !topics.is_empty() {
+                return Err(invalid(format!(
+                    "`{}` is promoted, and an ordinary topic; `ringmain topic delete` deletes it",
+                    topic.name
+                )));
+            }
+        }
+        if topics.is_empty() {
+            self.remove_link();
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self) -> Decided<()> {
+        let mirrors = select(self.image, self.name, &[])?;
+        if let Some((topic, _)) = mirrors.iter().find(|(_, it)| !it.is_promoted()) {
+            return Err(invalid(format!(
+                "`{}` is not promoted; keep it with `ringmain link promote`, or delete the link with its mirrors with `ringmain link abort`",
+                topic.name
+            )));
+        }
+        self.remove_link();
+        Ok(())
+    }
+
+    fn remove_link(&mut self) {
+        let image = self.image;
+        for (id, _) in image.links().mirrors_of(self.name) {
+            if let Some(mirror) = self.mirror(id).filter(|it| it.is_promoted()) {
+                mirror.link = None;
+                mirror.seals.clear();
+            }
+        }
+        self.link = None;
+    }
+
+    /// Does nothing if the request has other topics or partitions by now, or a stop.
+    fn seal_drained(&mut self, request: i64, topics: &BTreeMap<TopicId, usize>) {
+        let (image, mut draining) = (self.image, BTreeMap::new());
+        for (id, mirror) in image.links().mirrors_of(self.name) {
+            if mirror.phase == (Phase::Draining { request }) {
+                let topic = image.topic_by_id(id).filter(|_| mirror.stops.is_empty());
+                draining.insert(id, topic.map_or(0, |it| it.partitions.len()));
+            }
+        }
+        if draining == *topics {
+            for id in topics.keys() {
+                if let Some(mirror) = self.mirror(*id) {
+                    mirror.phase = Phase::Sealed;
+                }
+            }
+        }
+    }
+
+    fn take_seals(&mut self, seals: &[(PartitionKey, Seal)]) {
+        let image = self.image;
+        for (key, seal) in seals {
+            let epoch = image.partition(*key).map(|(_, it)| it.leader_epoch);
+            if let Some(mirror) = self.mirror(key.topic_id)
+                && mirror.phase == Phase::Sealed
+                && epoch == Some(seal.leader_epoch)
+            {
+                // A later leader finds the transactions aborted already.
+                let first = mirror.seals.entry(key.partition).or_insert(*seal);
+                first.leader_epoch = seal.leader_epoch;
+            }
+        }
+        for (id, mirror) in &mut self.mirrors {
+            let Some(topic) = image.topic_by_id(*id) else {
+                continue;
+            };
+            let partitions = || topic.keys().zip(&topic.partitions);
+            let is_complete = partitions().all(|(key, partition)| {
+                let seal = mirror.seals.get(&key.partition);
+                seal.is_some_and(|it| it.leader_epoch == partition.leader_epoch)
+            });
+            if mirror.phase != Phase::Sealed || !is_complete {
+                continue;
+            }
+            let count = PartitionIndex::try_from(topic.partitions.len());
+            mirror.phase = Phase::Promoted {
+                partitions: count.unwrap_or(PartitionIndex::MAX),
+            };
+            mirror.stops.clear();
+            mirror.skipping.clear();
+            let raised = partitions().map(|(key, partition)| {
+                let mut partition = partition.clone();
+                partition.leader_epoch = PROMOTED_EPOCH;
+                partition.partition_epoch = partition.partition_epoch.saturating_add(1);
+                let states = image.replica_states(key).cloned().unwrap_or_default();
+                (key, partition, states)
+            });
+            self.after.extend(MetadataEntry::from_partitions(raised));
+            if let Some(link) = &mut self.link {
+                link.released.insert(topic.name.to_string());
+            }
+        }
+    }
+
+    /// What has not changed gets no entry.
+    fn finish(self) -> (Vec<MetadataEntry>, LinkReply) {
+        let (links, name) = (self.image.links(), self.name.to_owned());
+        let link = match self.link {
+            None => Some(LinkChange::LinkRemoved(name)),
+            Some(link) if links.get(&name).is_some_and(|it| **it == link) => None,
+            Some(link) => Some(LinkChange::LinkReplaced {
+                name,
+                link: Box::new(link),
+            }),
+        };
+        let mirrors = (self.mirrors.into_iter())
+            .filter(|(id, mirror)| links.mirror(*id) != Some(mirror))
+            .map(|(id, mirror)| LinkChange::MirrorReplaced { id, mirror });
+        let mut entries = self.before;
+        entries.extend(mirrors.chain(link).map(MetadataEntry::from_link));
+        entries.extend(self.after);
+        (entries, self.reply)
+    }
+}

@@ -1,0 +1,211 @@
+//! A link follows its source: new topics and partitions, topic settings, ACLs and quotas.
+
+use std::collections::BTreeSet;
+
+use super::LinkDraft;
+use crate::base::{TimestampMs, TopicId};
+use crate::cluster::controller::assign::Placer;
+use crate::cluster::controller::topics::{cluster_full, create_topics};
+use crate::cluster::controller::{
+    ControllerContext, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply, security,
+};
+use crate::cluster::entries::MetadataEntry;
+use crate::cluster::image::{MetadataImage, Overrides, TopicImage};
+use crate::cluster::links::{Link, Mirror, Phase};
+use crate::cluster::records::MetadataRecord;
+use crate::security::image::SecurityChange;
+
+#[derive(Debug, Clone)]
+pub(crate) struct SourceTopics {
+    pub cluster_id: String,
+    pub topics: Vec<SourceTopic>,
+    pub now: TimestampMs,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct SourceTopic {
+    pub name: String,
+    pub id: TopicId,
+    pub partitions: usize,
+    pub replicas: usize,
+    /// None of them is [local](is_local_setting).
+    pub settings: Overrides,
+}
+
+/// What a link does about one topic of its source.
+#[derive(Debug)]
+pub(crate) enum Treatment<'a> {
+    Create(Phase),
+    Follow(&'a TopicImage),
+    /// It is promoted, sealed or aborted.
+    Leave,
+    Refuse(String),
+}
+
+/// Replication, flushing, throttling, tiering and placement are this cluster's own business.
+pub(crate) fn is_local_setting(name: &str) -> bool {
+    const PREFIXES: [&str; 5] = ["flush.", "local.", "remote.", "ringmain.", "unclean."];
+    PREFIXES.iter().any(|it| name.starts_with(it))
+        || name == "min.insync.replicas"
+        || name.ends_with(".throttled.replicas")
+}
+
+/// The phase in which new mirrors of a link begin. `None` if it makes no more.
+pub(crate) fn first_phase(image: &MetadataImage, name: &str, link: &Link) -> Option<Phase> {
+    if !link.is_closing {
+        return Some(Phase::Copying);
+    }
+    let mut phases = image.links().mirrors_of(name).map(|(_, it)| it.phase);
+    phases.find(|it| matches!(it, Phase::Draining { .. }))
+}
+
+pub(crate) fn treatment<'a>(
+    image: &'a MetadataImage,
+    (name, link): (&str, &Link),
+    first_phase: Option<Phase>,
+    (topic, source_id): (&str, TopicId),
+) -> Treatment<'a> {
+    let refuse = |reason: &str| Treatment::Refuse(reason.to_owned());
+    if link.released.contains(topic) {
+        return Treatment::Leave;
+    }
+    let Some(local) = image.topic(topic) else {
+        return match first_phase {
+            Some(phase) => Treatment::Create(phase),
+            None => {
+                refuse("it had no mirror when the link was promoted; copy it with another link")
+            }
+        };
+    };
+    match image.links().unpromoted(local.id) {
+        None => refuse("a topic of that name exists here; delete that one, and the copy begins"),
+        Some(mirror) if mirror.link.as_deref() != Some(name) => Treatment::Refuse(format!(
+            "link `{}` copies a topic of that name",
+            mirror.link.as_deref().unwrap_or_default()
+        )),
+        Some(mirror) if mirror.is_fetching() && mirror.source_id == source_id => {
+            Treatment::Follow(local)
+        }
+        Some(_) => Treatment::Leave,
+    }
+}
+
+/// As at the source if there are brokers enough, and no fewer than other topics get here.
+pub(crate) fn replication_factor(
+    image: &MetadataImage,
+    link: &Link,
+    source: usize,
+    default: i16,
+) -> i16 {
+    let possible = i16::try_from(source.min(image.uncordoned_broker_count()));
+    (link.spec.replication_factor).unwrap_or(possible.unwrap_or(default).max(default))
+}
+
+/// A mirror's own settings once it has followed `source`.
+pub(crate) fn followed_settings(local: &TopicImage, source: &SourceTopic) -> Overrides {
+    let mut overrides = local.overrides.clone();
+    overrides.retain(|name, _| is_local_setting(name));
+    overrides.extend(source.settings.clone());
+    overrides
+}
+
+impl LinkDraft<'_> {
+    pub(super) fn follow_topics(
+        &mut self,
+        link: &Link,
+        source: &SourceTopics,
+        context: &mut ControllerContext,
+    ) {
+        if source.cluster_id != link.source_cluster_id {
+            return;
+        }
+        let (image, name) = (self.image, self.name);
+        let phase = first_phase(image, name, link);
+        let (mut new, mut placer) = (Vec::new(), Placer::new(image));
+        let (mut room, mut seen) = (PARTITIONS_PER_REQUEST_MAX, BTreeSet::new());
+        for topic in source.topics.iter().filter(|it| seen.insert(&it.name)) {
+            match treatment(image, (name, link), phase, (&topic.name, topic.id)) {
+                // The rest follows with the next command.
+                Treatment::Create(phase) if room > 0 => {
+                    let count = topic.partitions.min(room);
+                    room -= count;
+                    new.push((topic, count, phase));
+                }
+                Treatment::Follow(local) => {
+                    let followed = self.follow_topic(local, topic, &mut room, &mut placer, context);
+                    self.reply
+                        .extend(followed.err().map(|it| (topic.name.clone(), it)));
+                }
+                Treatment::Refuse(reason) => self.reply.push((topic.name.clone(), reason)),
+                Treatment::Create(_) | Treatment::Leave => {}
+            }
+        }
+        let default = context.defaults.replication_factor;
+        let asked = new.iter().map(|(topic, count, _)| NewTopic {
+            name: topic.name.clone(),
+            num_partitions: i32::try_from(*count).unwrap_or(i32::MAX),
+            replication_factor: replication_factor(image, link, topic.replicas, default),
+            assignments: Vec::new(),
+            configs: (topic.settings.iter())
+                .map(|(name, value)| (name.clone(), Some(value.clone())))
+                .collect(),
+        });
+        let decision = create_topics(image, asked.collect(), context);
+        self.before
+            .extend(MetadataEntry::from_records(&decision.records));
+        let Reply::TopicsCreated(results) = decision.reply else {
+            return;
+        };
+        for (result, (topic, _, phase)) in results.into_iter().zip(new) {
+            match result.result {
+                Ok(created) => {
+                    let mirror = Mirror::new(name, topic.id, source.now);
+                    self.mirrors.insert(created.id, Mirror { phase, ..mirror });
+                }
+                Err(error) => self.reply.push((result.name, error.message)),
+            }
+        }
+    }
+
+    fn follow_topic(
+        &mut self,
+        local: &TopicImage,
+        source: &SourceTopic,
+        room: &mut usize,
+        placer: &mut Placer,
+        context: &ControllerContext,
+    ) -> Result<(), String> {
+        let id = local.id;
+        let missing = (source.partitions.saturating_sub(local.partitions.len())).min(*room);
+        if missing > 0 {
+            if self.image.partition_count() + missing > context.defaults.cluster_partitions_max {
+                return Err(cluster_full(context.defaults).message);
+            }
+            let replicas = self.image.target_replication_factor(local);
+            let placed = placer.place(&local.partitions, missing, replicas);
+            let partitions = placed.map_err(|it| it.message)?;
+            *room -= missing;
+            let added = MetadataRecord::PartitionsAdded { id, partitions };
+            self.before.push(MetadataEntry::Record(added));
+        }
+        let overrides = followed_settings(local, source);
+        if overrides != local.overrides {
+            (context.validate_topic_configs)(&overrides)?;
+            let replaced = MetadataRecord::TopicConfigsReplaced { id, overrides };
+            self.before.push(MetadataEntry::Record(replaced));
+        }
+        Ok(())
+    }
+
+    pub(super) fn follow_security(&mut self, changes: &[SecurityChange], copied: &BTreeSet<u64>) {
+        if self.image.links().has_ended(self.name) {
+            return;
+        }
+        let (entries, refusals) = security::decide(self.image, changes);
+        self.before = entries;
+        let refusals = refusals.into_values().take(1);
+        self.reply
+            .extend(refusals.map(|it| (String::new(), it.message)));
+        self.edit_link(|link| link.copied_security.clone_from(copied));
+    }
+}

@@ -1,0 +1,231 @@
+//! Links and their mirrors, as the metadata image has them.
+//!
+//! ```text
+//!   Copying --promote--> Draining --caught up--> Sealed --all leaders have reported--> Promoted
+//!      `------------------failover----------------^
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::config::client::SentProperties;
+use crate::storage::log_manager::PartitionKey;
+
+/// Promotion raises a partition's leader epoch to this, and no mirror gets there by elections. So a batch tells by
+/// itself whether a link or a client wrote it, to every replica and in every recovery.
+pub(crate) const PROMOTED_EPOCH: LeaderEpoch = LeaderEpoch(1_000_000_000);
+
+/// What the user has asked for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LinkSpec {
+    /// `HOST:PORT[,HOST:PORT...]`
+    pub source: String,
+    pub client: SentProperties,
+    pub topics: NameFilter,
+    pub groups: NameFilter,
+    pub copies_acls: bool,
+    pub copies_quotas: bool,
+    /// For all nodes together.
+    pub throttle_bytes_per_second: Option<u64>,
+    pub replication_factor: Option<i16>,
+}
+
+/// Patterns that match whole names. Without `include`, all names are included.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NameFilter {
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Link {
+    pub spec: LinkSpec,
+    pub source_cluster_id: String,
+    /// All topics were to be promoted, so the link ends with its last mirror.
+    pub is_closing: bool,
+    /// Topics that were promoted or aborted, and get no mirror again.
+    pub released: BTreeSet<String>,
+    /// Digests of the ACLs and quota entities that the link has created. It removes no others.
+    pub copied_security: BTreeSet<u64>,
+}
+
+/// A topic that a link has created. It stays for as long as the topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Mirror {
+    /// `None` once the link is deleted.
+    pub link: Option<String>,
+    /// Zero if the source has no topic ids.
+    pub source_id: TopicId,
+    pub phase: Phase,
+    /// What the source had compacted by then is not missed: the creation, or the last `resume --skip`.
+    pub since_ms: i64,
+    pub stops: BTreeMap<PartitionIndex, Stop>,
+    /// Partitions that may once go on behind what they have missed.
+    pub skipping: BTreeSet<PartitionIndex>,
+    pub seals: BTreeMap<PartitionIndex, Seal>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum Phase {
+    Copying,
+    /// Mirrors of one `request` are sealed together.
+    Draining {
+        request: i64,
+    },
+    Sealed,
+    /// Partitions that are added later have never been mirrors.
+    Promoted {
+        partitions: PartitionIndex,
+    },
+}
+
+/// Why a partition is copied no further until `link resume`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum Stop {
+    #[error(
+        "the source has truncated its log below offset {end}, where this copy ends; keep the copy with `link failover`, or delete the topic here to copy it again"
+    )]
+    Truncated { end: Offset },
+    #[error(
+        "the source has other records at offset {offset} than this copy; keep the copy with `link failover`, or delete the topic here to copy it again"
+    )]
+    Diverged { offset: Offset },
+    #[error(
+        "the source has deleted offsets {end} to {} before they were copied; `link resume --skip` goes on behind them", .source_start.plus(-1)
+    )]
+    Outrun { end: Offset, source_start: Offset },
+    #[error(
+        "the source has compacted offset {offset} while this copy was behind for longer than delete.retention.ms, so a tombstone or a transaction's marker may be missed; raise that setting at the source and delete the topic here to copy it again, or accept it with `link resume --skip`"
+    )]
+    Compacted { offset: Offset },
+}
+
+/// A leader's word that a partition takes no more batches, and that all of it is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Seal {
+    pub leader_epoch: LeaderEpoch,
+    /// Of what was copied. The markers of the aborted transactions follow.
+    pub end: Offset,
+    pub aborted_transactions: u32,
+    /// The source's high watermark, as the leader last saw it.
+    pub source_end: Option<Offset>,
+}
+
+impl Mirror {
+    pub fn new(link: &str, source_id: TopicId, now: TimestampMs) -> Self {
+        Self {
+            link: Some(link.to_owned()),
+            source_id,
+            phase: Phase::Copying,
+            since_ms: now.0,
+            stops: BTreeMap::new(),
+            skipping: BTreeSet::new(),
+            seals: BTreeMap::new(),
+        }
+    }
+
+    /// Whether it takes batches from the source.
+    pub fn is_fetching(&self) -> bool {
+        matches!(self.phase, Phase::Copying | Phase::Draining { .. })
+    }
+
+    pub fn is_promoted(&self) -> bool {
+        matches!(self.phase, Phase::Promoted { .. })
+    }
+}
+
+/// As the metadata log stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum LinkChange {
+    LinkReplaced { name: String, link: Box<Link> },
+    LinkRemoved(String),
+    MirrorReplaced { id: TopicId, mirror: Mirror },
+}
+
+/// Cheap to clone.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Links {
+    links: Arc<BTreeMap<String, Arc<Link>>>,
+    mirrors: Arc<BTreeMap<TopicId, Arc<Mirror>>>,
+}
+
+impl Links {
+    pub fn get(&self, name: &str) -> Option<&Arc<Link>> {
+        self.links.get(name)
+    }
+
+    /// By name.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&String, &Arc<Link>)> {
+        self.links.iter()
+    }
+
+    pub fn mirror(&self, topic: TopicId) -> Option<&Mirror> {
+        self.mirrors.get(&topic).map(|it| &**it)
+    }
+
+    /// The topic's mirror, unless it is promoted.
+    pub fn unpromoted(&self, topic: TopicId) -> Option<&Mirror> {
+        self.mirror(topic).filter(|it| !it.is_promoted())
+    }
+
+    pub fn mirrors_of(&self, link: &str) -> impl Iterator<Item = (TopicId, &Mirror)> {
+        let mirrors = self.mirrors.iter().map(|(id, mirror)| (*id, &**mirror));
+        mirrors.filter(move |(_, it)| it.link.as_deref() == Some(link))
+    }
+
+    /// Whether the partition's batches below [`PROMOTED_EPOCH`] come from a link.
+    pub fn was_mirror(&self, key: PartitionKey) -> bool {
+        self.mirror(key.topic_id).is_some_and(|it| match it.phase {
+            Phase::Promoted { partitions } => key.partition < partitions,
+            _ => true,
+        })
+    }
+
+    /// Whether the link copies nothing any more.
+    pub fn has_ended(&self, name: &str) -> bool {
+        self.get(name).is_none_or(|it| it.is_closing)
+            && !self.mirrors_of(name).any(|(_, it)| it.is_fetching())
+    }
+
+    pub(super) fn apply(&mut self, change: &LinkChange) {
+        match change {
+            LinkChange::LinkReplaced { name, link } => {
+                Arc::make_mut(&mut self.links).insert(name.clone(), Arc::new(Link::clone(link)));
+            }
+            LinkChange::LinkRemoved(name) => drop(Arc::make_mut(&mut self.links).remove(name)),
+            LinkChange::MirrorReplaced { id, mirror } => {
+                Arc::make_mut(&mut self.mirrors).insert(*id, Arc::new(mirror.clone()));
+            }
+        }
+    }
+
+    pub(super) fn forget_topic(&mut self, id: TopicId) {
+        if self.mirrors.contains_key(&id) {
+            Arc::make_mut(&mut self.mirrors).remove(&id);
+        }
+    }
+
+    /// The changes that lead here from an image with the same topics and no links.
+    pub(super) fn to_changes(&self) -> impl Iterator<Item = LinkChange> {
+        let links = self.iter().map(|(name, link)| LinkChange::LinkReplaced {
+            name: name.clone(),
+            link: Box::new(Link::clone(link)),
+        });
+        let mirrors = self.mirrors.iter();
+        links.chain(mirrors.map(|(id, mirror)| LinkChange::MirrorReplaced {
+            id: *id,
+            mirror: Mirror::clone(mirror),
+        }))
+    }
+}

@@ -1,0 +1,379 @@
+//! The bodies of [`crate::protocol::link`], and the side that asks. The JSON of `ringmain link` and of `/v1/links` is
+//! made of these types.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::compact::SortCompact;
+use crate::client::{Client, ClientError, Cluster};
+use crate::cluster::links::{LinkSpec, NameFilter};
+use crate::config::client::SentProperties;
+use crate::partition::mirror::comparison::Tally;
+use crate::protocol::link::LinkError;
+
+/// For requests that make the node ask the source.
+const SOURCE_PATIENCE: Duration = Duration::from_secs(300);
+
+/// An empty list of topics means all of the link.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum Request {
+    /// The response is a [`Report`].
+    Create {
+        name: String,
+        spec: Box<LinkSpec>,
+        is_dry_run: bool,
+    },
+    /// The response to this and the next four lists the topics that it concerns.
+    Alter {
+        name: String,
+        changes: Box<Changes>,
+    },
+    Promote {
+        name: String,
+        topics: Vec<String>,
+        is_failover: bool,
+    },
+    Resume {
+        name: String,
+        topics: Vec<String>,
+        skips: bool,
+    },
+    Abort {
+        name: String,
+        topics: Vec<String>,
+    },
+    Delete {
+        name: String,
+    },
+    /// The response has what this node knows, as a list of [`LinkStatus`].
+    Status {
+        name: Option<String>,
+    },
+    /// For the partitions' leader. The response has a [`Verified`] for as many as it got to.
+    Verify {
+        name: String,
+        partitions: Vec<Verified>,
+    },
+}
+
+/// `None` leaves a part as it is.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    pub source: Option<String>,
+    pub client: Option<SentProperties>,
+    pub topics: Option<NameFilter>,
+    pub groups: Option<NameFilter>,
+    /// 0 removes it.
+    pub throttle_bytes_per_second: Option<u64>,
+}
+
+/// Something of the source that does not carry over.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Note {
+    /// `topic`, `setting`, `group`, `user`, `acl`, `quota` or `feature`.
+    pub kind: String,
+    pub name: String,
+    pub reason: String,
+}
+
+impl Note {
+    pub(super) fn new(kind: &str, name: impl ToString, reason: impl ToString) -> Self {
+        let short = |text: String| crate::base::text::shortened_to(&text, 1000).into_owned();
+        Self {
+            kind: kind.to_owned(),
+            name: short(name.to_string()),
+            reason: short(reason.to_string()),
+        }
+    }
+}
+
+/// What a new link copies.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub source_cluster_id: String,
+    pub source_brokers: usize,
+    pub topics: Vec<ReportedTopic>,
+    pub groups: Vec<String>,
+    pub acls: usize,
+    pub quotas: usize,
+    pub not_copied: Vec<Note>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReportedTopic {
+    pub name: String,
+    pub partitions: usize,
+    /// Here.
+    pub replication_factor: i16,
+    /// Offsets, so with markers and what compaction has removed. `None` where the source does not tell.
+    pub records: Option<u64>,
+    /// Of one replica.
+    pub bytes: Option<u64>,
+    pub settings: BTreeMap<String, String>,
+}
+
+/// In the order in which a mirror passes them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    Copying,
+    Draining,
+    Sealed,
+    Promoted,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum PartitionState {
+    /// It has no leader, or that has not answered.
+    Unknown,
+    Copying,
+    /// It goes on by itself when the cause is gone.
+    Retrying,
+    Stopped,
+    Sealed,
+    Promoted,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PartitionStatus {
+    pub partition: i32,
+    pub leader: i32,
+    pub state: PartitionState,
+    pub cause: Option<String>,
+    /// Of what was copied.
+    pub end: Option<i64>,
+    /// The source's high watermark when it was last seen.
+    pub source_end: Option<i64>,
+    /// After the promotion: what the source has beyond the copy.
+    pub lag: Option<u64>,
+    pub aborted_transactions: u32,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TopicStatus {
+    pub name: String,
+    pub state: Stage,
+    /// `None` unless it is known of all partitions.
+    pub lag: Option<u64>,
+    pub partitions: Vec<PartitionStatus>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct LinkStatus {
+    pub name: String,
+    pub source: String,
+    pub source_cluster_id: String,
+    /// The earliest of its topics'.
+    pub state: Stage,
+    pub throttle_bytes_per_second: Option<u64>,
+    /// Of the topics that are not promoted. `None` unless it is known of all.
+    pub lag: Option<u64>,
+    pub bytes_per_second: u64,
+    pub records_per_second: u64,
+    pub source_records_per_second: u64,
+    /// `None` while the lag is unknown or does not shrink.
+    pub seconds_left: Option<u64>,
+    pub stopped_partitions: usize,
+    /// Unix times.
+    pub source_seen_ms: Option<i64>,
+    pub groups_synced_ms: Option<i64>,
+    pub groups: usize,
+    /// Groups of the mirrors that have members at the source.
+    pub groups_active_at_source: Vec<String>,
+    pub problems: Vec<String>,
+    /// What keeps a promotion from going on.
+    pub waiting_for: Vec<String>,
+    pub not_copied: Vec<Note>,
+    pub topics: Vec<TopicStatus>,
+}
+
+/// How far one partition has been compared. Pass it on to continue.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Verified {
+    pub topic: String,
+    pub partition: i32,
+    /// The offsets that both sides had at the start, and the next one to compare.
+    pub from: i64,
+    pub until: i64,
+    pub next: Option<i64>,
+    pub source_end: i64,
+    #[serde(flatten)]
+    pub tally: Tally,
+    pub difference: Option<String>,
+}
+
+impl Verified {
+    pub fn is_done(&self) -> bool {
+        self.difference.is_some() || self.next.is_some_and(|next| next >= self.until)
+    }
+}
+
+impl LinkStatus {
+    pub fn partitions(&self) -> impl Iterator<Item = (&TopicStatus, &PartitionStatus)> {
+        let topics = self.topics.iter();
+        topics.flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
+    }
+
+    /// Adds what another node knows.
+    fn merge(&mut self, other: Self) {
+        self.bytes_per_second += other.bytes_per_second;
+        self.records_per_second += other.records_per_second;
+        self.source_records_per_second += other.source_records_per_second;
+        self.source_seen_ms = self.source_seen_ms.max(other.source_seen_ms);
+        self.groups_synced_ms = self.groups_synced_ms.max(other.groups_synced_ms);
+        self.groups = self.groups.max(other.groups);
+        self.groups_active_at_source
+            .extend(other.groups_active_at_source);
+        self.problems.extend(other.problems);
+        self.waiting_for.extend(other.waiting_for);
+        self.not_copied.extend(other.not_copied);
+        for theirs in other.topics {
+            let Ok(at) = self.topics.binary_search_by(|it| it.name.cmp(&theirs.name)) else {
+                continue;
+            };
+            let ours = &mut self.topics[at];
+            ours.state = ours.state.min(theirs.state);
+            for (ours, theirs) in ours.partitions.iter_mut().zip(theirs.partitions) {
+                if (theirs.end.is_some(), theirs.source_end) > (ours.end.is_some(), ours.source_end)
+                {
+                    *ours = theirs;
+                }
+            }
+        }
+    }
+
+    /// Computes the totals.
+    pub(super) fn sum_up(&mut self) {
+        let add = |sum: u64, lag: Option<u64>| Some(sum.saturating_add(lag?));
+        for topic in &mut self.topics {
+            topic.lag = topic.partitions.iter().map(|it| it.lag).try_fold(0, add);
+        }
+        let open = self.topics.iter().filter(|it| it.state != Stage::Promoted);
+        self.lag = open.map(|it| it.lag).try_fold(0, add);
+        self.state = self
+            .topics
+            .iter()
+            .map(|it| it.state)
+            .fold(self.state, Stage::min);
+        let stopped = self
+            .partitions()
+            .filter(|(_, it)| it.state == PartitionState::Stopped);
+        self.stopped_partitions = stopped.count();
+        self.seconds_left = self.lag.and_then(|lag| self.seconds_for(lag));
+        self.problems.sort_compact();
+        self.problems.dedup();
+    }
+
+    pub(super) fn seconds_for(&self, lag: u64) -> Option<u64> {
+        let gain = self
+            .records_per_second
+            .saturating_sub(self.source_records_per_second);
+        // A link that keeps up with a busy source gains nothing, and is never quite at zero.
+        if lag <= self.records_per_second / 2 {
+            return Some(0);
+        }
+        (gain > 0).then(|| lag.div_ceil(gain))
+    }
+}
+
+/// Asks one node.
+pub(crate) fn ask<T: DeserializeOwned>(
+    client: &mut Client,
+    request: &Request,
+) -> Result<T, ClientError> {
+    let refused = |what: &str, error: ResponseError, reason: String| ClientError::Refused {
+        what: what.to_owned(),
+        code: error.code(),
+        reason,
+    };
+    let (what, patience) = match request {
+        Request::Status { .. } => ("no status", Duration::ZERO),
+        Request::Create { .. } => ("cannot create the link", SOURCE_PATIENCE),
+        Request::Verify { .. } => ("cannot verify", SOURCE_PATIENCE),
+        _ => ("cannot change the link", SOURCE_PATIENCE),
+    };
+    let body = serde_json::to_vec(request).expect("requests have string keys and go to memory");
+    let body = client.call_links(&body, patience).map_err(|error| match error {
+        ClientError::Lost { address, .. } => {
+            let reason = format!(
+                "{address} closed the connection; it has stopped, or it is no Ringmain node that has links: --bootstrap names the cluster that is copied to"
+            );
+            refused(what, ResponseError::UnsupportedVersion, reason)
+        }
+        error => error,
+    })?;
+    match serde_json::from_slice::<Result<T, LinkError>>(&body) {
+        Ok(Ok(response)) => Ok(response),
+        Ok(Err(error)) => Err(ClientError::Refused {
+            what: what.to_owned(),
+            code: error.code,
+            reason: error.message.trim_end_matches('.').to_owned(),
+        }),
+        Err(_) => {
+            let reason = "the response is unreadable; use the command of the node's release";
+            Err(refused(
+                what,
+                ResponseError::UnsupportedVersion,
+                reason.to_owned(),
+            ))
+        }
+    }
+}
+
+/// Asks any node that reaches the quorum.
+pub(crate) fn change<T: DeserializeOwned>(
+    cluster: &mut Cluster,
+    request: &Request,
+) -> Result<T, ClientError> {
+    cluster.with_failover(|cluster| ask(cluster.home(), request))
+}
+
+/// Asks all nodes, and joins what they know. The flag says whether all have answered.
+pub(crate) fn status(
+    cluster: &mut Cluster,
+    name: Option<&str>,
+) -> Result<(Vec<LinkStatus>, bool), ClientError> {
+    let request = Request::Status {
+        name: name.map(str::to_owned),
+    };
+    let mut links: Vec<LinkStatus> = ask(cluster.home(), &request)?;
+    let mut is_complete = true;
+    let info = cluster.metadata(Some(&[]))?;
+    if info.brokers.len() > 1 && !links.is_empty() {
+        // The first node may have another address in the metadata, so it is asked again, and counted once.
+        for link in &mut links {
+            (link.bytes_per_second, link.records_per_second) = (0, 0);
+            link.source_records_per_second = 0;
+            link.groups_active_at_source.clear();
+            link.waiting_for.clear();
+            link.not_copied.clear();
+        }
+        for broker in info.brokers {
+            let asked = cluster.broker(&broker.address);
+            match asked.and_then(|client| ask::<Vec<LinkStatus>>(client, &request)) {
+                Ok(theirs) => {
+                    for theirs in theirs {
+                        if let Some(ours) = links.iter_mut().find(|it| it.name == theirs.name) {
+                            ours.merge(theirs);
+                        }
+                    }
+                }
+                Err(error) => {
+                    is_complete = false;
+                    let problem = format!("node {} has not answered: {error}", broker.id);
+                    links
+                        .iter_mut()
+                        .for_each(|it| it.problems.push(problem.clone()));
+                }
+            }
+        }
+    }
+    links.iter_mut().for_each(LinkStatus::sum_up);
+    Ok((links, is_complete))
+}

@@ -1,0 +1,152 @@
+//! Where the source has the partitions that this node copies.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::ResponseError;
+
+use super::runner::Runner;
+use super::source::{NO_LEADER, Source, refusal};
+use crate::base::TopicId;
+use crate::client::TopicInfo;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// After a fetcher has asked, or the source has failed.
+const INTERVAL_MIN: Duration = Duration::from_millis(250);
+const FAILURE_INTERVAL: Duration = Duration::from_secs(2);
+const SUBJECT: &str = "metadata";
+
+/// Why a partition is not copied at present.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Trouble {
+    pub cause: String,
+    /// It will not pass unless somebody acts.
+    pub is_lasting: bool,
+}
+
+impl Trouble {
+    pub fn passing(cause: impl ToString) -> Self {
+        Self {
+            cause: cause.to_string(),
+            is_lasting: false,
+        }
+    }
+
+    pub fn lasting(cause: impl ToString) -> Self {
+        Self {
+            is_lasting: true,
+            ..Self::passing(cause)
+        }
+    }
+
+    pub fn of_code(code: i16) -> Self {
+        Self {
+            cause: refusal(code),
+            is_lasting: code == ResponseError::TopicAuthorizationFailed.code(),
+        }
+    }
+}
+
+/// Some topics of the source, each with the leader epochs of its partitions.
+#[derive(Debug, Default)]
+pub(super) struct Directory(BTreeMap<String, (TopicInfo, BTreeMap<i32, i32>)>);
+
+impl Directory {
+    pub fn read(source: &mut Source, topics: &[&str]) -> Result<Self, String> {
+        let mut epochs = BTreeMap::new();
+        epochs.extend(topics.iter().map(|it| (*it, BTreeMap::new())));
+        let info = source.metadata(Some(topics), &mut |topic, partition, epoch| {
+            if let Some(epochs) = epochs.get_mut(topic) {
+                epochs.insert(partition, epoch);
+            }
+        })?;
+        let mut found = BTreeMap::new();
+        for topic in info.topics {
+            if let Some(epochs) = epochs.remove(topic.name.as_str()) {
+                found.insert(topic.name.clone(), (topic, epochs));
+            }
+        }
+        Ok(Self(found))
+    }
+
+    /// The source's topic, if it is still the one that is mirrored.
+    pub fn topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, Trouble> {
+        let Some((topic, _)) = self.0.get(name) else {
+            return Err(Trouble::passing(
+                "the source has not been asked about it yet",
+            ));
+        };
+        check_topic(topic, id).map(|()| topic)
+    }
+
+    /// The leader's address and its epoch.
+    pub fn leader(&self, name: &str, id: TopicId, partition: i32) -> Result<(&str, i32), Trouble> {
+        let partitions = &self.topic(name, id)?.partitions;
+        let found = partitions
+            .binary_search_by_key(&partition, |it| it.index)
+            .ok();
+        let leader = found.and_then(|at| partitions[at].leader.as_deref());
+        let epoch = self
+            .0
+            .get(name)
+            .and_then(|(_, epochs)| epochs.get(&partition));
+        leader
+            .zip(epoch.copied())
+            .ok_or_else(|| Trouble::passing(NO_LEADER))
+    }
+}
+
+fn check_topic(topic: &TopicInfo, id: TopicId) -> Result<(), Trouble> {
+    match ResponseError::try_from_code(topic.error_code) {
+        Some(ResponseError::UnknownTopicOrPartition) => Err(Trouble::lasting(
+            "the topic was deleted at the source; keep the copy with `link failover`, or delete it with `link abort`",
+        )),
+        None | Some(ResponseError::LeaderNotAvailable) if topic.id == id => Ok(()),
+        None => Err(Trouble::lasting(
+            "the topic was deleted and created again at the source; keep the copy with `link failover`, or delete the topic here to copy the new one",
+        )),
+        Some(_) => Err(Trouble::of_code(topic.error_code)),
+    }
+}
+
+/// Keeps the runner's directory current.
+pub(super) fn run(runner: &Runner) {
+    let access = match runner.access() {
+        Ok(access) => access,
+        Err(error) => return runner.set_problem(SUBJECT, Some(error)),
+    };
+    let (mut source, mut due) = (Source::new(access), Instant::now());
+    while runner.sleep(INTERVAL_MIN) {
+        let (topics, is_stale) = {
+            let mut shared = runner.shared();
+            (
+                Arc::clone(&shared.led_topics),
+                std::mem::take(&mut shared.is_directory_stale),
+            )
+        };
+        if topics.is_empty() {
+            runner.set_problem(SUBJECT, None);
+            continue;
+        }
+        if is_stale {
+            source.rotate();
+        } else if Instant::now() < due {
+            continue;
+        }
+        let names: Vec<&str> = topics.iter().map(|it| &**it).collect();
+        match Directory::read(&mut source, &names) {
+            Ok(directory) => {
+                due = Instant::now() + INTERVAL;
+                runner.set_problem(SUBJECT, None);
+                runner.shared().directory = Arc::new(directory);
+                runner.wake(false);
+            }
+            Err(error) => {
+                runner.set_problem(SUBJECT, Some(error));
+                runner.sleep(FAILURE_INTERVAL);
+                due = Instant::now();
+            }
+        }
+    }
+}

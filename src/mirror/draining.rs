@@ -1,0 +1,138 @@
+//! The first step of a promotion: waits until the mirrors have all that the source has, copies the groups' offsets once
+//! more, and has the mirrors sealed.
+
+use std::collections::BTreeMap;
+
+use super::directory::Directory;
+use super::runner::Runner;
+use super::source::Source;
+use super::sync;
+use crate::base::time::monotonic_now;
+use crate::base::{Offset, TopicId};
+use crate::client::topics::LATEST;
+use crate::cluster::controller::links::LinkCommand;
+use crate::cluster::links::Phase;
+use crate::partition::mirror::drain::{Drain, Ends, STILL_TIME, Wait};
+
+/// By the request that began them.
+#[derive(Default)]
+pub(super) struct Drains(BTreeMap<i64, Drain>);
+
+impl Drains {
+    pub fn poll(&mut self, runner: &Runner, source: &mut Source) {
+        let (image, mut former) = (runner.host.state.image(), std::mem::take(&mut self.0));
+        for (_, mirror) in image.links().mirrors_of(&runner.name) {
+            if let Phase::Draining { request } = mirror.phase {
+                (self.0.entry(request))
+                    .or_insert_with(|| former.remove(&request).unwrap_or_default());
+            }
+        }
+        let drains = self.0.iter_mut();
+        let waiting =
+            drains.filter_map(|(request, drain)| finish(runner, source, *request, drain).err());
+        let waiting_for = waiting.collect();
+        runner.shared().sync.waiting_for = waiting_for;
+    }
+}
+
+/// The error says what it waits for.
+fn finish(
+    runner: &Runner,
+    source: &mut Source,
+    request: i64,
+    drain: &mut Drain,
+) -> Result<(), String> {
+    observe(runner, source, request, drain)?;
+    let image = runner.host.state.image();
+    let Some(link) = image.links().get(&runner.name) else {
+        return Ok(());
+    };
+    sync::follow(runner, source, link, true)?;
+    // The offsets are of these ends only if nothing has moved meanwhile.
+    let topics = observe(runner, source, request, drain)?;
+    let sealed = runner
+        .host
+        .change(&runner.name, LinkCommand::Drained { request, topics });
+    sealed.map(drop).map_err(|it| it.message)
+}
+
+/// The request's mirrors with their numbers of partitions, if they are drained.
+fn observe(
+    runner: &Runner,
+    source: &mut Source,
+    request: i64,
+    drain: &mut Drain,
+) -> Result<BTreeMap<TopicId, usize>, String> {
+    let (image, mut mirrors) = (runner.host.state.image(), Vec::new());
+    for (id, mirror) in image.links().mirrors_of(&runner.name) {
+        if mirror.phase == (Phase::Draining { request }) {
+            mirrors.extend(image.topic_by_id(id).map(|topic| (topic, mirror)));
+        }
+    }
+    let names: Vec<&str> = mirrors.iter().map(|(topic, _)| &*topic.name).collect();
+    let directory = Directory::read(source, &names)?;
+    let (mut theirs, mut partitions, mut counts) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for (topic, mirror) in &mirrors {
+        let name = &topic.name;
+        if let Some((partition, stop)) = mirror.stops.first_key_value() {
+            return Err(format!("{name}-{partition} is stopped: {stop}"));
+        }
+        let info = directory
+            .topic(name, mirror.source_id)
+            .map_err(|it| format!("{name}: {}", it.cause))?;
+        if !info
+            .partitions
+            .iter()
+            .map(|it| it.index)
+            .eq(topic.keys().map(|it| it.partition))
+        {
+            return Err(format!(
+                "{name} has {} partitions at the source",
+                info.partitions.len()
+            ));
+        }
+        theirs.push(info);
+        partitions.extend(topic.keys().map(|key| (key, name)));
+        counts.insert(topic.id, topic.partitions.len());
+    }
+    let label = |at: usize| format!("{}-{}", partitions[at].1, partitions[at].0.partition);
+    let ours = runner
+        .host
+        .shards
+        .high_watermarks(partitions.iter().map(|it| it.0).collect());
+    let (stable, latest) = (
+        source.offsets(&theirs, LATEST, true),
+        source.offsets(&theirs, LATEST, false),
+    );
+    let mut ends = Vec::with_capacity(partitions.len());
+    for (at, (stable, latest)) in stable.into_iter().zip(latest).enumerate() {
+        let read = |offset: Result<i64, String>| {
+            offset
+                .map(Offset)
+                .map_err(|it| format!("{}: {it}", label(at)))
+        };
+        let own = ours.get(&partitions[at].0);
+        ends.push(Ends {
+            source_high_watermark: read(latest)?,
+            source_last_stable: read(stable)?,
+            high_watermark: *own
+                .ok_or_else(|| format!("{} has no leader here that answers", label(at)))?,
+        });
+    }
+    match drain.observe(&ends, monotonic_now()) {
+        Ok(()) => Ok(counts),
+        Err(Wait::Writes(at)) => Err(format!(
+            "{} still gets records at the source; stop its producers",
+            label(at)
+        )),
+        Err(Wait::Copy(at)) => Err(format!("{} is not caught up", label(at))),
+        Err(Wait::Transaction(at)) => Err(format!(
+            "{} has an open transaction at the source; it ends with its timeout, or with `ringmain txn abort` there",
+            label(at)
+        )),
+        Err(Wait::Stillness) => Err(format!(
+            "the source to stay still for {} s",
+            STILL_TIME.as_secs()
+        )),
+    }
+}

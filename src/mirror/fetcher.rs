@@ -1,0 +1,398 @@
+//! Copies the partitions that one broker of the source leads. The next fetch is under way while the shards append.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::ResponseError;
+
+use super::directory::Trouble;
+use super::runner::Runner;
+use super::source::explain;
+use crate::base::compact::SortCompact;
+use crate::base::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
+use crate::client::topics::EARLIEST;
+use crate::client::{Client, ClientError};
+use crate::cluster::links::Stop;
+use crate::partition::PartitionError;
+use crate::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
+use crate::shard::mirrors::Outcomes;
+use crate::storage::log_manager::PartitionKey;
+
+/// A fetcher holds two responses at most. One is larger only if its first batch is.
+const FETCH_BYTES: u64 = 8 << 20;
+const PARTITION_BYTES: u64 = 2 << 20;
+/// Above Kafka's default `socket.request.max.bytes`, which bounds a batch.
+pub(super) const RESPONSE_BYTES_MAX: usize = 128 << 20;
+const FETCH_WAIT_MS: i32 = 300;
+/// After a smaller response, the next fetch waits a moment, so that a trickle of records does not keep both sides busy.
+const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
+const ROUND_TIME_MIN: Duration = Duration::from_millis(5);
+const RETRY_TIME: Duration = Duration::from_millis(200);
+const LASTING_RETRY_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone)]
+pub(super) struct Assigned {
+    pub key: PartitionKey,
+    pub topic: Arc<str>,
+    pub source_id: TopicId,
+    pub source_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
+    pub rules: MirrorRules,
+}
+
+struct Copying {
+    assigned: Assigned,
+    cursor: Option<Cursor>,
+    retry_at: Instant,
+    /// The last round in which it got batches. Those that have waited longest come first in a fetch.
+    served_in: u64,
+    /// For the runner, at the end of the round.
+    news: News,
+}
+
+#[derive(Default)]
+struct News {
+    source: Option<(Offset, Offset)>,
+    trouble: Option<Option<Trouble>>,
+    stop: Option<Stop>,
+    has_skipped: bool,
+}
+
+impl Copying {
+    fn fail(&mut self, trouble: Trouble) {
+        self.retry_at = Instant::now()
+            + if trouble.is_lasting {
+                LASTING_RETRY_TIME
+            } else {
+                RETRY_TIME
+            };
+        self.news.trouble = Some(Some(trouble));
+    }
+
+    /// This node's own replica has failed.
+    fn fail_here(&mut self, error: &PartitionError) {
+        self.cursor = None;
+        self.fail(Trouble::passing(format!(
+            "the mirror takes nothing at present: {error}"
+        )));
+    }
+
+    fn stop(&mut self, stop: Stop) {
+        (self.cursor, self.news.stop) = (None, Some(stop));
+    }
+}
+
+struct Fetcher<'a> {
+    runner: &'a Runner,
+    assignment: Arc<Vec<Assigned>>,
+    partitions: BTreeMap<PartitionKey, Copying>,
+    appending: Option<(Vec<PartitionKey>, flume::Receiver<Outcomes<Offset>>)>,
+    round: u64,
+    /// Bytes and offsets of this round.
+    copied: (u64, u64),
+}
+
+/// Returns when the broker leads none of this node's partitions any more.
+pub(super) fn run(runner: &Runner, address: &str) {
+    let mut fetcher = Fetcher {
+        runner,
+        assignment: Arc::default(),
+        partitions: BTreeMap::new(),
+        appending: None,
+        round: 0,
+        copied: (0, 0),
+    };
+    let (mut client, mut pause, mut backoff) = (None, Duration::ZERO, RETRY_TIME);
+    while runner.sleep(pause) && fetcher.follow_assignment(address) {
+        let connected = match client.take() {
+            Some(client) => Ok(client),
+            None => fetcher.connect(address),
+        };
+        let result = connected.and_then(|mut connected| {
+            pause = fetcher.copy(&mut connected).map_err(explain)?;
+            client = Some(connected);
+            Ok(())
+        });
+        if let Err(error) = &result {
+            fetcher.await_append();
+            for partition in fetcher.partitions.values_mut() {
+                partition.news.trouble = Some(Some(Trouble::passing(error)));
+            }
+            runner.shared().is_directory_stale = true;
+            (pause, backoff) = (backoff, (2 * backoff).min(LASTING_RETRY_TIME));
+        } else {
+            backoff = RETRY_TIME;
+        }
+        runner.set_problem(address, result.err());
+        fetcher.publish();
+    }
+    runner.set_problem(address, None);
+}
+
+impl Fetcher<'_> {
+    /// False if there is none.
+    fn follow_assignment(&mut self, address: &str) -> bool {
+        let mut shared = self.runner.shared();
+        let Some(assignment) = shared.assignments.get(address).cloned() else {
+            shared.fetchers.remove(address);
+            return false;
+        };
+        if !Arc::ptr_eq(&assignment, &self.assignment) {
+            let mut former = std::mem::take(&mut self.partitions);
+            for assigned in assignment.iter() {
+                let kept = former.remove(&assigned.key);
+                let kept = kept.filter(|it| it.assigned.leader_epoch == assigned.leader_epoch);
+                let mut partition = kept.unwrap_or_else(|| Copying {
+                    assigned: assigned.clone(),
+                    cursor: None,
+                    retry_at: Instant::now(),
+                    served_in: 0,
+                    news: News::default(),
+                });
+                if partition.assigned.source_epoch != assigned.source_epoch {
+                    partition.cursor.iter_mut().for_each(Cursor::interrupt);
+                }
+                partition.assigned = assigned.clone();
+                self.partitions.insert(assigned.key, partition);
+            }
+            self.assignment = assignment;
+        }
+        for (key, partition) in self
+            .partitions
+            .iter_mut()
+            .filter(|(_, it)| it.cursor.is_none())
+        {
+            if shared.progress.get(key).is_some_and(|it| it.stop.is_some()) {
+                partition.retry_at = Instant::now() + RETRY_TIME;
+            }
+        }
+        true
+    }
+
+    fn connect(&mut self, address: &str) -> Result<Client, String> {
+        let mut client = self.runner.access()?.connect(address)?;
+        client.set_response_bytes_max(RESPONSE_BYTES_MAX);
+        let cursors = self.partitions.values_mut().flat_map(|it| &mut it.cursor);
+        cursors.for_each(Cursor::interrupt);
+        Ok(client)
+    }
+
+    /// One round. Returns the pause before the next.
+    fn copy(&mut self, client: &mut Client) -> Result<Duration, ClientError> {
+        let (started, throttle) = (Instant::now(), self.runner.shared().throttle);
+        if let Some((_, allowed_at)) = throttle.filter(|(_, at)| *at > started) {
+            return Ok((allowed_at - started).min(RETRY_TIME));
+        }
+        self.open_cursors(started);
+        let mut due: Vec<_> = (self.partitions.values())
+            .filter_map(|it| Some((it, it.cursor.as_ref().filter(|_| it.retry_at <= started)?)))
+            .collect();
+        if due.is_empty() {
+            self.await_append();
+            return Ok(RETRY_TIME / 4);
+        }
+        due.sort_compact_by_key(|(it, _)| it.served_in);
+        let keys: Vec<PartitionKey> = due.iter().map(|(it, _)| it.assigned.key).collect();
+        let wanted = due.iter().map(|(it, cursor)| SourceFetch {
+            topic: &it.assigned.topic,
+            topic_id: it.assigned.source_id,
+            partition: it.assigned.key.partition,
+            leader_epoch: it.assigned.source_epoch,
+            offset: cursor.fetch_offset().0,
+        });
+        let bytes = throttle.map_or(FETCH_BYTES, |(rate, _)| (rate / 4).clamp(1, FETCH_BYTES));
+        let limits = FetchLimits {
+            wait_ms: FETCH_WAIT_MS,
+            bytes: bytes as i32,
+            partition_bytes: bytes.min(PARTITION_BYTES) as i32,
+        };
+        let results = client.fetch_from_source(&wanted.collect::<Vec<_>>(), limits)?;
+        self.await_append();
+        self.round += 1;
+        let (mut appends, mut out_of_range) = (Vec::new(), Vec::new());
+        for (key, result) in keys.into_iter().zip(results) {
+            match result {
+                Some(it) if it.error_code == ResponseError::OffsetOutOfRange.code() => {
+                    out_of_range.push(key)
+                }
+                Some(fetched) => appends.extend(self.take(key, fetched).map(|it| (key, it))),
+                // A source that throttles its client responds with no partitions.
+                None => {}
+            }
+        }
+        if !appends.is_empty() {
+            let keys = appends.iter().map(|(key, _)| *key).collect();
+            self.appending = Some((keys, self.runner.host.shards.append(appends)));
+        }
+        self.runner.shared().source_seen = Some(TimestampMs::now());
+        if !out_of_range.is_empty() {
+            self.find_starts(client, &out_of_range)?;
+        }
+        Ok(match self.copied.0 < SMALL_RESPONSE_BYTES {
+            true => ROUND_TIME_MIN.saturating_sub(started.elapsed()),
+            false => Duration::ZERO,
+        })
+    }
+
+    fn open_cursors(&mut self, now: Instant) {
+        let closed = self
+            .partitions
+            .iter()
+            .filter(|(_, it)| it.cursor.is_none() && it.retry_at <= now);
+        let keys: Vec<PartitionKey> = closed.map(|(key, _)| *key).collect();
+        if keys.is_empty() {
+            return;
+        }
+        self.await_append();
+        for (key, position) in keys
+            .iter()
+            .zip(self.runner.host.shards.positions(keys.clone()))
+        {
+            let Some(partition) = self.partitions.get_mut(key) else {
+                continue;
+            };
+            match position {
+                Ok(it) => {
+                    partition.cursor = Some(Cursor::new(
+                        it,
+                        &partition.assigned.rules,
+                        TimestampMs::now(),
+                    ))
+                }
+                Err(error) => partition.fail_here(&error),
+            }
+        }
+    }
+
+    fn await_append(&mut self) {
+        let Some((keys, outcomes)) = self.appending.take() else {
+            return;
+        };
+        let mut outcomes = outcomes.recv().unwrap_or_default().into_iter();
+        for key in keys {
+            let outcome = outcomes.next().unwrap_or(Err(PartitionError::Stopping));
+            match (self.partitions.get_mut(&key), outcome) {
+                (
+                    Some(Copying {
+                        cursor: Some(cursor),
+                        ..
+                    }),
+                    Ok(start),
+                ) => cursor.handle_appended(start),
+                (Some(partition), Err(error)) => partition.fail_here(&error),
+                _ => {}
+            }
+        }
+    }
+
+    fn take(&mut self, key: PartitionKey, fetched: SourceFetched) -> Option<MirrorAppend> {
+        let partition = self.partitions.get_mut(&key)?;
+        let cursor = partition.cursor.as_mut()?;
+        if fetched.error_code != 0 {
+            cursor.interrupt();
+            let trouble = Trouble::of_code(fetched.error_code);
+            self.runner.shared().is_directory_stale |= !trouble.is_lasting;
+            partition.fail(trouble);
+            return None;
+        }
+        let read = SourceRead {
+            log_start: Offset(fetched.log_start),
+            high_watermark: Offset(fetched.high_watermark),
+            batches: fetched.batches,
+        };
+        partition.news.source = Some((
+            read.log_start.max(Offset::ZERO),
+            read.high_watermark.max(Offset::ZERO),
+        ));
+        let (rules, former_offset) = (&partition.assigned.rules, cursor.fetch_offset());
+        let append = match cursor.handle_read(read, rules, TimestampMs::now()) {
+            Ok(append) => append,
+            Err(Refusal::Stop(stop)) => {
+                partition.stop(stop);
+                return None;
+            }
+            Err(refusal) => {
+                partition.fail(Trouble::lasting(refusal));
+                return None;
+            }
+        };
+        partition.news.trouble = Some(None);
+        partition.news.has_skipped = rules.may_skip && cursor.is_following();
+        if cursor.fetch_offset() > former_offset {
+            partition.served_in = self.round;
+        }
+        if let Some(append) = &append {
+            self.copied.0 += append.batches.len() as u64;
+            self.copied.1 += (append.end.0 - append.from.max(append.missed_until).0).unsigned_abs();
+        }
+        append
+    }
+
+    /// A fetch that is out of range does not say on which side.
+    fn find_starts(
+        &mut self,
+        client: &mut Client,
+        keys: &[PartitionKey],
+    ) -> Result<(), ClientError> {
+        let names = keys.iter().filter_map(|key| self.partitions.get(key));
+        let wanted: Vec<_> = names
+            .map(|it| (&*it.assigned.topic, it.assigned.key.partition))
+            .collect();
+        let starts = client.source_offsets(&wanted, EARLIEST, false)?;
+        for (key, start) in keys.iter().zip(starts) {
+            let Some(partition) = self.partitions.get_mut(key) else {
+                continue;
+            };
+            match (start, &mut partition.cursor) {
+                (Ok(start), Some(cursor)) => {
+                    if let Err(stop) =
+                        cursor.handle_out_of_range(Offset(start), &partition.assigned.rules)
+                    {
+                        partition.stop(stop);
+                    }
+                }
+                (Ok(_), None) => {}
+                (Err(code), _) => partition.fail(Trouble::of_code(code)),
+            }
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self) {
+        let (bytes, records) = std::mem::take(&mut self.copied);
+        let (mut shared, mut growth) = (self.runner.shared(), 0_u64);
+        for (key, partition) in &mut self.partitions {
+            let news = std::mem::take(&mut partition.news);
+            let Some(progress) = shared.progress.get_mut(key) else {
+                continue;
+            };
+            if let Some(((_, end), (_, former_end))) = news.source.zip(progress.source) {
+                growth = growth.saturating_add((end.0 - former_end.0).max(0).unsigned_abs());
+            }
+            progress.source = news.source.or(progress.source);
+            progress.stop = news.stop.or(progress.stop);
+            progress.has_skipped |= news.has_skipped;
+            if let Some(trouble) = news.trouble {
+                if let Some(lasting) = trouble
+                    .as_ref()
+                    .filter(|it| it.is_lasting && progress.trouble != trouble)
+                {
+                    self.runner
+                        .log_stop(&self.runner.host.state.image(), *key, &lasting.cause);
+                }
+                progress.trouble = trouble;
+            }
+        }
+        shared.rates.add([bytes, records, growth]);
+        if let Some((rate, allowed_at)) = &mut shared.throttle {
+            // The time of the round itself counts too.
+            let earliest = Instant::now()
+                .checked_sub(RETRY_TIME)
+                .unwrap_or(*allowed_at);
+            *allowed_at =
+                earliest.max(*allowed_at) + Duration::from_secs_f64(bytes as f64 / *rate as f64);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Links: copying topics, groups' offsets, ACLs and quotas from another cluster, with every offset kept.
+//!
+//! Each node runs plain threads for each link, with blocking clients of the source:
+//!
+//! | Thread | File | Work |
+//! |---|---|---|
+//! | worker | [`runner`] | Assigns the mirror partitions that the node leads to fetchers; reports stops and seals |
+//! | directory | [`directory`] | Finds their leaders at the source |
+//! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks, and hands the batches to the shards |
+//! | sync, at work on one node | [`sync`] | Follows [`topics`], [`groups`] and [`security`]; ends a [`draining`] |
+//!
+//! [`requests`] serves the [`api`] of the commands and the console, with [`report`], [`status`] and [`verify`].
+//!
+//! Deliberately absent: any request that changes the source, and the rules, which are in `partition::mirror` and
+//! `cluster::controller::links`.
+
+pub(crate) mod api;
+mod directory;
+mod draining;
+mod fetcher;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+mod groups;
+mod report;
+mod requests;
+mod runner;
+mod security;
+mod source;
+mod status;
+mod sync;
+mod topics;
+mod verify;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use futures_lite::future::block_on;
+
+use crate::admin::AdminState;
+use crate::base::sync::lock;
+use crate::broker::links::LinkCall;
+use crate::cluster::controller::links::{LinkCommand, LinkReply};
+use crate::cluster::{ControlHandle, ControllerError};
+use crate::config::BrokerConfig;
+use crate::config::value::Value;
+use crate::shard::ShardsHandle;
+use crate::shard::mirrors::MirrorPort;
+use runner::Runner;
+
+/// Requests that may wait. Further ones are refused.
+pub(crate) const QUEUED_CALLS_MAX: usize = 64;
+
+/// The links of one node. Without any, it has no threads.
+pub(crate) struct Mirrors {
+    host: Host,
+    /// `None` once the node stops.
+    runners: Mutex<Option<BTreeMap<String, Arc<Runner>>>>,
+}
+
+/// What a link needs of its node.
+#[derive(Clone)]
+struct Host {
+    state: AdminState,
+    control: ControlHandle,
+    shards: MirrorPort,
+    is_enabled: bool,
+    has_authorizer: bool,
+}
+
+impl Host {
+    /// Blocks until this node's image has the change.
+    fn change(&self, link: &str, command: LinkCommand) -> Result<LinkReply, ControllerError> {
+        block_on(self.control.change_link(link.to_owned(), command))
+    }
+}
+
+impl Mirrors {
+    /// Serves `calls` on the current runtime. Links start with [`Self::follow`].
+    pub fn start(
+        (state, control, shards): (AdminState, ControlHandle, ShardsHandle),
+        config: &BrokerConfig,
+        has_authorizer: bool,
+        calls: flume::Receiver<LinkCall>,
+    ) -> Arc<Self> {
+        let setting = config.settings.value("ringmain.links.enable");
+        let this = Arc::new(Self {
+            host: Host {
+                state,
+                control,
+                shards: MirrorPort(shards),
+                is_enabled: setting != Some(Value::Boolean(false)),
+                has_authorizer,
+            },
+            runners: Mutex::new(Some(BTreeMap::new())),
+        });
+        tokio::spawn(requests::serve(Arc::clone(&this), calls));
+        this
+    }
+
+    /// To be called when the node's state has a new image. Does not block.
+    pub fn follow(&self) {
+        let image = self.host.state.image();
+        let Some(runners) = &mut *lock(&self.runners) else {
+            return;
+        };
+        runners.retain(|name, runner| {
+            let stays = image
+                .links()
+                .get(name)
+                .is_some_and(|it| runner.has_source_of(it));
+            runner.wake(!stays);
+            stays
+        });
+        for (name, link) in image.links().iter() {
+            if !runners.contains_key(name) {
+                runners.insert(name.clone(), Runner::start(self.host.clone(), name, link));
+            }
+        }
+    }
+
+    /// Does not wait for the threads, which may be waiting for the source.
+    pub fn stop(&self) {
+        let runners = lock(&self.runners).take().unwrap_or_default();
+        runners.values().for_each(|runner| runner.wake(true));
+    }
+
+    fn runner(&self, name: &str) -> Option<Arc<Runner>> {
+        lock(&self.runners).as_ref()?.get(name).cloned()
+    }
+}

@@ -1,0 +1,306 @@
+//! Serves the requests of [`api`](super::api), each on a blocking thread.
+
+use std::sync::Arc;
+
+use futures_lite::future::block_on;
+use kafka_protocol::ResponseError;
+use serde::Serialize;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use super::api::{Changes, LinkStatus, Report, Request, Verified};
+use super::source::{Access, Source};
+use super::topics::{Matcher, Survey};
+use super::{Mirrors, report, status, verify};
+use crate::base::TimestampMs;
+use crate::base::text::shortened;
+use crate::broker::errors::controller_code;
+use crate::broker::links::{LINK_API_NAME, LinkCall};
+use crate::cluster::ControllerError;
+use crate::cluster::controller::links::{LinkCommand, no_link};
+use crate::cluster::links::{Link, LinkSpec};
+use crate::protocol::link::LinkError;
+use crate::security::acl::{CLUSTER, Caller, Operation, ResourceType};
+use crate::security::audit;
+
+const CALLS_MAX: usize = 8;
+const NAME_CHARS_MAX: usize = 64;
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Response {
+    Report(Report),
+    Topics(Vec<String>),
+    Status(Vec<LinkStatus>),
+    Verified(Vec<Verified>),
+}
+
+pub(super) async fn serve(mirrors: Arc<Mirrors>, calls: flume::Receiver<LinkCall>) {
+    let permits = Arc::new(Semaphore::new(CALLS_MAX));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
+        && let Ok(call) = calls.recv_async().await
+    {
+        let mirrors = Arc::clone(&mirrors);
+        spawn_blocking(move || {
+            let body = serde_json::to_vec(&mirrors.respond(&call));
+            // The connection may have gone.
+            let _ = call
+                .reply
+                .try_send(body.expect("responses have string keys and go to memory"));
+            drop(permit);
+        });
+    }
+}
+
+fn invalid(message: impl ToString) -> LinkError {
+    LinkError::new(ResponseError::InvalidRequest, message)
+}
+
+fn refused(error: ControllerError) -> LinkError {
+    LinkError::new(controller_code(&error), error.message)
+}
+
+impl Mirrors {
+    fn respond(&self, call: &LinkCall) -> Result<Response, LinkError> {
+        // The parser's message could quote a secret.
+        let request = serde_json::from_slice(&call.body).map_err(|_| {
+            invalid("the request is unreadable; use the command of this node's release")
+        })?;
+        let caller = Caller {
+            principal: &call.principal,
+            address: call.address,
+        };
+        if !call.may_alter && !matches!(request, Request::Status { .. }) {
+            audit::denied(
+                caller,
+                LINK_API_NAME,
+                Operation::Alter,
+                ResourceType::Cluster,
+                CLUSTER,
+            );
+            let message = "it needs Alter on the cluster; see `ringmain acl`";
+            return Err(LinkError::new(
+                ResponseError::ClusterAuthorizationFailed,
+                message,
+            ));
+        }
+        let (name, verb, command) = match request {
+            Request::Status { name } => return self.status(name.as_deref()).map(Response::Status),
+            Request::Verify { name, partitions } => {
+                let runner = self.runner(&name).ok_or_else(|| self.no_link(&name))?;
+                return verify::step(&runner, partitions)
+                    .map(Response::Verified)
+                    .map_err(invalid);
+            }
+            Request::Create {
+                name,
+                spec,
+                is_dry_run,
+            } => {
+                let report = self.create(&name, &spec, is_dry_run)?;
+                if !is_dry_run {
+                    audit::changed(
+                        caller,
+                        LINK_API_NAME,
+                        format_args!("created link {name} from {}", spec.source),
+                    );
+                }
+                return Ok(Response::Report(report));
+            }
+            Request::Alter { name, changes } => {
+                let spec = self.altered(&name, *changes)?;
+                (name, "altered", LinkCommand::Alter(Box::new(spec)))
+            }
+            Request::Promote {
+                name,
+                topics,
+                is_failover,
+            } => {
+                let verb = if is_failover {
+                    "began the failover of"
+                } else {
+                    "began the promotion of"
+                };
+                if !is_failover {
+                    self.follow_topics(&name)?;
+                }
+                (
+                    name,
+                    verb,
+                    LinkCommand::Promote {
+                        topics,
+                        is_failover,
+                    },
+                )
+            }
+            Request::Resume {
+                name,
+                topics,
+                skips,
+            } => {
+                let now = TimestampMs::now();
+                (name, "resumed", LinkCommand::Resume { topics, skips, now })
+            }
+            Request::Abort { name, topics } => (name, "aborted", LinkCommand::Abort(topics)),
+            Request::Delete { name } => (name, "deleted", LinkCommand::Delete),
+        };
+        let changed = self.host.change(&name, command).map_err(refused)?;
+        let topics: Vec<String> = changed.into_iter().map(|(topic, _)| topic).collect();
+        audit::changed(
+            caller,
+            LINK_API_NAME,
+            format_args!("{verb} link {name} {topics:?}"),
+        );
+        Ok(Response::Topics(topics))
+    }
+
+    fn no_link(&self, name: &str) -> LinkError {
+        refused(no_link(&self.host.state.image(), name))
+    }
+
+    /// As the newest metadata has it.
+    fn link(&self, name: &str) -> Result<Arc<Link>, LinkError> {
+        block_on(self.host.control.await_current_image()).map_err(refused)?;
+        let link = self.host.state.image().links().get(name).cloned();
+        link.ok_or_else(|| self.no_link(name))
+    }
+
+    fn status(&self, name: Option<&str>) -> Result<Vec<LinkStatus>, LinkError> {
+        if let Some(name) = name.filter(|it| self.runner(it).is_none()) {
+            self.link(name)?;
+        }
+        let image = self.host.state.image();
+        let wanted = image
+            .links()
+            .iter()
+            .filter(|(it, _)| name.is_none_or(|name| name == *it));
+        Ok(wanted
+            .filter_map(|(name, _)| status::of_node(&*self.runner(name)?, &image))
+            .collect())
+    }
+
+    fn source(&self, spec: &LinkSpec, cluster_id: Option<&str>) -> Result<Source, LinkError> {
+        if !self.host.is_enabled {
+            let message = "this node has ringmain.links.enable=false; change that, and restart it";
+            return Err(LinkError::new(ResponseError::PolicyViolation, message));
+        }
+        Ok(Source::new(Access::new(spec, cluster_id).map_err(invalid)?))
+    }
+
+    fn check_new(&self, name: &str, spec: &LinkSpec) -> Result<(), String> {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if !(1..=NAME_CHARS_MAX).contains(&name.len()) || !name.bytes().all(is_legal) {
+            return Err(format!(
+                "`{}` is no name for a link; use up to {NAME_CHARS_MAX} letters, digits, dots, underscores and hyphens",
+                shortened(name)
+            ));
+        }
+        let image = self.host.state.image();
+        if image.links().get(name).is_some() {
+            return Err(format!(
+                "link `{name}` exists already; change it with `ringmain link alter`, or choose another name"
+            ));
+        }
+        if spec.copies_acls && !self.host.has_authorizer {
+            return Err("this cluster has no authorizer, so ACLs would have no effect; set authorizer.class.name on all nodes, or leave out --acls".to_owned());
+        }
+        let brokers = image.uncordoned_broker_count();
+        if (spec.replication_factor)
+            .is_some_and(|it| !usize::try_from(it).is_ok_and(|it| (1..=brokers).contains(&it)))
+        {
+            return Err(format!(
+                "give a replication factor from 1 to {brokers}, the number of brokers"
+            ));
+        }
+        Matcher::new(&spec.topics)
+            .and(Matcher::new(&spec.groups))
+            .map(drop)
+    }
+
+    fn create(&self, name: &str, spec: &LinkSpec, is_dry_run: bool) -> Result<Report, LinkError> {
+        self.check_new(name, spec).map_err(invalid)?;
+        let mut source = self.source(spec, None)?;
+        let link = Link {
+            spec: spec.clone(),
+            ..Link::default()
+        };
+        let mut survey = Survey::take(&mut source, &self.host, name, &link).map_err(invalid)?;
+        let source_cluster_id = survey.info.cluster_id.clone().unwrap_or_default();
+        if source_cluster_id == **self.host.state.image().cluster_id() {
+            return Err(invalid(
+                "the source has this cluster's own id; --source names the cluster to copy from, and --bootstrap the one to copy to",
+            ));
+        }
+        if !(1..=255).contains(&source_cluster_id.len()) {
+            return Err(invalid(
+                "the source has no usable cluster id; use Kafka 3.0 or later",
+            ));
+        }
+        let mut report = report::make(&mut source, &self.host, &link, &survey).map_err(invalid)?;
+        if !is_dry_run {
+            let spec = Box::new(link.spec);
+            self.host
+                .change(
+                    name,
+                    LinkCommand::Create {
+                        spec,
+                        source_cluster_id,
+                    },
+                )
+                .map_err(refused)?;
+            survey.notes.clear();
+            // After a failure, the link's own thread does it.
+            let _ = survey.follow(&self.host, name);
+            report
+                .topics
+                .retain(|topic| survey.notes.iter().all(|it| it.name != topic.name));
+            report.not_copied.splice(0..0, survey.notes);
+        }
+        Ok(report)
+    }
+
+    /// So that a promotion includes the newest topics, and fails at once without its source.
+    fn follow_topics(&self, name: &str) -> Result<(), LinkError> {
+        let link = self.link(name)?;
+        let is_under_way = self.host.state.image().links().has_ended(name);
+        if is_under_way {
+            return Ok(());
+        }
+        let mut source = self.source(&link.spec, Some(&link.source_cluster_id))?;
+        let survey = Survey::take(&mut source, &self.host, name, &link);
+        let mut survey = survey.map_err(|it| {
+            invalid(format!(
+                "{it}; without the source, use `ringmain link failover`"
+            ))
+        })?;
+        survey.follow(&self.host, name).map_err(invalid)
+    }
+
+    fn altered(&self, name: &str, changes: Changes) -> Result<LinkSpec, LinkError> {
+        let link = self.link(name)?;
+        let mut spec = link.spec.clone();
+        let has_new_access = changes.source.is_some() || changes.client.is_some();
+        if changes.source.is_some() && changes.client.is_none() && !spec.client.is_empty() {
+            return Err(invalid(
+                "the stored credentials go to no other address; give --command-config again with --source",
+            ));
+        }
+        spec.source = changes.source.unwrap_or(spec.source);
+        spec.client = changes.client.unwrap_or(spec.client);
+        spec.topics = changes.topics.unwrap_or(spec.topics);
+        spec.groups = changes.groups.unwrap_or(spec.groups);
+        if let Some(rate) = changes.throttle_bytes_per_second {
+            spec.throttle_bytes_per_second = Some(rate).filter(|it| *it > 0);
+        }
+        Matcher::new(&spec.topics)
+            .and(Matcher::new(&spec.groups))
+            .map_err(invalid)?;
+        if has_new_access {
+            let mut source = self.source(&spec, Some(&link.source_cluster_id))?;
+            source
+                .metadata(Some(&[]), &mut |_, _, _| ())
+                .map_err(invalid)?;
+        }
+        Ok(spec)
+    }
+}

@@ -1,0 +1,370 @@
+//! One link on one node: what its threads share, and the worker, which never waits for the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use tracing::{info, warn};
+
+use super::Host;
+use super::directory::{self, Directory, Trouble};
+use super::fetcher::{self, Assigned};
+use super::source::Access;
+use super::status::{self, Rates};
+use super::sync::{self, SyncStatus};
+use crate::base::sync::lock;
+use crate::base::{Offset, TimestampMs};
+use crate::cluster::controller::links::LinkCommand;
+use crate::cluster::links::{Link, Phase, Stop};
+use crate::cluster::{MetadataImage, TopicImage};
+use crate::config::{TopicConfig, TopicDefaults};
+use crate::partition::mirror::MirrorRules;
+use crate::storage::log_manager::PartitionKey;
+
+const TICK: Duration = Duration::from_millis(200);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Runner {
+    pub host: Host,
+    pub name: String,
+    /// As it was at the start. Another source gets another runner.
+    first: Arc<Link>,
+    access: OnceLock<Result<Arc<Access>, String>>,
+    shared: Mutex<Shared>,
+    woken: Condvar,
+}
+
+#[derive(Default)]
+pub(super) struct Shared {
+    has_ended: bool,
+    pub directory: Arc<Directory>,
+    pub is_directory_stale: bool,
+    /// Those with a partition that this node copies.
+    pub led_topics: Arc<Vec<Arc<str>>>,
+    /// By the address of the source's leader.
+    pub assignments: BTreeMap<String, Arc<Vec<Assigned>>>,
+    /// The addresses that have a thread.
+    pub fetchers: BTreeSet<String>,
+    /// Of the partitions that this node leads, until they are promoted.
+    pub progress: BTreeMap<PartitionKey, Progress>,
+    /// This node's share, and when it allows the next fetch.
+    pub throttle: Option<(u64, Instant)>,
+    pub rates: Rates,
+    pub source_seen: Option<TimestampMs>,
+    /// By what has them.
+    pub problems: BTreeMap<String, String>,
+    pub sync: SyncStatus,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Progress {
+    /// The source's log start and high watermark.
+    pub source: Option<(Offset, Offset)>,
+    /// Why no fetcher has it.
+    pub unassigned: Option<Trouble>,
+    pub trouble: Option<Trouble>,
+    /// Not in the metadata yet.
+    pub stop: Option<Stop>,
+    pub has_skipped: bool,
+}
+
+impl Runner {
+    pub fn start(host: Host, name: &str, link: &Arc<Link>) -> Arc<Self> {
+        let this = Arc::new(Self {
+            host,
+            name: name.to_owned(),
+            first: Arc::clone(link),
+            access: OnceLock::new(),
+            shared: Mutex::default(),
+            woken: Condvar::new(),
+        });
+        this.spawn("link", Self::work);
+        this.spawn("link-directory", |it| directory::run(it));
+        this.spawn("link-sync", |it| sync::run(it));
+        this
+    }
+
+    fn spawn(self: &Arc<Self>, name: &str, run: impl FnOnce(&Arc<Self>) + Send + 'static) -> bool {
+        let this = Arc::clone(self);
+        let spawned = std::thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || run(&this));
+        let problem = spawned.err().map(|it| {
+            format!("cannot start a thread: {it}; raise the limit, and restart the node")
+        });
+        let has_started = problem.is_none();
+        self.set_problem(name, problem);
+        has_started
+    }
+
+    pub fn has_source_of(&self, link: &Link) -> bool {
+        let (ours, theirs) = (&self.first.spec, &link.spec);
+        self.first.source_cluster_id == link.source_cluster_id
+            && (&ours.source, &ours.client) == (&theirs.source, &theirs.client)
+    }
+
+    pub fn access(&self) -> Result<Arc<Access>, String> {
+        let load = || match self.host.is_enabled {
+            true => Access::new(&self.first.spec, Some(&self.first.source_cluster_id)),
+            false => Err(format!(
+                "node {} has ringmain.links.enable=false",
+                self.host.state.node_id()
+            )),
+        };
+        self.access.get_or_init(load).clone()
+    }
+
+    pub fn shared(&self) -> MutexGuard<'_, Shared> {
+        lock(&self.shared)
+    }
+
+    pub fn wake(&self, ends: bool) {
+        self.shared().has_ended |= ends;
+        self.woken.notify_all();
+    }
+
+    /// False once the runner has ended, which cuts it short.
+    pub fn sleep(&self, time: Duration) -> bool {
+        let waited = self
+            .woken
+            .wait_timeout_while(self.shared(), time, |it| !it.has_ended);
+        !waited.unwrap_or_else(PoisonError::into_inner).0.has_ended
+    }
+
+    /// Like [`Self::sleep`], and a new image or directory may cut it short too.
+    pub fn doze(&self, time: Duration) -> bool {
+        let waited = self.woken.wait_timeout(self.shared(), time);
+        !waited.unwrap_or_else(PoisonError::into_inner).0.has_ended
+    }
+
+    /// Logs when it begins or ends.
+    pub fn set_problem(&self, subject: &str, problem: Option<String>) {
+        let (link, problems) = (self.name.as_str(), &mut self.shared().problems);
+        match problem {
+            Some(problem) => {
+                if !problems.contains_key(subject) && !problems.values().any(|it| *it == problem) {
+                    warn!(link, problem, "a link cannot go on at present; retrying");
+                }
+                problems.insert(subject.to_owned(), problem);
+            }
+            None => {
+                if problems.remove(subject).is_some() && problems.is_empty() {
+                    info!(link, "a link has no problems any more");
+                }
+            }
+        }
+    }
+
+    fn work(self: &Arc<Self>) {
+        let mut planned: Option<(i64, Arc<Directory>)> = None;
+        let (mut sample_at, mut reported) = (Instant::now(), Vec::new());
+        while self.doze(TICK) {
+            let (image, directory) = (
+                self.host.state.image(),
+                Arc::clone(&self.shared().directory),
+            );
+            let is_current = (planned.as_ref()).is_some_and(|(version, it)| {
+                *version == image.version() && Arc::ptr_eq(it, &directory)
+            });
+            if !is_current {
+                self.assign(&image, &directory);
+                planned = Some((image.version(), directory));
+            }
+            // Only now that the assignments have them as stopped.
+            for key in reported.drain(..) {
+                self.shared()
+                    .progress
+                    .entry(key)
+                    .and_modify(|it| it.stop = None);
+            }
+            self.start_fetchers();
+            reported = self.report(&image);
+            self.seal(&image);
+            if Instant::now() >= sample_at {
+                sample_at = Instant::now() + SAMPLE_INTERVAL;
+                self.shared().rates.sample(Instant::now());
+                status::publish_metrics(self, &image);
+            }
+        }
+        self.host.state.metrics().node().links().remove(&self.name);
+    }
+
+    fn assign(&self, image: &MetadataImage, directory: &Directory) {
+        let node = self.host.state.node_id();
+        let defaults = self
+            .host
+            .state
+            .config()
+            .map(|it| it.topic_defaults)
+            .unwrap_or_default();
+        let (mut assignments, mut led) = (BTreeMap::<String, Vec<_>>::new(), BTreeMap::new());
+        let (mut topics, mut leaders) = (BTreeSet::new(), BTreeSet::new());
+        for (id, mirror) in image.links().mirrors_of(&self.name) {
+            let Some(topic) = image.topic_by_id(id).filter(|_| !mirror.is_promoted()) else {
+                continue;
+            };
+            let tombstone_retention_ms = tombstone_retention_ms(&defaults, topic);
+            for (key, partition) in topic.keys().zip(&topic.partitions) {
+                leaders.extend(Some(partition.leader).filter(|it| it.0 >= 0));
+                if partition.leader != node {
+                    continue;
+                }
+                led.insert(key, None);
+                if !mirror.is_fetching() || mirror.stops.contains_key(&key.partition) {
+                    continue;
+                }
+                topics.insert(Arc::clone(&topic.name));
+                match directory.leader(&topic.name, mirror.source_id, key.partition) {
+                    Ok((address, source_epoch)) => assignments
+                        .entry(address.to_owned())
+                        .or_default()
+                        .push(Assigned {
+                            key,
+                            topic: Arc::clone(&topic.name),
+                            source_id: mirror.source_id,
+                            source_epoch,
+                            leader_epoch: partition.leader_epoch,
+                            rules: MirrorRules {
+                                tombstone_retention_ms,
+                                may_skip: mirror.skipping.contains(&key.partition),
+                                since_ms: mirror.since_ms,
+                            },
+                        }),
+                    Err(trouble) => drop(led.insert(key, Some(trouble))),
+                }
+            }
+        }
+        let link = image.links().get(&self.name);
+        let share = link.and_then(|it| it.spec.throttle_bytes_per_second);
+        let share = share.map(|rate| (rate / leaders.len().max(1) as u64).max(1));
+        let (topics, mut shared) = (Vec::from_iter(topics), self.shared());
+        if shared.throttle.map(|(rate, _)| rate) != share {
+            shared.throttle = share.map(|rate| (rate, Instant::now()));
+        }
+        shared.is_directory_stale |= *shared.led_topics != topics
+            || led.values().flatten().any(|it: &Trouble| !it.is_lasting);
+        shared.led_topics = Arc::new(topics);
+        shared.assignments.clear();
+        (shared.assignments).extend(
+            assignments
+                .into_iter()
+                .map(|(address, it)| (address, Arc::new(it))),
+        );
+        shared.progress.retain(|key, _| led.contains_key(key));
+        for (key, unassigned) in led {
+            let progress = shared.progress.entry(key).or_default();
+            if let Some(trouble) = unassigned.as_ref().filter(|it| it.is_lasting)
+                && progress.unassigned != unassigned
+            {
+                self.log_stop(image, key, &trouble.cause);
+            }
+            progress.unassigned = unassigned;
+        }
+    }
+
+    pub fn log_stop(&self, image: &MetadataImage, key: PartitionKey, cause: &str) {
+        let topic = image.topic_by_id(key.topic_id).map(|it| &*it.name);
+        warn!(
+            link = self.name,
+            topic,
+            partition = key.partition,
+            cause,
+            "a mirror partition has stopped"
+        );
+    }
+
+    fn start_fetchers(self: &Arc<Self>) {
+        let missing: Vec<String> = {
+            let mut shared = self.shared();
+            let addresses: Vec<String> = shared.assignments.keys().cloned().collect();
+            addresses
+                .into_iter()
+                .filter(|it| shared.fetchers.insert(it.clone()))
+                .collect()
+        };
+        for address in missing {
+            let own = address.clone();
+            if !self.spawn("link-fetcher", move |it| fetcher::run(it, &own)) {
+                self.shared().fetchers.remove(&address);
+            }
+        }
+    }
+
+    /// Stores the fetchers' stops and skips in the metadata. Returns the partitions whose stops are there now.
+    fn report(&self, image: &MetadataImage) -> Vec<PartitionKey> {
+        let (mut stops, mut skips) = (Vec::new(), Vec::new());
+        for (key, progress) in &mut self.shared().progress {
+            stops.extend(progress.stop.map(|stop| (*key, stop)));
+            skips.extend(std::mem::take(&mut progress.has_skipped).then_some(*key));
+        }
+        if !skips.is_empty() {
+            // After a failure, the fetcher says so again.
+            let _ = self.host.change(&self.name, LinkCommand::Skipped(skips));
+        }
+        if stops.is_empty()
+            || self
+                .host
+                .change(&self.name, LinkCommand::Stopped(stops.clone()))
+                .is_err()
+        {
+            return Vec::new();
+        }
+        for (key, stop) in &stops {
+            self.log_stop(image, *key, &stop.to_string());
+        }
+        stops.into_iter().map(|(key, _)| key).collect()
+    }
+
+    /// What fails here is tried again with the next tick.
+    fn seal(&self, image: &MetadataImage) {
+        let (node, mut keys) = (self.host.state.node_id(), Vec::new());
+        for (id, mirror) in image.links().mirrors_of(&self.name) {
+            let Some(topic) = image
+                .topic_by_id(id)
+                .filter(|_| mirror.phase == Phase::Sealed)
+            else {
+                continue;
+            };
+            for (key, partition) in topic.keys().zip(&topic.partitions) {
+                let reported = mirror.seals.get(&key.partition).map(|it| it.leader_epoch);
+                keys.extend(
+                    (partition.leader == node && reported != Some(partition.leader_epoch))
+                        .then_some(key),
+                );
+            }
+        }
+        if keys.is_empty() {
+            return;
+        }
+        let (outcomes, mut seals) = (self.host.shards.seal(keys.clone()), Vec::new());
+        for (key, outcome) in keys.into_iter().zip(outcomes) {
+            let mut shared = self.shared();
+            let progress = shared.progress.entry(key).or_default();
+            progress.trouble = outcome.as_ref().err().map(Trouble::passing);
+            if let Ok(mut seal) = outcome {
+                seal.source_end = progress.source.map(|(_, end)| end);
+                seals.push((key, seal));
+            }
+        }
+        if !seals.is_empty() {
+            let partitions = seals.len();
+            if self
+                .host
+                .change(&self.name, LinkCommand::Sealed(seals))
+                .is_ok()
+            {
+                info!(
+                    link = self.name,
+                    partitions, "sealed mirror partitions for their promotion"
+                );
+            }
+        }
+    }
+}
+
+/// `None` unless the topic is compacted.
+pub(super) fn tombstone_retention_ms(defaults: &TopicDefaults, topic: &TopicImage) -> Option<i64> {
+    let config = TopicConfig::from_overrides(defaults, &topic.overrides);
+    (config.cleanup_policy.compact)
+        .then(|| i64::try_from(config.delete_retention_ms).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,229 @@
+//! Copies the source's ACLs and quotas, and removes again those that it has copied and the source no longer has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::ResponseError;
+use serde::Serialize;
+
+use super::Host;
+use super::api::Note;
+use super::source::{Source, explain};
+use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use crate::broker::quotas::entity_of;
+use crate::client::ClientError;
+use crate::cluster::controller::links::LinkCommand;
+use crate::cluster::links::Link;
+use crate::security::acl::{Acl, Operation, Permission, ResourceType, WILDCARD_PRINCIPAL};
+use crate::security::image::{SecurityChange, SecurityImage};
+use crate::security::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
+
+#[derive(Debug, Default)]
+pub(super) struct SourceSecurity {
+    pub acls: BTreeSet<Acl>,
+    pub quotas: BTreeMap<QuotaEntity, QuotaValues>,
+    pub notes: Vec<Note>,
+}
+
+impl SourceSecurity {
+    pub fn read_acls(&mut self, source: &mut Source) -> Result<(), String> {
+        let acls = match source.try_ask_any(|it| it.acls())? {
+            Err(ClientError::Refused { code, .. })
+                if code == ResponseError::SecurityDisabled.code() =>
+            {
+                Vec::new()
+            }
+            acls => acls.map_err(explain)?,
+        };
+        for acl in acls {
+            let fence = (
+                ResourceType::Topic,
+                Operation::Write,
+                Permission::Deny,
+                WILDCARD_PRINCIPAL,
+            );
+            if (
+                acl.resource,
+                acl.operation,
+                acl.permission,
+                acl.principal.as_str(),
+            ) == fence
+            {
+                let reason = "it is taken for the fence that keeps producers off the source, and would keep them off this cluster too";
+                self.notes.push(Note::new("acl", acl, reason));
+            } else {
+                self.acls.insert(acl);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn read_quotas(&mut self, source: &mut Source) -> Result<(), String> {
+        for (entity, limits) in source.try_ask_any(|it| it.quotas())?.map_err(explain)? {
+            let mut components = BTreeMap::new();
+            components.extend(
+                entity
+                    .iter()
+                    .map(|(kind, name)| (kind.as_str(), name.as_deref())),
+            );
+            let Some(known) = entity_of(&components) else {
+                self.notes.push(Note::new(
+                    "quota",
+                    format!("{entity:?}"),
+                    "Ringmain has no such entity",
+                ));
+                continue;
+            };
+            for (name, limit) in limits {
+                let key = QuotaKey::from_name(&name).filter(|it| it.applies_to(&known));
+                let key = key.ok_or_else(|| "Ringmain has no such quota".to_owned());
+                match key.and_then(|key| Ok((key, QuotaValue::new(key, limit)?))) {
+                    Ok((key, value)) => drop(
+                        self.quotas
+                            .entry(known.clone())
+                            .or_default()
+                            .insert(key, value),
+                    ),
+                    Err(reason) => {
+                        self.notes
+                            .push(Note::new("quota", format!("{known}: {name}"), reason))
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The changes that make `local` follow, and the digests of what is the link's afterwards.
+    fn changes(
+        &self,
+        local: &SecurityImage,
+        copied: &BTreeSet<u64>,
+    ) -> (Vec<SecurityChange>, BTreeSet<u64>) {
+        let (mut changes, mut kept) = (Vec::new(), BTreeSet::new());
+        for acl in &self.acls {
+            let is_new = !local.acls.contains(acl);
+            changes.extend(is_new.then(|| SecurityChange::AclCreated(acl.clone())));
+            kept.extend(Some(digest(acl)).filter(|it| is_new || copied.contains(it)));
+        }
+        let gone = local
+            .acls
+            .iter()
+            .filter(|it| !self.acls.contains(*it) && copied.contains(&digest(it)));
+        changes.extend(gone.cloned().map(SecurityChange::AclRemoved));
+        let edit = |entity: &QuotaEntity, values: &QuotaValues| SecurityChange::QuotasEdited {
+            entity: entity.clone(),
+            edits: (QuotaKey::ALL
+                .into_iter()
+                .filter(|key| key.applies_to(entity)))
+            .map(|key| (key, values.get(&key).copied()))
+            .collect(),
+        };
+        for (entity, values) in &self.quotas {
+            let present = local.quotas.get(entity);
+            if present.is_none() || copied.contains(&digest(entity)) {
+                kept.insert(digest(entity));
+                changes.extend((present != Some(values)).then(|| edit(entity, values)));
+            }
+        }
+        for (entity, _) in local.quotas.iter() {
+            if !self.quotas.contains_key(entity) && copied.contains(&digest(entity)) {
+                changes.push(edit(entity, &QuotaValues::new()));
+            }
+        }
+        (changes, kept)
+    }
+}
+
+fn digest(item: &impl Serialize) -> u64 {
+    let json =
+        serde_json::to_vec(item).expect("ACLs and entities have string keys and go to memory");
+    let digest = ring::digest::digest(&ring::digest::SHA256, &json);
+    u64::from_be_bytes(std::array::from_fn(|index| digest.as_ref()[index]))
+}
+
+/// One pass. Returns what does not carry over.
+pub(super) fn copy(
+    source: &mut Source,
+    host: &Host,
+    name: &str,
+    link: &Link,
+) -> Result<Vec<Note>, String> {
+    let mut theirs = SourceSecurity::default();
+    if link.spec.copies_acls {
+        theirs.read_acls(source)?;
+    }
+    if link.spec.copies_quotas {
+        theirs.read_quotas(source)?;
+    }
+    let image = host.state.image();
+    let former = image
+        .links()
+        .get(name)
+        .map(|it| it.copied_security.clone())
+        .unwrap_or_default();
+    let (changes, copied) = theirs.changes(image.security(), &former);
+    let chunks: Vec<_> = changes.chunks(SECURITY_CHANGES_PER_REQUEST_MAX).collect();
+    for (index, changes) in chunks.iter().enumerate() {
+        let mut copied = copied.clone();
+        if index + 1 < chunks.len() {
+            // Removals may be still to come.
+            copied.extend(&former);
+        }
+        let changes = changes.to_vec();
+        let refused = host.change(name, LinkCommand::FollowSecurity { changes, copied });
+        if let Some((_, reason)) = refused.map_err(|it| it.message)?.pop() {
+            return Err(reason);
+        }
+    }
+    if !changes.is_empty() {
+        tracing::info!(target: "audit", link = name, changes = changes.len(), "a link has changed ACLs or quotas");
+    }
+    for (entity, values) in &theirs.quotas {
+        if !copied.contains(&digest(entity)) && image.security().quotas.get(entity) != Some(values)
+        {
+            theirs.notes.push(Note::new(
+                "quota",
+                entity,
+                "it has other quotas here, which stay",
+            ));
+        }
+    }
+    Ok(theirs.notes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::acl::PatternType;
+
+    #[test]
+    fn only_what_the_link_has_created_is_removed() {
+        let acl = |name: &str| Acl {
+            resource: ResourceType::Topic,
+            principal: "User:a".to_owned(),
+            pattern: PatternType::Literal,
+            name: name.to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        let (mut local, mut copied) = (SecurityImage::default(), BTreeSet::new());
+        local.apply(&SecurityChange::AclCreated(acl("own")));
+        for (at_source, expected) in [(&["own", "new"][..], &["new", "own"][..]), (&[], &["own"])] {
+            let source = SourceSecurity {
+                acls: at_source.iter().map(|it| acl(it)).collect(),
+                ..SourceSecurity::default()
+            };
+            let changes;
+            (changes, copied) = source.changes(&local, &copied);
+            assert!(changes.iter().all(|it| local.apply(it)));
+            assert!(
+                local
+                    .acls
+                    .iter()
+                    .map(|it| it.name.as_str())
+                    .eq(expected.iter().copied())
+            );
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! What one node knows of a link, for `link status` and the metrics.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+use super::api::{LinkStatus, PartitionState, PartitionStatus, Stage, TopicStatus};
+use super::runner::{Progress, Runner};
+use crate::base::Offset;
+use crate::cluster::MetadataImage;
+use crate::cluster::controller::links::select;
+use crate::cluster::links::{Mirror, Phase};
+use crate::observability::node_metrics::LinkMetrics;
+
+/// Rates are taken over so many samples, which are a second apart.
+const SAMPLES_KEPT: usize = 6;
+
+/// Bytes copied, offsets copied, and offsets by which the source has grown.
+type Counts = [u64; 3];
+
+#[derive(Debug, Default)]
+pub(super) struct Rates {
+    totals: Counts,
+    samples: VecDeque<(Instant, Counts)>,
+}
+
+impl Rates {
+    pub fn add(&mut self, counts: Counts) {
+        for (total, count) in self.totals.iter_mut().zip(counts) {
+            *total = total.saturating_add(count);
+        }
+    }
+
+    pub fn sample(&mut self, now: Instant) {
+        if self.samples.len() == SAMPLES_KEPT {
+            self.samples.pop_front();
+        }
+        self.samples.push_back((now, self.totals));
+    }
+
+    fn per_second(&self) -> Counts {
+        let Some((at, before)) = self.samples.front() else {
+            return Counts::default();
+        };
+        let seconds = at.elapsed().as_secs_f64().max(1.0);
+        std::array::from_fn(|index| {
+            ((self.totals[index] - before[index]) as f64 / seconds).round() as u64
+        })
+    }
+}
+
+/// `None` if the image lacks the link.
+pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStatus> {
+    let link = image.links().get(&runner.name)?;
+    let keys: Vec<_> = runner.shared().progress.keys().copied().collect();
+    let mut ranges = BTreeMap::new();
+    let found = keys.iter().zip(runner.host.shards.ranges(keys.clone()));
+    ranges.extend(found.filter_map(|(key, range)| Some((*key, range.ok()?.1))));
+    let shared = runner.shared();
+    let mut topics = Vec::new();
+    for (topic, mirror) in select(image, &runner.name, &[]).ok()? {
+        let partitions = topic.keys().zip(&topic.partitions).map(|(key, partition)| {
+            let led = shared.progress.get(&key).zip(ranges.get(&key).copied());
+            let mut status = of_partition(
+                mirror,
+                key.partition,
+                led,
+                shared.sync.source_ends.get(&key),
+            );
+            status.leader = partition.leader.0;
+            status
+        });
+        topics.push(TopicStatus {
+            name: topic.name.to_string(),
+            state: stage(mirror.phase),
+            lag: None,
+            partitions: partitions.collect(),
+        });
+    }
+    let [
+        bytes_per_second,
+        records_per_second,
+        source_records_per_second,
+    ] = shared.rates.per_second();
+    let sync = &shared.sync;
+    let mut status = LinkStatus {
+        name: runner.name.clone(),
+        source: link.spec.source.clone(),
+        source_cluster_id: link.source_cluster_id.clone(),
+        state: if link.is_closing {
+            Stage::Promoted
+        } else {
+            Stage::Copying
+        },
+        throttle_bytes_per_second: link.spec.throttle_bytes_per_second,
+        lag: None,
+        bytes_per_second,
+        records_per_second,
+        source_records_per_second,
+        seconds_left: None,
+        stopped_partitions: 0,
+        source_seen_ms: shared.source_seen.map(|it| it.0),
+        groups_synced_ms: sync.groups.synced.map(|it| it.0),
+        groups: sync.groups.count,
+        groups_active_at_source: sync.groups.active.clone(),
+        problems: shared.problems.values().cloned().collect(),
+        waiting_for: sync.waiting_for.clone(),
+        not_copied: [
+            &sync.topic_notes[..],
+            &sync.groups.notes,
+            &sync.security_notes,
+        ]
+        .concat(),
+        topics,
+    };
+    status.sum_up();
+    Some(status)
+}
+
+fn stage(phase: Phase) -> Stage {
+    match phase {
+        Phase::Copying => Stage::Copying,
+        Phase::Draining { .. } => Stage::Draining,
+        Phase::Sealed => Stage::Sealed,
+        Phase::Promoted { .. } => Stage::Promoted,
+    }
+}
+
+/// `led` has the high watermark, if this node leads. `later_source_end` is from after the promotion.
+fn of_partition(
+    mirror: &Mirror,
+    partition: i32,
+    led: Option<(&Progress, Offset)>,
+    later_source_end: Option<&Offset>,
+) -> PartitionStatus {
+    let (progress, seal) = (led.map(|it| it.0), mirror.seals.get(&partition));
+    let source = progress.and_then(|it| it.source);
+    let trouble = progress.and_then(|it| it.unassigned.as_ref().or(it.trouble.as_ref()));
+    let stop = mirror
+        .stops
+        .get(&partition)
+        .copied()
+        .or(progress.and_then(|it| it.stop));
+    let (state, cause) = match (mirror.phase, stop, trouble) {
+        (Phase::Promoted { .. }, ..) => (PartitionState::Promoted, None),
+        (Phase::Sealed, ..) if seal.is_some() => (PartitionState::Sealed, None),
+        (Phase::Sealed, ..) if led.is_some() => {
+            (PartitionState::Sealed, trouble.map(|it| it.cause.clone()))
+        }
+        (Phase::Copying | Phase::Draining { .. }, Some(stop), _) => {
+            (PartitionState::Stopped, Some(stop.to_string()))
+        }
+        (.., Some(it)) if it.is_lasting => (PartitionState::Stopped, Some(it.cause.clone())),
+        (.., Some(it)) => (PartitionState::Retrying, Some(it.cause.clone())),
+        _ if led.is_some() => (PartitionState::Copying, None),
+        _ => (
+            PartitionState::Unknown,
+            Some("it has no leader here that answers".to_owned()),
+        ),
+    };
+    let (end, source_end) = match seal {
+        Some(seal) => (
+            Some(seal.end),
+            later_source_end.copied().or(seal.source_end),
+        ),
+        // A partition that was added after the promotion.
+        None if mirror.is_promoted() => (Some(Offset::ZERO), Some(Offset::ZERO)),
+        None => (led.map(|it| it.1), source.map(|(_, end)| end)),
+    };
+    let from = end.map(|end| {
+        source
+            .filter(|_| seal.is_none())
+            .map_or(end, |(start, _)| end.max(start))
+    });
+    PartitionStatus {
+        partition,
+        leader: -1,
+        state,
+        cause,
+        end: end.map(|it| it.0),
+        source_end: source_end.map(|it| it.0),
+        lag: (source_end.zip(from))
+            .map(|(end, from)| end.0.saturating_sub(from.0).max(0).unsigned_abs()),
+        aborted_transactions: seal.map_or(0, |it| it.aborted_transactions),
+    }
+}
+
+pub(super) fn publish_metrics(runner: &Runner, image: &MetadataImage) {
+    let Some(status) = of_node(runner, image) else {
+        return;
+    };
+    let (node, [copied_bytes, copied_records, _]) =
+        (runner.host.state.node_id(), runner.shared().rates.totals);
+    let mut metrics = LinkMetrics {
+        problems: status.problems.len() as u64,
+        copied_bytes,
+        copied_records,
+        ..LinkMetrics::default()
+    };
+    for (topic, partition) in status.partitions() {
+        if topic.state != Stage::Promoted && partition.leader == node.0 {
+            metrics.partitions += 1;
+            metrics.stopped_partitions += u64::from(partition.state == PartitionState::Stopped);
+            metrics.lag = metrics.lag.saturating_add(partition.lag.unwrap_or(0));
+        }
+    }
+    let is_beyond = |(key, end): &(&crate::storage::log_manager::PartitionKey, &Offset)| {
+        let seal = image
+            .links()
+            .mirror(key.topic_id)
+            .and_then(|it| it.seals.get(&key.partition));
+        seal.is_some_and(|it| it.end < **end)
+    };
+    metrics.source_written_partitions = runner
+        .shared()
+        .sync
+        .source_ends
+        .iter()
+        .filter(is_beyond)
+        .count() as u64;
+    metrics.seconds_left = status.seconds_for(metrics.lag);
+    (runner.host.state.metrics().node().links()).insert(runner.name.clone(), metrics);
+}

@@ -1,0 +1,127 @@
+//! Follows the source's topics, groups, ACLs and quotas. The active broker with the lowest id does it for the cluster.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tracing::warn;
+
+use super::api::Note;
+use super::draining::Drains;
+use super::groups::{self, GroupsStatus};
+use super::runner::Runner;
+use super::security;
+use super::source::Source;
+use super::topics::Survey;
+use crate::base::Offset;
+use crate::client::topics::LATEST;
+use crate::cluster::MetadataImage;
+use crate::cluster::links::Link;
+use crate::storage::log_manager::PartitionKey;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const FAILURE_INTERVAL: Duration = Duration::from_secs(2);
+const TICK: Duration = Duration::from_millis(250);
+const SUBJECT: &str = "sync";
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct SyncStatus {
+    pub topic_notes: Vec<Note>,
+    pub security_notes: Vec<Note>,
+    pub groups: GroupsStatus,
+    pub waiting_for: Vec<String>,
+    /// The source's high watermarks of promoted partitions.
+    pub source_ends: BTreeMap<PartitionKey, Offset>,
+}
+
+pub(super) fn run(runner: &Runner) {
+    let Ok(access) = runner.access() else {
+        return;
+    };
+    let (mut source, mut drains, mut due) =
+        (Source::new(access), Drains::default(), Instant::now());
+    let mut spec = None;
+    while runner.sleep(TICK) {
+        let image = runner.host.state.image();
+        let first = image
+            .brokers()
+            .map(|it| it.id)
+            .find(|it| image.is_active(*it));
+        let is_here = first == Some(runner.host.state.node_id()) && runner.host.state.is_serving();
+        let Some(link) = image.links().get(&runner.name).filter(|_| is_here) else {
+            (runner.shared().sync, drains, due) =
+                (SyncStatus::default(), Drains::default(), Instant::now());
+            runner.set_problem(SUBJECT, None);
+            continue;
+        };
+        if Instant::now() >= due || spec.as_ref() != Some(&link.spec) {
+            spec = Some(link.spec.clone());
+            let result = follow(runner, &mut source, link, false).map(drop);
+            due = Instant::now()
+                + if result.is_ok() {
+                    INTERVAL
+                } else {
+                    FAILURE_INTERVAL
+                };
+            // The source of a link that has ended may well be gone.
+            runner.set_problem(
+                SUBJECT,
+                result
+                    .err()
+                    .filter(|_| !image.links().has_ended(&runner.name)),
+            );
+        }
+        drains.poll(runner, &mut source);
+    }
+}
+
+/// One pass. With `is_last`, a group's offsets that a transaction may still change are an error.
+pub(super) fn follow(
+    runner: &Runner,
+    source: &mut Source,
+    link: &Link,
+    is_last: bool,
+) -> Result<Survey, String> {
+    let (host, name) = (&runner.host, runner.name.as_str());
+    let mut survey = Survey::take(source, host, name, link)?;
+    let followed = survey.follow(host, name);
+    runner.shared().sync.topic_notes = survey.notes.clone();
+    let image = host.state.image();
+    watch_promoted(runner, source, &image, &survey);
+    if image.links().has_ended(name) {
+        return Ok(survey);
+    }
+    let mut status = runner.shared().sync.groups.clone();
+    let committed = groups::copy(source, host, (&survey, link), is_last, &mut status);
+    runner.shared().sync.groups = status;
+    let notes = security::copy(source, host, name, link)?;
+    runner.shared().sync.security_notes = notes;
+    followed.and(committed).map(|()| survey)
+}
+
+/// Nothing keeps producers from the source of a promoted topic, so this looks out for them.
+fn watch_promoted(runner: &Runner, source: &mut Source, image: &MetadataImage, survey: &Survey) {
+    let (mut topics, mut seals) = (Vec::new(), Vec::new());
+    for (id, mirror) in image.links().mirrors_of(&runner.name) {
+        if let Some(topic) = image.topic_by_id(id).filter(|_| mirror.is_promoted())
+            && let Some(theirs) = survey
+                .info_of(&topic.name)
+                .filter(|it| it.id == mirror.source_id)
+        {
+            topics.push(theirs);
+            let indexes = theirs.partitions.iter().map(|it| it.index);
+            seals.extend(indexes.map(|index| (topic, index, mirror.seals.get(&index))));
+        }
+    }
+    let ends = source.offsets(&topics, LATEST, false);
+    let known = &mut runner.shared().sync.source_ends;
+    for ((topic, partition, seal), end) in seals.into_iter().zip(ends) {
+        let (Some(seal), Ok(end)) = (seal, end.map(Offset)) else {
+            continue;
+        };
+        let former = known.insert(topic.key(partition), end);
+        if end > seal.end && former.is_none_or(|it| it <= seal.end) {
+            warn!(link = runner.name, topic = &*topic.name, partition, copied_until = %seal.end, source_end = %end,
+                "the source has records that the promoted topic lacks; stop its producers there");
+        }
+    }
+}

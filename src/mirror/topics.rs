@@ -1,0 +1,282 @@
+//! Finds the source's topics that a link copies, with the settings that carry over.
+
+use std::collections::BTreeMap;
+
+use super::Host;
+use super::api::Note;
+use super::source::{Source, explain, refusal};
+use crate::base::TimestampMs;
+use crate::base::text::shortened;
+use crate::client::configs::{ConfigSource, DescribedConfig};
+use crate::client::{ClusterInfo, TopicInfo};
+use crate::cluster::MetadataImage;
+use crate::cluster::controller::links::LinkCommand;
+use crate::cluster::controller::links::following::{
+    SourceTopic, SourceTopics, Treatment, first_phase, followed_settings, is_local_setting,
+    treatment,
+};
+use crate::cluster::image::Overrides;
+use crate::cluster::links::{Link, NameFilter};
+use crate::config::TopicDefaults;
+use crate::config::table::{Support, topic_setting};
+use crate::protocol::pattern::{Pattern, Subject};
+
+const PATTERNS_MAX: usize = 1000;
+const TOPICS_PER_REQUEST: usize = 500;
+/// Kafka's own, beside those that it marks as internal.
+const INTERNAL_TOPICS: [&str; 5] = [
+    "__cluster_metadata",
+    "__consumer_offsets",
+    "__remote_log_metadata",
+    "__share_group_state",
+    "__transaction_state",
+];
+/// These carry over also where the source has them by default, since defaults differ.
+const EFFECTIVE_SETTINGS: [&str; 11] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+pub(super) struct Matcher {
+    include: Vec<Pattern>,
+    exclude: Vec<Pattern>,
+}
+
+impl Matcher {
+    pub fn new(filter: &NameFilter) -> Result<Self, String> {
+        if filter.include.len() + filter.exclude.len() > PATTERNS_MAX {
+            return Err(format!(
+                "a filter may have {PATTERNS_MAX} patterns; join them with `|`"
+            ));
+        }
+        let compile = |patterns: &[String]| -> Result<Vec<Pattern>, String> {
+            let compiled = patterns.iter().map(|text| {
+                Pattern::compile(text, Subject::AnyString).map_err(|error| {
+                    format!(
+                        "`{}`: {error}; give a name, or a regular expression such as 'orders.*'",
+                        shortened(text)
+                    )
+                })
+            });
+            compiled.collect()
+        };
+        Ok(Self {
+            include: compile(&filter.include)?,
+            exclude: compile(&filter.exclude)?,
+        })
+    }
+
+    pub fn matches(&mut self, name: &str) -> bool {
+        let any =
+            |patterns: &mut [Pattern]| patterns.iter_mut().any(|it| it.is_match(name) == Ok(true));
+        (self.include.is_empty() || any(&mut self.include)) && !any(&mut self.exclude)
+    }
+}
+
+/// The source at one time.
+pub(super) struct Survey {
+    pub info: ClusterInfo,
+    /// Those that have a mirror that fetches, or are to get one.
+    pub topics: Vec<SourceTopic>,
+    pub notes: Vec<Note>,
+}
+
+impl Survey {
+    pub fn take(source: &mut Source, host: &Host, name: &str, link: &Link) -> Result<Self, String> {
+        let (image, mut matcher) = (host.state.image(), Matcher::new(&link.spec.topics)?);
+        let defaults = host
+            .state
+            .config()
+            .map(|it| it.topic_defaults)
+            .unwrap_or_default();
+        let info = source.metadata(None, &mut |_, _, _| ())?;
+        let (phase, mut wanted, mut notes) =
+            (first_phase(&image, name, link), BTreeMap::new(), Vec::new());
+        for topic in &info.topics {
+            if topic.is_internal
+                || INTERNAL_TOPICS.contains(&&*topic.name)
+                || topic.partitions.is_empty()
+            {
+                continue;
+            }
+            match treatment(&image, (name, link), phase, (&topic.name, topic.id)) {
+                Treatment::Follow(_) => drop(wanted.insert(topic.name.as_str(), topic)),
+                _ if !matcher.matches(&topic.name) => {}
+                Treatment::Create(_) => drop(wanted.insert(topic.name.as_str(), topic)),
+                Treatment::Refuse(reason) => notes.push(Note::new("topic", &topic.name, reason)),
+                Treatment::Leave => {}
+            }
+        }
+        let (names, mut topics): (Vec<&str>, _) = (wanted.keys().copied().collect(), Vec::new());
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let described = source.try_ask_any(|it| it.describe_topics_configs(names))?;
+            for (topic, configs) in described.map_err(explain)? {
+                match (wanted.remove(topic.as_str()), configs) {
+                    (Some(topic), Ok(configs)) => {
+                        topics.push(source_topic(topic, &configs, &defaults, &mut notes))
+                    }
+                    (Some(_), Err((code, _))) => {
+                        let reason = format!("its settings cannot be read: {}", refusal(code));
+                        notes.push(Note::new("topic", topic, reason));
+                    }
+                    (None, _) => {}
+                }
+            }
+        }
+        drop(wanted);
+        Ok(Self {
+            info,
+            topics,
+            notes,
+        })
+    }
+
+    pub fn info_of(&self, topic: &str) -> Option<&TopicInfo> {
+        let found = self
+            .info
+            .topics
+            .binary_search_by(|it| it.name.as_str().cmp(topic));
+        found.ok().map(|at| &self.info.topics[at])
+    }
+
+    /// Creates the missing mirrors and partitions, and changes settings. What fails gets a note.
+    pub fn follow(&mut self, host: &Host, name: &str) -> Result<(), String> {
+        let image = host.state.image();
+        let topics: Vec<_> = self
+            .topics
+            .iter()
+            .filter(|it| !is_followed(&image, it))
+            .cloned()
+            .collect();
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let command = LinkCommand::FollowTopics(SourceTopics {
+            cluster_id: self.info.cluster_id.clone().unwrap_or_default(),
+            topics,
+            now: TimestampMs::now(),
+        });
+        let refused = host.change(name, command).map_err(|it| it.message)?;
+        self.notes.extend(
+            refused
+                .into_iter()
+                .map(|(topic, reason)| Note::new("topic", topic, reason)),
+        );
+        Ok(())
+    }
+}
+
+fn is_followed(image: &MetadataImage, topic: &SourceTopic) -> bool {
+    image.topic(&topic.name).is_some_and(|local| {
+        local.partitions.len() >= topic.partitions
+            && followed_settings(local, topic) == local.overrides
+    })
+}
+
+fn source_topic(
+    topic: &TopicInfo,
+    configs: &[DescribedConfig],
+    defaults: &TopicDefaults,
+    notes: &mut Vec<Note>,
+) -> SourceTopic {
+    let mut settings = Overrides::new();
+    for config in configs {
+        let (name, value) = (&config.name, config.value.as_deref().unwrap_or_default());
+        match carries_over(name, value, config.source == ConfigSource::Topic, defaults) {
+            Ok(true) => drop(settings.insert(name.clone(), value.to_owned())),
+            Ok(false) => {}
+            Err(reason) => {
+                let subject = format!(
+                    "{}: {}={}",
+                    shortened(&topic.name),
+                    shortened(name),
+                    shortened(value)
+                );
+                notes.push(Note::new("setting", subject, reason));
+            }
+        }
+    }
+    SourceTopic {
+        name: topic.name.clone(),
+        id: topic.id,
+        partitions: topic.partitions.len(),
+        replicas: topic.partitions.first().map_or(1, |it| it.replicas.len()),
+        settings,
+    }
+}
+
+/// Whether the mirror gets the setting as its own, or why it cannot.
+fn carries_over(
+    name: &str,
+    value: &str,
+    is_own: bool,
+    defaults: &TopicDefaults,
+) -> Result<bool, String> {
+    if !is_own && !EFFECTIVE_SETTINGS.contains(&name) {
+        return Ok(false);
+    }
+    if is_local_setting(name) {
+        return Err("replication, flushing, throttling, tiering and placement are set for each cluster; set it here with `ringmain topic alter`".to_owned());
+    }
+    let setting = topic_setting(name).ok_or("Ringmain has no such setting")?;
+    if let Support::Inert(reason) | Support::Refused(reason) = setting.support {
+        return Err(format!("it has no effect here: {reason}"));
+    }
+    let parsed = setting.parse(value).map_err(|it| it.to_string())?;
+    Ok(is_own || defaults.effective(name, &Overrides::new()) != Some(parsed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_settings_and_differing_defaults_carry_over() {
+        for (name, value, is_own, expected) in [
+            ("retention.ms", "604800000", false, Ok(false)),
+            ("retention.ms", "604800000", true, Ok(true)),
+            ("retention.ms", "-1", false, Ok(true)),
+            ("segment.ms", "1", false, Ok(false)),
+            ("message.format.version", "3.0-IV1", false, Ok(false)),
+            (
+                "message.format.version",
+                "3.0-IV1",
+                true,
+                Err("no such setting"),
+            ),
+            ("min.insync.replicas", "2", true, Err("for each cluster")),
+            ("segment.bytes", "100", true, Err("1048576")),
+        ] {
+            match (
+                carries_over(name, value, is_own, &TopicDefaults::default()),
+                expected,
+            ) {
+                (Err(found), Err(part)) => assert!(found.contains(part), "{name}: {found}"),
+                (found, expected) => assert_eq!(found.ok(), expected.ok(), "{name}={value}"),
+            }
+        }
+    }
+
+    #[test]
+    fn filters_match_whole_names_and_exclusion_wins() {
+        let filter = NameFilter {
+            include: vec!["orders.*".to_owned(), "a".to_owned()],
+            exclude: vec![".*-test".to_owned()],
+        };
+        let mut matcher = Matcher::new(&filter).unwrap();
+        let names = ["orders", "orders-eu", "orders-test", "a", "ab"];
+        assert_eq!(
+            names.map(|it| matcher.matches(it)),
+            [true, true, false, true, false]
+        );
+    }
+}

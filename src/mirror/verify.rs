@@ -1,0 +1,210 @@
+//! `link verify` on a partition's leader: reads both sides, and compares them batch by batch.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+
+use super::Host;
+use super::api::Verified;
+use super::directory::Directory;
+use super::fetcher::RESPONSE_BYTES_MAX;
+use super::runner::{Runner, tombstone_retention_ms};
+use super::source::{Source, refusal};
+use crate::base::Offset;
+use crate::client::fetched::whole_batches;
+use crate::client::source::{FetchLimits, SourceFetch};
+use crate::client::topics::{EARLIEST, LATEST};
+use crate::partition::mirror::comparison::compare;
+use crate::partition::replica::mirror::LINK_COORDINATOR_EPOCH;
+use crate::protocol::batch::Attributes;
+use crate::protocol::marker::EndMarker;
+use crate::storage::BatchView;
+use crate::storage::log_manager::PartitionKey;
+
+/// A request returns what it has after this time.
+const TIME_MAX: Duration = Duration::from_secs(2);
+const READ_BYTES: usize = 2 << 20;
+
+/// Goes on with the partitions in their order. An error says nothing about the data.
+pub(super) fn step(
+    runner: &Runner,
+    mut partitions: Vec<Verified>,
+) -> Result<Vec<Verified>, String> {
+    let (mut source, mut names) = (Source::new(runner.access()?), BTreeSet::new());
+    names.extend(partitions.iter().map(|it| it.topic.as_str()));
+    let directory = Directory::read(&mut source, &Vec::from_iter(names))?;
+    let (image, config) = (runner.host.state.image(), runner.host.state.config());
+    let defaults = config.map(|it| it.topic_defaults).unwrap_or_default();
+    let (deadline, mut count) = (Instant::now() + TIME_MAX, 0);
+    for verified in &mut partitions {
+        let (name, partition) = (verified.topic.clone(), verified.partition);
+        let failed = |reason: String| {
+            format!(
+                "{}-{partition}: {reason}",
+                crate::base::text::shortened(&name)
+            )
+        };
+        let found = image
+            .topic(&name)
+            .and_then(|it| Some((it, image.links().mirror(it.id)?)));
+        let found = found.filter(|(_, it)| it.link.as_ref() == Some(&runner.name));
+        let (topic, mirror) =
+            found.ok_or_else(|| failed("it is no mirror of this link".to_owned()))?;
+        count += 1;
+        if !image.links().was_mirror(topic.key(partition)) {
+            verified.next = Some(0);
+            continue;
+        }
+        let (address, leader_epoch) = match directory.leader(&name, mirror.source_id, partition) {
+            Ok(leader) => leader,
+            Err(trouble) if trouble.is_lasting => {
+                verified.difference = Some(trouble.cause);
+                continue;
+            }
+            Err(trouble) => return Err(failed(trouble.cause)),
+        };
+        let mut sides = Sides {
+            host: &runner.host,
+            key: topic.key(partition),
+            source: &mut source,
+            address,
+            fetch: SourceFetch {
+                topic: &name,
+                topic_id: mirror.source_id,
+                partition,
+                leader_epoch,
+                offset: 0,
+            },
+            is_compacted: tombstone_retention_ms(&defaults, topic).is_some(),
+            sealed_at: mirror.seals.get(&partition).map(|it| it.end),
+        };
+        if verified.next.is_none() {
+            sides.begin(verified).map_err(failed)?;
+        }
+        while !verified.is_done() {
+            sides.compare_next(verified).map_err(failed)?;
+            if Instant::now() >= deadline {
+                break;
+            }
+        }
+        if let Some(stop) = mirror.stops.get(&partition).filter(|_| verified.is_done()) {
+            verified.difference.get_or_insert_with(|| stop.to_string());
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    partitions.truncate(count);
+    Ok(partitions)
+}
+
+struct Sides<'a> {
+    host: &'a Host,
+    key: PartitionKey,
+    source: &'a mut Source,
+    address: &'a str,
+    fetch: SourceFetch<'a>,
+    is_compacted: bool,
+    sealed_at: Option<Offset>,
+}
+
+impl Sides<'_> {
+    fn source_offset(&mut self, time: i64) -> Result<i64, String> {
+        let wanted = [(self.fetch.topic, self.fetch.partition)];
+        let offsets = self
+            .source
+            .ask(self.address, |it| it.source_offsets(&wanted, time, false))?;
+        offsets[0].map_err(refusal)
+    }
+
+    /// The later of both log starts, and our high watermark.
+    fn range(&mut self) -> Result<(i64, Offset), String> {
+        let ours = self
+            .host
+            .shards
+            .ranges(vec![self.key])
+            .pop()
+            .ok_or("the node is stopping")?;
+        let (start, end) = ours.map_err(|it| it.to_string())?;
+        Ok((self.source_offset(EARLIEST)?.max(start.0), end))
+    }
+
+    fn begin(&mut self, verified: &mut Verified) -> Result<(), String> {
+        let (start, end) = self.range()?;
+        (verified.from, verified.next) = (start, Some(start));
+        verified.until = self.sealed_at.unwrap_or(end).0;
+        verified.source_end = self.source_offset(LATEST)?;
+        Ok(())
+    }
+
+    fn compare_next(&mut self, verified: &mut Verified) -> Result<(), String> {
+        let from = verified.next.unwrap_or_default();
+        let wanted = [SourceFetch {
+            offset: from,
+            ..self.fetch
+        }];
+        let limits = FetchLimits {
+            wait_ms: 0,
+            bytes: READ_BYTES as i32,
+            partition_bytes: READ_BYTES as i32,
+        };
+        let mut fetched = self.source.ask(self.address, |client| {
+            client.set_response_bytes_max(RESPONSE_BYTES_MAX);
+            client.fetch_from_source(&wanted, limits)
+        })?;
+        // A source that throttles its client responds with no partitions.
+        let Some(theirs) = fetched.pop().flatten() else {
+            return Ok(());
+        };
+        let ours = self.host.shards.read(self.key, Offset(from), READ_BYTES);
+        if theirs.error_code != 0 || ours.is_err() {
+            let (start, _) = self.range()?;
+            if start > from {
+                // Retention has overtaken the comparison.
+                verified.next = Some(start);
+                return Ok(());
+            }
+            if ![0, ResponseError::OffsetOutOfRange.code()].contains(&theirs.error_code) {
+                return Err(refusal(theirs.error_code));
+            }
+        }
+        let ours = ours.map_err(|it| it.to_string())?;
+        if self.sealed_at.is_some() {
+            verified.until = without_final_aborts(ours.clone(), verified.until);
+        }
+        let range = (Offset(from), Offset(verified.until));
+        match compare(
+            (&ours, &theirs.batches),
+            range,
+            self.is_compacted,
+            &mut verified.tally,
+        ) {
+            Ok(next) if next.0 > from || next.0 >= verified.until => verified.next = Some(next.0),
+            Ok(_) => {
+                let until = verified.until;
+                verified.difference = Some(format!(
+                    "the source has nothing at offset {from}, and this copy goes on to {until}"
+                ));
+            }
+            Err(difference) => verified.difference = Some(difference),
+        }
+        Ok(())
+    }
+}
+
+/// If a leader has failed between its aborts and its report, the next one's report takes the markers for copies.
+fn without_final_aborts(batches: Bytes, mut until: i64) -> i64 {
+    let batches: Vec<Bytes> = whole_batches(batches).collect();
+    for batch in batches.iter().rev() {
+        if let Ok(header) = BatchView::header(batch)
+            && header.last_offset().next().0 == until
+            && Attributes(header.attributes()).is_control()
+            && matches!(EndMarker::decode(batch), Ok(Some(it)) if it.coordinator_epoch == LINK_COORDINATOR_EPOCH)
+        {
+            until -= 1;
+        }
+    }
+    until
+}

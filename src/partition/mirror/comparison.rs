@@ -1,0 +1,167 @@
+//! Compares a mirror's batches with its source's.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Refusal, next_batch};
+use crate::base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use crate::protocol::batch::Attributes;
+use crate::storage::BatchView;
+
+const CRC_AT: usize = 17;
+
+/// What identifies a batch whose CRC is right.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    pub base_offset: Offset,
+    pub last_offset: Offset,
+    pub max_timestamp: TimestampMs,
+    crc: [u8; 4],
+    len: usize,
+    producer: (ProducerId, ProducerEpoch, i32),
+    records: i32,
+    attributes: i16,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Likeness {
+    Same,
+    /// Both may be what compaction has left of one batch.
+    Compacted,
+    Different,
+}
+
+impl Fingerprint {
+    pub fn of(batch: &BatchView<'_>) -> Self {
+        Self {
+            base_offset: batch.base_offset(),
+            last_offset: batch.last_offset(),
+            max_timestamp: batch.max_timestamp(),
+            crc: std::array::from_fn(|index| batch.bytes()[CRC_AT + index]),
+            len: batch.len(),
+            producer: (
+                batch.producer_id(),
+                batch.producer_epoch(),
+                batch.base_sequence(),
+            ),
+            records: batch.records_count(),
+            attributes: batch.attributes(),
+        }
+    }
+
+    /// Whether it stands for a gap.
+    pub fn is_filler(&self) -> bool {
+        self.records == 0 && self.producer.0 == ProducerId::NONE
+    }
+
+    /// Whether compaction has removed records from it.
+    pub fn is_thinned(&self) -> bool {
+        i64::from(self.records) <= self.last_offset.0 - self.base_offset.0
+    }
+
+    pub fn likeness(&self, other: &Self) -> Likeness {
+        let origin = |it: &Self| (it.base_offset, it.last_offset, it.producer);
+        let is_rewritten =
+            |it: &Self| it.is_thinned() || Attributes(it.attributes).has_delete_horizon();
+        if self == other {
+            Likeness::Same
+        } else if origin(self) == origin(other) && (is_rewritten(self) || is_rewritten(other)) {
+            Likeness::Compacted
+        } else {
+            Likeness::Different
+        }
+    }
+}
+
+/// Batches that were found on both sides, and those that compaction has changed or removed on one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tally {
+    pub batches: u64,
+    pub records: u64,
+    pub bytes: u64,
+    pub compacted_batches: u64,
+}
+
+impl Tally {
+    pub fn add(&mut self, other: Self) {
+        self.batches += other.batches;
+        self.records += other.records;
+        self.bytes += other.bytes;
+        self.compacted_batches += other.compacted_batches;
+    }
+}
+
+/// Compares what both sides have returned for a read at `from`, below `until`. Returns where to read next, or the
+/// first difference.
+pub(crate) fn compare(
+    (ours, theirs): (&[u8], &[u8]),
+    (from, until): (Offset, Offset),
+    is_compacted: bool,
+    tally: &mut Tally,
+) -> Result<Offset, String> {
+    let (mut ours, our_end) =
+        batches(ours, from).map_err(|it| format!("this copy is damaged: {it}"))?;
+    let (mut theirs, their_end) =
+        batches(theirs, from).map_err(|it| format!("the source is damaged: {it}"))?;
+    // Beyond the shorter read, nothing is known to be missing.
+    let end = our_end.min(their_end).min(until);
+    loop {
+        let first = |side: &VecDeque<BatchView<'_>>| {
+            side.front()
+                .map(Fingerprint::of)
+                .filter(|it| it.base_offset < end)
+        };
+        let (lone, holder, base) = match (first(&ours), first(&theirs)) {
+            (None, None) => return Ok(end),
+            (Some(one), Some(other)) if one.base_offset == other.base_offset => {
+                let [our, their] = [&mut ours, &mut theirs]
+                    .map(|side| side.pop_front().map(|it| &it.bytes()[CRC_AT..]));
+                match one.likeness(&other) {
+                    Likeness::Same if our == their => tally.add(Tally {
+                        batches: 1,
+                        records: one.records.unsigned_abs().into(),
+                        bytes: one.len as u64,
+                        compacted_batches: 0,
+                    }),
+                    Likeness::Compacted if is_compacted => tally.compacted_batches += 1,
+                    _ => return Err(format!("the batches at offset {} differ", one.base_offset)),
+                }
+                continue;
+            }
+            (Some(one), other) if other.is_none_or(|it| one.base_offset < it.base_offset) => {
+                (&mut ours, "this copy", one.base_offset)
+            }
+            (_, other) => (
+                &mut theirs,
+                "the source",
+                other.map_or(end, |it| it.base_offset),
+            ),
+        };
+        if !is_compacted {
+            return Err(format!("only {holder} has a batch at offset {base}"));
+        }
+        lone.pop_front();
+        tally.compacted_batches += 1;
+    }
+}
+
+/// Those that are no fillers, and the offset behind all of them.
+fn batches(mut bytes: &[u8], from: Offset) -> Result<(VecDeque<BatchView<'_>>, Offset), String> {
+    let (mut batches, mut end) = (VecDeque::new(), from);
+    loop {
+        let batch = match next_batch(bytes, end) {
+            Ok(Some(batch)) => batch,
+            Ok(None) => return Ok((batches, end)),
+            Err(Refusal::Invalid(offset, reason)) => {
+                return Err(format!("at offset {offset}, {reason}"));
+            }
+            Err(Refusal::Stop(stop)) => return Err(stop.to_string()),
+        };
+        bytes = &bytes[batch.len()..];
+        end = end.max(batch.last_offset().next());
+        if !Fingerprint::of(&batch).is_filler() {
+            batches.push_back(batch);
+        }
+    }
+}

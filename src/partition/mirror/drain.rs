@@ -1,0 +1,55 @@
+//! When mirrors that are to be promoted have all that their source has.
+
+use std::time::Duration;
+
+use crate::base::Offset;
+
+/// The protocol cannot fence the source's producers, so their silence stands in for that.
+pub(crate) const STILL_TIME: Duration = Duration::from_secs(5);
+
+/// Of one partition, at about the same time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ends {
+    pub source_high_watermark: Offset,
+    pub source_last_stable: Offset,
+    pub high_watermark: Offset,
+}
+
+/// What a drain waits for. The numbers are positions in the list of partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Writes(usize),
+    Transaction(usize),
+    Copy(usize),
+    Stillness,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Drain {
+    source_ends: Vec<Offset>,
+    /// When they last changed, and the first one that did.
+    changed: (Duration, Option<usize>),
+}
+
+impl Drain {
+    /// `ends` has the same partitions in the same order each time, unless some were added.
+    pub fn observe(&mut self, ends: &[Ends], now: Duration) -> Result<(), Wait> {
+        let source_ends: Vec<Offset> = ends.iter().map(|it| it.source_high_watermark).collect();
+        if source_ends != self.source_ends {
+            let mut pairs = source_ends.iter().zip(&self.source_ends);
+            self.changed = (now, pairs.position(|(new, old)| new != old));
+            self.source_ends = source_ends;
+        }
+        let is_still = now >= self.changed.0 + STILL_TIME;
+        let find = |test: fn(&Ends) -> bool| ends.iter().position(test);
+        if let Some(written) = self.changed.1.filter(|_| !is_still) {
+            Err(Wait::Writes(written))
+        } else if let Some(at) = find(|it| it.high_watermark != it.source_high_watermark) {
+            Err(Wait::Copy(at))
+        } else if let Some(at) = find(|it| it.source_last_stable != it.source_high_watermark) {
+            Err(Wait::Transaction(at))
+        } else {
+            is_still.then_some(()).ok_or(Wait::Stillness)
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The leader of a mirror partition appends its source's batches at their offsets, and is sealed for the promotion.
+//!
+//! **Invariant:** the link writes only below [`PROMOTED_EPOCH`], and clients only from there on.
+
+use super::commit::{CommitTarget, CommitWait};
+use super::{Partition, bytes_of};
+use crate::base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
+use crate::base::{Offset, ProducerSession, TimestampMs};
+use crate::cluster::links::{PROMOTED_EPOCH, Seal};
+use crate::io::disk::Disk;
+use crate::partition::PartitionError;
+use crate::partition::mirror::comparison::Fingerprint;
+use crate::partition::mirror::{MirrorAppend, MirrorPosition};
+use crate::protocol::batch;
+use crate::protocol::marker::{EndMarker, TransactionResult};
+use crate::storage::BatchView;
+
+/// Of the markers that a link writes itself.
+pub(crate) const LINK_COORDINATOR_EPOCH: i32 = -1;
+/// The most offsets that one batch can span.
+const FILLER_OFFSETS_MAX: i64 = 1 << 31;
+
+impl<D: Disk> Partition<D> {
+    /// Whether a link writes here, and no client.
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.replayed.borrow().was_mirror && self.leader_epoch() < PROMOTED_EPOCH
+    }
+
+    /// Retriable, because producers may point here before the promotion ends.
+    pub(super) fn check_not_mirror(&self) -> Result<(), PartitionError> {
+        match self.is_mirror() {
+            true => Err(PartitionError::Storage(
+                "the topic is a mirror until its promotion ends; try again".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn check_mirror_leader(&self, is_sealed: bool) -> Result<(), PartitionError> {
+        self.check_in_sync()?;
+        match self.is_mirror() && self.replication.state.borrow().is_sealed == is_sealed {
+            true => Ok(()),
+            false => Err(PartitionError::NotLeader),
+        }
+    }
+
+    /// An append checks that it still holds.
+    pub(crate) async fn mirror_position(&self) -> Result<MirrorPosition, PartitionError> {
+        self.check_mirror_leader(false)?;
+        let (leader_epoch, log_start, end) =
+            (self.leader_epoch(), self.log_start(), self.log_end());
+        let fillers = end
+            .0
+            .unsigned_abs()
+            .div_ceil(FILLER_OFFSETS_MAX.unsigned_abs());
+        let is_blank =
+            log_start == Offset::ZERO && self.size_bytes() <= fillers * BATCH_HEADER_BYTES as u64;
+        let mut last = None;
+        if log_start < end {
+            let (extents, _) = self.read_for_copy(end.plus(-1), 1).await?;
+            let bytes = bytes_of::<D>(extents).await;
+            let bytes = bytes.map_err(|it| PartitionError::Storage(it.to_string()))?;
+            last = BatchView::header(&bytes)
+                .ok()
+                .map(|it| Fingerprint::of(&it));
+        }
+        Ok(MirrorPosition {
+            leader_epoch,
+            log_start,
+            end,
+            last: last.filter(|it| !it.is_filler() && it.last_offset.next() == end),
+            is_blank,
+        })
+    }
+
+    /// Appends in memory, whatever the topic's limits for producers are, and returns the number of records. After an
+    /// error a prefix may be appended.
+    pub(crate) fn append_mirrored(
+        &self,
+        append: MirrorAppend,
+        now: TimestampMs,
+    ) -> Result<u64, PartitionError> {
+        self.check_mirror_leader(false)?;
+        if (self.leader_epoch(), self.log_end()) != (append.leader_epoch, append.from) {
+            return Err(PartitionError::NotLeader);
+        }
+        let source_start = append.source_start;
+        let placed = self.place_mirrored(append, now);
+        self.replication.wake_watchers();
+        if (self.log_start().next()..=self.high_watermark()).contains(&source_start) {
+            self.delete_records(Some(source_start))?;
+        }
+        placed
+    }
+
+    fn place_mirrored(
+        &self,
+        append: MirrorAppend,
+        now: TimestampMs,
+    ) -> Result<u64, PartitionError> {
+        let (mut batches, mut records) = (append.batches, 0);
+        // Their markers may be among the missed offsets, and their records are about to be deleted.
+        self.abort_open(append.missed_until, now)?;
+        self.count_cost(batches.len() as u64);
+        while let Ok(header) = BatchView::header(&batches) {
+            if self.producer_count() > MIRROR_OPEN_TRANSACTIONS_MAX {
+                return Err(PartitionError::Storage(format!(
+                    "the source has more than {MIRROR_OPEN_TRANSACTIONS_MAX} transactions open in the partition"
+                )));
+            }
+            let (base, next) = (header.base_offset(), header.last_offset().next());
+            records += u64::from(header.records_count().unsigned_abs());
+            let len = header.len().min(batches.len());
+            let bytes = batches.split_to(len);
+            if base < self.log_end() {
+                // A filler of the source, which spans other offsets than ours.
+                self.fill_mirror(next, now)?;
+            } else {
+                self.fill_mirror(base, now)?;
+                self.place_copied(&bytes, now)?;
+            }
+        }
+        self.fill_mirror(append.end, now)?;
+        Ok(records)
+    }
+
+    fn fill_mirror(&self, end: Offset, now: TimestampMs) -> Result<(), PartitionError> {
+        while self.log_end() < end {
+            let next = end.min(self.log_end().plus(FILLER_OFFSETS_MAX));
+            self.fill_until(next, self.leader_epoch(), now)?;
+        }
+        Ok(())
+    }
+
+    /// Aborts open transactions while the log ends below `until`, and returns how many.
+    fn abort_open(&self, until: Offset, now: TimestampMs) -> Result<u32, PartitionError> {
+        let mut count = 0;
+        if self.log_end() >= until {
+            return Ok(count);
+        }
+        for producer in self.active_producers() {
+            if producer.transaction_first_offset.is_none() || self.log_end() >= until {
+                continue;
+            }
+            let marker = EndMarker {
+                producer: ProducerSession {
+                    id: producer.id,
+                    epoch: producer.epoch,
+                },
+                result: TransactionResult::Abort,
+                coordinator_epoch: LINK_COORDINATOR_EPOCH,
+            };
+            let mut bytes = marker.encode(now);
+            batch::assign(&mut bytes, self.log_end(), self.leader_epoch());
+            self.place_copied(&bytes.freeze(), now)?;
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Aborts the open transactions of a sealed mirror. The seal holds once the wait has succeeded.
+    pub(crate) fn seal_mirror(
+        &self,
+        now: TimestampMs,
+    ) -> Result<(Seal, CommitWait), PartitionError> {
+        self.check_mirror_leader(true)?;
+        let end = self.log_end();
+        let aborted = match flaw!(SealWithoutAborts) {
+            true => Ok(0),
+            false => self.abort_open(Offset(i64::MAX), now),
+        };
+        self.replication.wake_watchers();
+        let seal = Seal {
+            leader_epoch: self.leader_epoch(),
+            end,
+            aborted_transactions: aborted?,
+            source_end: None,
+        };
+        let target = CommitTarget::SyncedRecords(self.log_end());
+        Ok((seal, self.commit_wait(target, None)))
+    }
+}

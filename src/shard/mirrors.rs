@@ -1,0 +1,370 @@
+//! What a link's threads ask of the shards: appends to mirror partitions, and the offsets of groups.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::calls::{Lane, PartitionCall, Pending, Replies};
+use super::coordinators::{OFFSETS_TOPIC, partition_of_group};
+use super::core::Shard;
+use super::messages::{PartitionKey, ShardDisk};
+use super::offsets::Inspect;
+use super::replication::messages::{PeerRequest, PeerResponse};
+use super::runtime::ShardsHandle;
+use super::watermarks::ask_leaders;
+use crate::base::{NodeId, Offset, TimestampMs};
+use crate::cluster::links::Seal;
+use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit};
+use crate::coordinator::records::LINKED_OFFSET_EPOCH;
+use crate::coordinator::{GroupError, Reply, Request};
+use crate::io::executor;
+use crate::partition::mirror::{MirrorAppend, MirrorPosition};
+use crate::partition::replica::commit::CommitTarget;
+use crate::partition::{Partition, PartitionError};
+
+/// For all partitions of a call. Followers that take longer leave the ISR.
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) type Outcomes<T> = Vec<Result<T, PartitionError>>;
+
+/// Offsets of one group at the source, for partitions of mirrors.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct LinkedOffsets {
+    pub group: String,
+    pub offsets: Vec<(PartitionKey, Offset, String)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum LinkedOutcome {
+    Stored,
+    /// The group has members here, or has committed some of these partitions itself.
+    InUse,
+    Failed(String),
+}
+
+/// Reaches the shards from a plain thread. Its methods block, and return nothing while the shards stop.
+#[derive(Clone)]
+pub(crate) struct MirrorPort(pub ShardsHandle);
+
+impl MirrorPort {
+    fn start<C: PartitionCall>(
+        &self,
+        call: C,
+        items: Vec<C::Item>,
+    ) -> flume::Receiver<Vec<C::Reply>> {
+        self.0
+            .spawn(move |shard| Box::pin(async move { shard.fan_out(call, items).await.await }))
+    }
+
+    fn run<T: Default + Send + 'static>(
+        &self,
+        task: impl FnOnce(Rc<Shard>) -> Pending<T> + Send + 'static,
+    ) -> T {
+        self.0.spawn(task).recv().unwrap_or_default()
+    }
+
+    pub fn positions(&self, keys: Vec<PartitionKey>) -> Outcomes<MirrorPosition> {
+        self.start(ReadPositions, keys).recv().unwrap_or_default()
+    }
+
+    /// Does not block. The reply has the log starts, and comes when what the partitions had before is committed.
+    pub fn append(
+        &self,
+        appends: Vec<(PartitionKey, MirrorAppend)>,
+    ) -> flume::Receiver<Outcomes<Offset>> {
+        self.start(AppendMirrored, appends)
+    }
+
+    pub fn seal(&self, keys: Vec<PartitionKey>) -> Outcomes<Seal> {
+        self.start(SealMirrors, keys).recv().unwrap_or_default()
+    }
+
+    /// The log starts and high watermarks of this node's replicas.
+    pub fn ranges(&self, keys: Vec<PartitionKey>) -> Outcomes<(Offset, Offset)> {
+        let call = Inspect(|it| (it.log_start(), it.high_watermark()));
+        self.start(call, keys).recv().unwrap_or_default()
+    }
+
+    /// Committed batches from the offset on.
+    pub fn read(
+        &self,
+        key: PartitionKey,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<Bytes, PartitionError> {
+        let mut read = self
+            .start(ReadBatches, vec![(key, from, bytes_max)])
+            .recv()
+            .unwrap_or_default();
+        read.pop().unwrap_or(Err(PartitionError::Stopping))
+    }
+
+    /// By the leaders, on any node. Those that do not answer are left out.
+    pub fn high_watermarks(&self, keys: Vec<PartitionKey>) -> BTreeMap<PartitionKey, Offset> {
+        self.run(|shard| {
+            Box::pin(async move {
+                let (image, mut by_leader) = (shard.image(), BTreeMap::<NodeId, Vec<_>>::new());
+                for key in keys {
+                    if let Some((_, partition)) = image.partition(key) {
+                        by_leader.entry(partition.leader).or_default().push(key);
+                    }
+                }
+                let mut found = BTreeMap::new();
+                let ranges = ask_leaders(&shard, by_leader).await.into_iter();
+                found.extend(ranges.map(|(key, range)| (key, range.high_watermark)));
+                found
+            })
+        })
+    }
+
+    /// Hands the offsets to their groups' coordinators, on any node.
+    pub fn commit(&self, groups: Vec<LinkedOffsets>) -> Vec<LinkedOutcome> {
+        self.run(|shard| {
+            Box::pin(async move {
+                let start = |it| executor::spawn_local(commit_anywhere(Rc::clone(&shard), it));
+                let tasks: Vec<_> = groups.into_iter().map(start).collect();
+                let mut outcomes = Vec::with_capacity(tasks.len());
+                for task in tasks {
+                    outcomes.push(task.await);
+                }
+                outcomes
+            })
+        })
+    }
+}
+
+async fn commit_anywhere(shard: Rc<Shard>, linked: LinkedOffsets) -> LinkedOutcome {
+    let coordinator = shard.image().topic(OFFSETS_TOPIC).and_then(|topic| {
+        let index = partition_of_group(&linked.group, topic.partitions.len());
+        Some(topic.partition(index)?.leader)
+    });
+    match coordinator.filter(|it| *it != shard.partitions().config().node_id) {
+        None => shard.commit_linked(linked).await,
+        Some(node) => match shard
+            .request_peer(node, PeerRequest::LinkedOffsets(linked))
+            .await
+        {
+            Some(PeerResponse::LinkedOffsets(outcome)) => outcome,
+            _ => LinkedOutcome::Failed("its coordinator here does not respond".to_owned()),
+        },
+    }
+}
+
+impl Shard {
+    /// For a group that this node coordinates.
+    pub(super) async fn commit_linked(&self, linked: LinkedOffsets) -> LinkedOutcome {
+        let image = self.image();
+        let mut offsets = Vec::with_capacity(linked.offsets.len());
+        for (key, offset, metadata) in linked.offsets {
+            let Some((topic, _)) = image.partition(key) else {
+                return LinkedOutcome::Failed(
+                    "its coordinator does not know all topics yet".to_owned(),
+                );
+            };
+            // A request that was held up must not undo the last one before the seal.
+            if image
+                .links()
+                .mirror(topic.id)
+                .is_some_and(|it| it.is_fetching())
+            {
+                offsets.push(OffsetToCommit {
+                    topic: topic.name.clone(),
+                    partition: key.partition,
+                    offset: offset.0,
+                    leader_epoch: LINKED_OFFSET_EPOCH.0,
+                    metadata: metadata.into(),
+                });
+            }
+        }
+        let request = Request::CommitOffsets(CommitRequest {
+            membership: Membership {
+                group: linked.group.into(),
+                generation: -1,
+                member: "".into(),
+                instance: None,
+            },
+            retention_ms: None,
+            offsets,
+            topics_version: image.version(),
+            transaction: None,
+        });
+        let error = match self.commit_offsets(request).await {
+            Reply::CommitOffsets(Ok(results)) => {
+                let errors = results.into_iter().filter_map(Result::err);
+                errors.min_by_key(|it| *it == GroupError::Subscribed)
+            }
+            Reply::CommitOffsets(Err(error)) => Some(error),
+            _ => Some(GroupError::NotAvailable),
+        };
+        match error {
+            None => LinkedOutcome::Stored,
+            Some(GroupError::Subscribed | GroupError::UnknownMember) => LinkedOutcome::InUse,
+            Some(error) => LinkedOutcome::Failed(error.to_string()),
+        }
+    }
+
+    /// Nobody appends to a partition that moves.
+    fn resting(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
+        match self.partitions().is_moving(key) {
+            true => Err(PartitionError::NotLeader),
+            false => self.writable(key, false),
+        }
+    }
+}
+
+#[derive(Clone)]
+struct ReadPositions;
+
+impl PartitionCall for ReadPositions {
+    const LANE: Lane = Lane::Read;
+    type Item = PartitionKey;
+    type Reply = Result<MirrorPosition, PartitionError>;
+
+    fn key(key: &PartitionKey) -> PartitionKey {
+        *key
+    }
+
+    fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
+        let shard = Rc::clone(shard);
+        Box::pin(async move {
+            let mut replies = Vec::with_capacity(keys.len());
+            for key in keys {
+                replies.push(async { shard.resting(key)?.mirror_position().await }.await);
+                executor::yield_if_needed().await;
+            }
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping)
+    }
+}
+
+#[derive(Clone)]
+struct ReadBatches;
+
+impl PartitionCall for ReadBatches {
+    const LANE: Lane = Lane::Read;
+    type Item = (PartitionKey, Offset, usize);
+    type Reply = Result<Bytes, PartitionError>;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.0
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        let partitions = shard.partitions().clone();
+        Box::pin(async move {
+            let mut replies = Vec::with_capacity(items.len());
+            for (key, from, bytes_max) in items {
+                replies
+                    .push(async { partitions.get(key)?.read_bytes(from, bytes_max).await }.await);
+            }
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping)
+    }
+}
+
+#[derive(Clone)]
+struct AppendMirrored;
+
+impl PartitionCall for AppendMirrored {
+    const LANE: Lane = Lane::Client;
+    type Item = (PartitionKey, MirrorAppend);
+    type Reply = Result<Offset, PartitionError>;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.0
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        let shard = Rc::clone(shard);
+        Box::pin(async move {
+            let (mut replies, mut waits) = (Vec::with_capacity(items.len()), Vec::new());
+            for (key, append) in items {
+                let (from, bytes) = (append.from, append.batches.len() as u64);
+                replies.push(shard.resting(key).and_then(|partition| {
+                    let records = partition.append_mirrored(append, TimestampMs::now())?;
+                    shard.metrics().count_append(records, bytes);
+                    shard.partitions().count_traffic(key, |traffic| {
+                        traffic.in_bytes += bytes;
+                        traffic.in_records += records;
+                    });
+                    let log_start = partition.log_start();
+                    waits.push((
+                        partition.commit_wait(CommitTarget::Records(from), None),
+                        partition,
+                    ));
+                    Ok(log_start)
+                }));
+                executor::yield_if_needed().await;
+            }
+            // So the link stays one append ahead of the disk and the followers, and no more.
+            let committed = async {
+                for (wait, partition) in waits {
+                    let _ = partition.wait_for(wait).await;
+                }
+            };
+            let _ = executor::timeout(COMMIT_WAIT_MAX, committed).await;
+            shard.partitions().wait_for_room().await;
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping)
+    }
+}
+
+#[derive(Clone)]
+struct SealMirrors;
+
+impl PartitionCall for SealMirrors {
+    const LANE: Lane = Lane::Client;
+    type Item = PartitionKey;
+    type Reply = Result<Seal, PartitionError>;
+
+    fn key(key: &PartitionKey) -> PartitionKey {
+        *key
+    }
+
+    fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
+        let seal = |key| {
+            let partition = shard.resting(key)?;
+            let (seal, wait) = partition.seal_mirror(TimestampMs::now())?;
+            let committed = executor::spawn_local(async move {
+                executor::timeout(COMMIT_WAIT_MAX, partition.wait_for(wait)).await
+            });
+            Ok((seal, committed))
+        };
+        let sealed: Outcomes<_> = keys.iter().copied().map(seal).collect();
+        let partitions = shard.partitions().clone();
+        Box::pin(async move {
+            // After the promotion, nobody would move a log start again that a crash has undone.
+            let saved = partitions.give_up_segments(&keys).await;
+            let saved = saved.map_err(|it| PartitionError::Storage(it.to_string()));
+            let mut replies = Vec::with_capacity(sealed.len());
+            for sealed in sealed {
+                let confirmed = async {
+                    let (seal, committed) = sealed?;
+                    committed.await.map_err(|_| PartitionError::NotLeader)??;
+                    saved.clone().map(|()| seal)
+                };
+                replies.push(confirmed.await);
+            }
+            replies
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping)
+    }
+}
