@@ -256,7 +256,7 @@ fn add_security(source: &mut Source, link: &Link, report: &mut Report) {
             Note::new(
                 "user",
                 user,
-                "SCRAM credentials cannot be read; create the user with `ringmain user add`",
+                "SCRAM credentials cannot be read; create the user with `ringmain user create`",
             )
         })),
         Err(reason) => report.not_copied.push(Note::new("user", "all", reason)),

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::listeners::Listeners;
-use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, watch};
+use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, security};
@@ -39,6 +39,7 @@ use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
+use crate::storage::error::is_full;
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -146,6 +147,7 @@ impl Lifecycle {
                 dirs: Arc::clone(&log_dirs),
                 state: self.state.clone(),
                 shards: handle.clone(),
+                control: self.quorum.control.clone(),
                 locks: Arc::clone(&held.locks),
                 publishing,
                 identity: own_identity,
@@ -154,7 +156,13 @@ impl Lifecycle {
             let (calls, received) = flume::bounded(1);
             self.state.set_forget_calls(calls);
             tokio::spawn(forgetter.serve(received));
-            epoch = self.serve(&mut signals).await;
+            let service = Service {
+                incarnation: self.incarnation,
+                state: &self.state,
+                quorum: &self.quorum,
+                security: &self.security,
+            };
+            epoch = service.run(|| self.ready_line(), &mut signals).await;
             info!("stopping: flushing and closing all partitions");
         }
         mirrors.stop();
@@ -173,35 +181,6 @@ impl Lifecycle {
             warn!(%error, "cannot record the clean stop; the controller will take it for a crash");
         }
         Ok(())
-    }
-
-    /// Returns after a signal and the controlled shutdown, with this process's broker epoch if it has registered.
-    async fn serve(&self, signals: &mut Signals) -> Option<BrokerEpoch> {
-        let ready = async {
-            self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
-            security::store_initial_users(&self.security, &self.quorum.control).await;
-        };
-        tokio::select! {
-            () = ready => {
-                self.state.set_ready();
-                self.announce();
-                signals.next().await;
-            }
-            () = signals.next() => {}
-        }
-        self.state.set_stopping();
-        let handover = async {
-            self.quorum.send(Event::ShutDown).await;
-            self.quorum.wait_for(|it| it.may_stop).await
-        };
-        tokio::select! {
-            epoch = handover => return epoch,
-            () = signals.next() => {}
-            () = sleep(HANDOVER_WAIT_MAX) => warn!("the controlled shutdown has timed out"),
-        }
-        let image = self.state.image();
-        let own = image.registration(self.config.node_id)?;
-        (own.incarnation == self.incarnation).then_some(own.epoch)
     }
 
     fn spawn_shards(
@@ -266,7 +245,14 @@ impl Lifecycle {
                     .report_liveness(self.cluster.heartbeat_interval),
             );
         }
+        tokio::spawn(bridge.clone().forget_earlier_deletions());
         tokio::spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
+        tokio::spawn(report_cordons(
+            Arc::clone(log_dirs),
+            self.config.cordoned_dirs(),
+            self.state.clone(),
+            self.quorum.control.clone(),
+        ));
         let balancer = Balancer {
             shards: shards.handle(),
             state: self.state.clone(),
@@ -298,29 +284,75 @@ impl Lifecycle {
         }
     }
 
-    /// The one line on stdout.
-    fn announce(&self) {
+    fn ready_line(&self) -> String {
         let dirs = self.state.log_dirs();
         let paths = dirs.iter().flat_map(|dirs| dirs.iter());
         let paths: Vec<_> = paths.map(|(_, dir)| dir.path.to_string_lossy()).collect();
-        let line = format!(
+        format!(
             "ringmain ready kafka={} admin={} node={} cores={} data={}",
             self.listeners.bound[0],
             self.admin_address,
             self.config.node_id,
             format_cores(&self.cores()),
             paths.join(",")
-        );
-        // Whoever waits for this line finds the whole startup in the log.
-        logging::flush();
-        let mut stdout = io::stdout().lock();
-        // Nobody may be listening: that is no reason to stop.
-        let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
+        )
     }
 
     fn cores(&self) -> Vec<usize> {
         self.metrics.iter().map(|shard| shard.core()).collect()
     }
+}
+
+/// A node of any role from its registration to the end of its controlled shutdown.
+pub(super) struct Service<'a> {
+    pub incarnation: Incarnation,
+    pub state: &'a AdminState,
+    pub quorum: &'a QuorumLink,
+    pub security: &'a NodeSecurity,
+}
+
+impl Service<'_> {
+    /// Returns after a signal and the controlled shutdown, with this process's broker epoch if it has registered.
+    pub async fn run(
+        &self,
+        ready_line: impl Fn() -> String,
+        signals: &mut Signals,
+    ) -> Option<BrokerEpoch> {
+        let ready = async {
+            self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
+            security::store_initial_users(self.security, &self.quorum.control).await;
+        };
+        tokio::select! {
+            () = ready => {
+                self.state.set_ready();
+                announce(&ready_line());
+                signals.next().await;
+            }
+            () = signals.next() => {}
+        }
+        self.state.set_stopping();
+        let handover = async {
+            self.quorum.send(Event::ShutDown).await;
+            self.quorum.wait_for(|it| it.may_stop).await
+        };
+        tokio::select! {
+            epoch = handover => return epoch,
+            () = signals.next() => {}
+            () = sleep(HANDOVER_WAIT_MAX) => warn!("the controlled shutdown has timed out"),
+        }
+        let image = self.state.image();
+        let own = image.registration(self.state.node_id())?;
+        (own.incarnation == self.incarnation).then_some(own.epoch)
+    }
+}
+
+/// The one line on stdout.
+fn announce(line: &str) {
+    // Whoever waits for this line finds the whole startup in the log.
+    logging::flush();
+    let mut stdout = io::stdout().lock();
+    // Nobody may be listening: that is no reason to stop.
+    let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
 }
 
 /// Waits for the shards on behalf of the quorum thread.
@@ -352,10 +384,30 @@ impl Bridge {
             let former = self.state.image();
             self.place_new_replicas(&former, &image).await;
             self.shards.publish(Arc::clone(&image)).await;
-            (self.log_dirs).forget(former.topics_gone_in(&image).map(|it| it.id));
+            let deleted = former.topics_gone_in(&image).map(|it| it.id);
+            self.forget_topics(deleted.collect()).await;
             self.state.set_image(image);
             self.mirrors.follow();
             self.quorum.send(Event::Published).await;
+        }
+    }
+
+    /// A crash may have left them in the map. The stored image cannot tell them from topics that it has yet to learn.
+    async fn forget_earlier_deletions(self) {
+        self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
+        let _publishing = self.publishing.lock().await;
+        let (image, homes) = (self.state.image(), self.log_dirs.homes());
+        let topics = homes.replicas.topics();
+        let deleted = topics.filter(|id| image.topic_by_id(*id).is_none());
+        self.forget_topics(deleted.collect()).await;
+    }
+
+    async fn forget_topics(&self, deleted: Vec<TopicId>) {
+        if self.log_dirs.has_map() && !deleted.is_empty() {
+            let dirs = Arc::clone(&self.log_dirs);
+            if let Ok(Err(error)) = spawn_blocking(move || dirs.forget(&deleted)).await {
+                warn!(%error, "cannot take deleted topics out of metadata/replica-dirs; check that disk");
+            }
         }
     }
 
@@ -371,7 +423,7 @@ impl Bridge {
             let placed = placed.await;
             match placed.unwrap_or_else(|error| Err(io::Error::other(error))) {
                 Ok(()) => return,
-                Err(error) if is_out_of_space(&error) => {
+                Err(error) if is_full(&error) => {
                     warn!(%error, "cannot write metadata/replica-dirs, so changes of the metadata wait; free some space");
                     sleep(Duration::from_secs(1)).await;
                 }
@@ -400,13 +452,6 @@ impl Bridge {
             sleep(interval).await;
         }
     }
-}
-
-fn is_out_of_space(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
 }
 
 pub(super) struct Signals {

@@ -37,7 +37,11 @@ impl Rule for DescribeLogDirsRequest {
         if !call.context.authorize(Describe, Cluster, CLUSTER) {
             return Self::Response::default().with_error_code(CLUSTER_DENIED.code());
         }
-        log_dirs::describe_log_dirs(call.broker, self).await
+        let mut response = log_dirs::describe_log_dirs(call.broker, self).await;
+        if call.version() >= 5 {
+            log_dirs::mark_cordoned(call.broker, &mut response);
+        }
+        response
     }
 }
 
@@ -197,7 +201,7 @@ impl Rule for DescribeQuorumRequest {
         if !call.context.authorize(Describe, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        quorum::describe_quorum(call.broker, call.version(), self).await
+        quorum::describe_quorum(&quorum::QuorumAccess::of(call.broker), call.version(), self).await
     }
 }
 
@@ -207,7 +211,7 @@ impl Rule for AddRaftVoterRequest {
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        let response = quorum::add_voter(call.broker, self).await;
+        let response = quorum::add_voter(&quorum::QuorumAccess::of(call.broker), self).await;
         if response.error_code == 0 {
             context.audit_change(format_args!("added voter {node}"));
         }
@@ -221,7 +225,7 @@ impl Rule for RemoveRaftVoterRequest {
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        let response = quorum::remove_voter(call.broker, self).await;
+        let response = quorum::remove_voter(&quorum::QuorumAccess::of(call.broker), self).await;
         if response.error_code == 0 {
             context.audit_change(format_args!("removed voter {node}"));
         }

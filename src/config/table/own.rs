@@ -36,6 +36,9 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Whether this node takes part in links. If false, it refuses `ringmain link create` and connects to no source."],
     ["ringmain.log.dir.io.timeout.ms", Int, "30000", AtLeast(1000), Low, ReadOnly, Effective,
       "One of several data directories fails when an operation on it takes longer than this, in milliseconds."],
+    ["ringmain.log.dirs.cordoned", Boolean, "false", Any, Low, PerBroker, Effective,
+      "Whether all working directories are in `cordoned.log.dirs`. The broker sets it, so that the \
+       controller gives it no new replicas."],
     ["ringmain.log.format", String, "text", OneOfIgnoringCase(&["text", "json"]), Medium, ReadOnly, Effective,
       "The format of the log on stderr: text, or one JSON object per line."],
     ["ringmain.log.slow.request.ms", Long, "1000", AtLeast(0), Low, ReadOnly, Effective,

@@ -20,6 +20,7 @@ use crate::cluster::log_dirs::survey::{Content, Role};
 use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, file};
 use crate::cluster::store::RealFiles;
 use crate::config::{BrokerConfig, format_cores};
+use crate::io::disk::Space;
 use crate::io::topology::Topology;
 use crate::shard::broker_config;
 use crate::shard::sweep::{mark_dropped, replica_folders, stray_name, sweep_data_dir};
@@ -65,6 +66,13 @@ impl HeldDirs {
     fn prepare_single(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let (path, identity) = (&self.metadata_dir, &joined.identity);
         if self.stored.is_some() {
+            // The last move off the other directories may be committed, and its folder not renamed yet.
+            let dir = [LogDir::new(String::new(), path.clone(), true, Vec::new())];
+            let dir = dir.map(|it| it.with_timeout(self.io_timeout));
+            unfinished_moves::settle(&dir, &self.known_replicas(joined), joined.image);
+            if let Some(reason) = dir[0].failure() {
+                return Err(cannot("use", path, io::Error::other(reason)));
+            }
             write_identity(&RealFiles, path, identity, BACKLOG_FORMAT_VERSION)
                 .map_err(|error| error.to_string())?;
             // Without format 4 nothing reads it.
@@ -159,11 +167,11 @@ impl HeldDirs {
             let dir = LogDir::new(id, path, has_metadata, bound.next().unwrap_or_default());
             let dir = dir.with_timeout(self.io_timeout);
             dir.set_space(
-                attempt(&dir, |path| Ok(rustix::fs::statvfs(path).ok()))
+                attempt(&dir, |path| Ok(Space::of(path).ok()))
                     .flatten()
                     .map(|it| DirSpace {
-                        total_bytes: it.f_blocks.saturating_mul(it.f_frsize),
-                        free_bytes: it.f_bavail.saturating_mul(it.f_frsize),
+                        total_bytes: it.total_bytes,
+                        free_bytes: it.free_bytes,
                         is_full: false,
                     }),
             );

@@ -77,6 +77,31 @@ impl Node {
         format!("PLAINTEXT://{client},CONTROLLER://{controller},INTERNAL://{internal}")
     }
 
+    pub fn is_broker(&self) -> bool {
+        self.settings["process.roles"] != "controller"
+    }
+
+    pub fn is_broker_only(&self) -> bool {
+        self.settings["process.roles"] == "broker"
+    }
+
+    /// Keeps the listeners that Kafka's file for that role has. Takes effect at the next start.
+    pub fn set_only_role(&mut self, role: &str) {
+        let listeners = self.settings["listeners"].split(',');
+        let kept = listeners.filter(|it| it.starts_with("CONTROLLER") == (role == "controller"));
+        let kept = kept.collect::<Vec<_>>().join(",");
+        self.set("listeners", &kept);
+        self.set("process.roles", role);
+    }
+
+    pub fn setting(&self, key: &str) -> &str {
+        &self.settings[key]
+    }
+
+    pub fn unset(&mut self, key: &str) {
+        self.settings.remove(key);
+    }
+
     /// Takes effect at the next start.
     pub fn set(&mut self, key: &str, value: &str) {
         self.settings.insert(key.to_owned(), value.to_owned());
@@ -237,14 +262,17 @@ impl Node {
         serde_json::from_str::<Value>(&self.get("/v1/status").1).expect("JSON")["cluster"].take()
     }
 
-    /// The sum over all of a metric's labels.
+    /// The sum over all of a metric's labels. That is 0 for one that is declared and has no series yet.
     pub fn metric(&self, name: &str) -> f64 {
         let (body, name) = (self.get("/metrics").1, format!("ringmain_{name}"));
         let lines = body
             .lines()
             .filter(|line| line.split(['{', ' ']).next() == Some(&name));
         let values = lines.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap());
-        values.reduce(|sum, value| sum + value).expect(&name)
+        let declaration = format!("# TYPE {} ", name.trim_end_matches("_total"));
+        let sum = values.reduce(|sum, value| sum + value);
+        sum.or(body.contains(&declaration).then_some(0.0))
+            .expect(&name)
     }
 
     /// The segment files of a partition such as `orders-0`, oldest first.
