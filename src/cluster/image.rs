@@ -223,11 +223,11 @@ impl MetadataImage {
 
     /// Whether the cluster has that level, or all registered nodes support it.
     pub(crate) fn supports_metadata_level(&self, level: u16) -> bool {
-        let supports = |node: &NodeId| {
-            self.registration(*node)
+        let supports = |node: NodeId| {
+            self.registration(node)
                 .is_some_and(|it| it.metadata_levels.max >= level)
         };
-        level <= self.metadata_level || self.brokers.keys().all(supports)
+        level <= self.metadata_level || self.nodes().all(supports)
     }
 
     /// All brokers, by id.

@@ -56,7 +56,7 @@ struct Copying {
 struct News {
     source: Option<(Offset, Offset)>,
     trouble: Option<Option<Trouble>>,
-    stop: Option<Stop>,
+    stop: Option<(LeaderEpoch, Stop)>,
     has_skipped: bool,
 }
 
@@ -80,7 +80,10 @@ impl Copying {
     }
 
     fn stop(&mut self, stop: Stop) {
-        (self.cursor, self.news.stop) = (None, Some(stop));
+        self.news.stop = self
+            .cursor
+            .take()
+            .map(|it| (it.position().leader_epoch, stop));
     }
 }
 

@@ -13,7 +13,7 @@ use super::source::Access;
 use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
 use crate::base::sync::lock;
-use crate::base::{Offset, TimestampMs};
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::controller::links::LinkCommand;
 use crate::cluster::links::{Link, Phase, Stop};
 use crate::cluster::{MetadataImage, TopicImage};
@@ -64,7 +64,7 @@ pub(super) struct Progress {
     pub unassigned: Option<Trouble>,
     pub trouble: Option<Trouble>,
     /// Not in the metadata yet.
-    pub stop: Option<Stop>,
+    pub stop: Option<(LeaderEpoch, Stop)>,
     pub has_skipped: bool,
 }
 
@@ -294,7 +294,7 @@ impl Runner {
     fn report(&self, image: &MetadataImage) -> Vec<PartitionKey> {
         let (mut stops, mut skips) = (Vec::new(), Vec::new());
         for (key, progress) in &mut self.shared().progress {
-            stops.extend(progress.stop.map(|stop| (*key, stop)));
+            stops.extend(progress.stop.map(|(epoch, stop)| (*key, epoch, stop)));
             skips.extend(std::mem::take(&mut progress.has_skipped).then_some(*key));
         }
         if !skips.is_empty() {
@@ -309,10 +309,10 @@ impl Runner {
         {
             return Vec::new();
         }
-        for (key, stop) in &stops {
+        for (key, _, stop) in &stops {
             self.log_stop(image, *key, &stop.to_string());
         }
-        stops.into_iter().map(|(key, _)| key).collect()
+        stops.into_iter().map(|(key, ..)| key).collect()
     }
 
     /// What fails here is tried again with the next tick.

@@ -139,7 +139,7 @@ fn of_partition(
         .stops
         .get(&partition)
         .copied()
-        .or(progress.and_then(|it| it.stop));
+        .or(progress.and_then(|it| Some(it.stop?.1)));
     let (state, cause) = match (mirror.phase, stop, trouble) {
         (Phase::Promoted { .. }, ..) => (PartitionState::Promoted, None),
         (Phase::Sealed, ..) if seal.is_some() => (PartitionState::Sealed, None),

@@ -1,15 +1,13 @@
 //! Decisions about links. Each may be made again after an unknown outcome. [`following`] has those that follow the source.
 
 pub(crate) mod following;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ControllerContext, ControllerError, ControllerErrorKind};
 use crate::base::limits::LINKS_MAX;
 use crate::base::text::shortened;
-use crate::base::{PartitionIndex, TimestampMs, TopicId};
+use crate::base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{MetadataImage, TopicImage};
 use crate::cluster::links::{
@@ -45,7 +43,8 @@ pub(crate) enum LinkCommand {
         changes: Vec<SecurityChange>,
         copied: BTreeSet<u64>,
     },
-    Stopped(Vec<(PartitionKey, Stop)>),
+    /// By the leader of that epoch. A former one may have a shorter log.
+    Stopped(Vec<(PartitionKey, LeaderEpoch, Stop)>),
     Skipped(Vec<PartitionKey>),
     /// These mirrors, with so many partitions each, have all that the source has.
     Drained {
@@ -96,8 +95,12 @@ pub(crate) fn decide(
         LinkCommand::FollowTopics(source) => draft.follow_topics(&link, source, context),
         LinkCommand::FollowSecurity { changes, copied } => draft.follow_security(changes, copied),
         LinkCommand::Stopped(stops) => {
-            for (key, stop) in stops {
-                if let Some(mirror) = draft.mirror(key.topic_id).filter(|it| it.is_fetching()) {
+            for (key, epoch, stop) in stops {
+                if let Some(mirror) = draft.mirror(key.topic_id).filter(|it| it.is_fetching())
+                    && image
+                        .partition(*key)
+                        .is_some_and(|(_, it)| it.leader_epoch == *epoch)
+                {
                     mirror.stops.insert(key.partition, *stop);
                 }
             }

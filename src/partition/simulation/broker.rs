@@ -361,9 +361,11 @@ impl Broker {
             {
                 this.lost.borrow_mut().push(key);
             }
-            let opened = Partition::open_replica(&owner.storage, setup, ReplayBound::None)
-                .await
-                .map(Rc::new);
+            let was_mirror = this.world.image().links().was_mirror(key);
+            let opened =
+                Partition::open_linked(&owner.storage, setup, ReplayBound::None, was_mirror)
+                    .await
+                    .map(Rc::new);
             match &opened {
                 Ok(replica) => {
                     if let Some(saved) = this

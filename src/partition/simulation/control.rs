@@ -253,6 +253,11 @@ impl Broker {
     }
 
     pub fn create_topics(self: &Rc<Self>) {
+        if let [topic] = &self.world.plan.topics[..]
+            && topic.name == super::mirroring::MIRROR
+        {
+            return self.create_mirror(topic.replicas.len());
+        }
         let topics = self.world.plan.topics.iter().map(|topic| NewTopic {
             assignments: vec![ReplicaAssignment {
                 partition: 0,

@@ -9,12 +9,15 @@ use super::plan::Cleanup;
 use super::records::{Content, NO_PRODUCER, Record};
 use super::world::World;
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
+use crate::cluster::links::PROMOTED_EPOCH;
 use crate::cluster::reports::{Incarnation, LogEnd};
 use crate::protocol::marker::EndMarker;
 use crate::storage::log_manager::PartitionKey;
 
 pub struct History {
     pub cleanup: Cleanup,
+    /// It has gaps, and the producers below [`PROMOTED_EPOCH`] are another cluster's.
+    pub is_mirror: bool,
     pub leaders: BTreeMap<LeaderEpoch, Incarnation>,
     pub appended: BTreeMap<(LeaderEpoch, Offset), Record>,
     /// By offset, each with the epoch of the leader that committed it.
@@ -50,6 +53,7 @@ impl History {
     pub fn new(cleanup: Cleanup) -> Self {
         Self {
             cleanup,
+            is_mirror: false,
             leaders: BTreeMap::new(),
             appended: BTreeMap::new(),
             committed: Vec::new(),
@@ -140,7 +144,8 @@ impl History {
                 panic!("offset {offset} is committed in epoch {epoch}, in which nobody wrote it");
             };
             self.committed.push((record, leader.leader_epoch()));
-            if record.producer != NO_PRODUCER && !self.has_expired(record.producer.id) {
+            let is_own = !self.is_mirror || record.epoch >= PROMOTED_EPOCH;
+            if is_own && record.producer != NO_PRODUCER && !self.has_expired(record.producer.id) {
                 self.check_producer(record, ledger);
             }
         }

@@ -7,7 +7,7 @@
 //! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`audit`] | what was written, committed and promised, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`mirroring`] | the tests |
 //!
 //! Deliberately absent: `shard`, which is tied to real I/O. Tests with real processes cover it.
 
@@ -29,6 +29,7 @@ mod invariants;
 mod ledger;
 mod lost_epochs;
 mod members;
+mod mirroring;
 mod network;
 mod plan;
 mod reassigning;

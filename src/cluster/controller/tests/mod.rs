@@ -10,6 +10,7 @@ mod configs;
 mod disks;
 mod elections;
 mod features;
+mod links;
 mod partitions;
 mod placement;
 mod reassignments;

@@ -1,0 +1,149 @@
+use super::*;
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::cluster::controller::links::following::{SourceTopic, SourceTopics};
+use crate::cluster::controller::links::{self, LinkCommand, LinkReply};
+use crate::cluster::entries::{decode_entries, encode_entries};
+use crate::cluster::links::{PROMOTED_EPOCH, Phase, Seal, Stop};
+
+/// Link `l` has the mirror `m` of two partitions.
+struct Linked(MetadataImage, ControllerContext);
+
+impl Linked {
+    fn new() -> Self {
+        let mut this = Self(image(), context());
+        this.run(LinkCommand::Create {
+            spec: Box::default(),
+            source_cluster_id: "source".to_owned(),
+        });
+        assert_eq!(this.follow("m", 2), []);
+        this
+    }
+
+    /// Also demands that a snapshot holds the result.
+    fn run(&mut self, command: LinkCommand) -> LinkReply {
+        let (entries, reply) = links::decide(&self.0, "l", &command, &mut self.1).unwrap();
+        self.0 = self.0.with_entries(&entries).unwrap();
+        let stored = String::from_utf8(encode_entries(&self.0.to_entries())).unwrap();
+        let loaded =
+            MetadataImage::empty("cluster").with_entries(&decode_entries(&stored).unwrap());
+        assert_eq!(loaded.unwrap().links(), self.0.links());
+        reply
+    }
+
+    fn follow(&mut self, name: &str, partitions: usize) -> LinkReply {
+        self.run(LinkCommand::FollowTopics(SourceTopics {
+            cluster_id: "source".to_owned(),
+            topics: vec![SourceTopic {
+                name: name.to_owned(),
+                id: id(7),
+                partitions,
+                replicas: 3,
+                settings: Overrides::new(),
+            }],
+            now: TimestampMs(0),
+        }))
+    }
+
+    fn phase(&self, topic: &str) -> Phase {
+        self.0
+            .links()
+            .mirror(self.0.topic(topic).unwrap().id)
+            .unwrap()
+            .phase
+    }
+
+    fn promote(&mut self, is_failover: bool) {
+        let topics = Vec::new();
+        self.run(LinkCommand::Promote {
+            topics,
+            is_failover,
+        });
+    }
+
+    fn seal(&mut self, partition: i32, epoch: i32) {
+        let seal = Seal {
+            leader_epoch: LeaderEpoch(epoch),
+            end: Offset(9),
+            aborted_transactions: 0,
+            source_end: None,
+        };
+        self.run(LinkCommand::Sealed(vec![(
+            self.0.topic("m").unwrap().key(partition),
+            seal,
+        )]));
+    }
+}
+
+#[test]
+fn a_topic_is_promoted_when_each_present_leader_has_sealed() {
+    let mut linked = Linked::new();
+    linked.promote(true);
+    linked.seal(0, 0);
+    linked.seal(1, 5);
+    assert_eq!(linked.phase("m"), Phase::Sealed);
+    linked.seal(1, 0);
+    assert_eq!(linked.phase("m"), Phase::Promoted { partitions: 2 });
+    let topic = linked.0.topic("m").unwrap().clone();
+    assert!(
+        topic
+            .partitions
+            .iter()
+            .all(|it| it.leader_epoch == PROMOTED_EPOCH)
+    );
+    assert_eq!(linked.run(LinkCommand::Abort(Vec::new())), []);
+    let was_mirror = [1, 2].map(|it| linked.0.links().was_mirror(topic.key(it)));
+    assert_eq!(
+        (was_mirror, linked.0.links().iter().len()),
+        ([true, false], 0)
+    );
+}
+
+#[test]
+fn a_drain_takes_in_what_the_source_adds_meanwhile() {
+    let mut linked = Linked::new();
+    linked.promote(false);
+    let Phase::Draining { request } = linked.phase("m") else {
+        panic!("not draining");
+    };
+    linked.follow("m", 3);
+    linked.follow("new", 1);
+    let [m, new] = ["m", "new"].map(|it| linked.0.topic(it).unwrap().id);
+    for (topics, is_sealed) in [
+        (vec![(m, 3)], false),
+        (vec![(m, 2), (new, 1)], false),
+        (vec![(m, 3), (new, 1)], true),
+    ] {
+        let topics = topics.into_iter().collect();
+        linked.run(LinkCommand::Drained { request, topics });
+        assert_eq!(linked.phase("m") == Phase::Sealed, is_sealed);
+    }
+    assert!(linked.follow("late", 1)[0].1.contains("was promoted"));
+}
+
+#[test]
+fn a_link_leaves_local_and_aborted_topics_alone() {
+    let mut linked = Linked::new();
+    assert!(linked.follow("plain", 5)[0].1.contains("exists here"));
+    assert_eq!(linked.0.topic("plain").unwrap().partitions.len(), 1);
+    linked.run(LinkCommand::Abort(vec!["m".to_owned()]));
+    linked.follow("m", 2);
+    assert!(linked.0.topic("m").is_none());
+}
+
+#[test]
+fn only_the_present_leader_stops_a_partition_and_that_prevents_a_promotion() {
+    let mut linked = Linked::new();
+    let key = linked.0.topic("m").unwrap().key(0);
+    let promote = LinkCommand::Promote {
+        topics: Vec::new(),
+        is_failover: false,
+    };
+    for (epoch, is_stopped) in [(3, false), (0, true)] {
+        let stop = Stop::Truncated { end: Offset(9) };
+        linked.run(LinkCommand::Stopped(vec![(key, LeaderEpoch(epoch), stop)]));
+        assert_eq!(
+            links::decide(&linked.0, "l", &promote, &mut linked.1).is_err(),
+            is_stopped
+        );
+    }
+}

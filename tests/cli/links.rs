@@ -1,0 +1,431 @@
+//! `ringmain link` from one Ringmain node to another.
+
+use kafka_protocol::messages::ProduceRequest;
+use serde_json::{Value, json};
+
+use crate::runner::{Ended, run};
+use crate::support::batch::{self, Batch, Received};
+use crate::support::calls::{self, EARLIEST, LATEST, code};
+use crate::support::transactions::{self, Session};
+use crate::support::waiting::{wait_equal, wait_for, wait_until};
+use crate::support::{Broker, Settings, groups};
+
+const SETTINGS: &str = "\
+\"ringmain.commit.log.bytes\" = 16777216
+\"offsets.topic.num.partitions\" = 2
+\"transaction.state.log.num.partitions\" = 2
+\"log.cleaner.backoff.ms\" = 100
+";
+
+struct Pair {
+    source: Broker,
+    target: Broker,
+}
+
+fn ask(broker: &Broker, line: &str) -> Ended {
+    run(
+        &broker.bootstrap(),
+        &line.split(' ').collect::<Vec<_>>(),
+        b"",
+    )
+}
+
+#[track_caller]
+fn output(broker: &Broker, line: &str) -> String {
+    let ended = ask(broker, line);
+    assert_eq!(
+        ended.code,
+        Some(0),
+        "{line}: {}{}",
+        ended.text(),
+        ended.stderr
+    );
+    ended.text().to_owned()
+}
+
+#[track_caller]
+fn refusal(broker: &Broker, line: &str) -> String {
+    let ended = ask(broker, line);
+    assert_ne!(ended.code, Some(0), "{line}: {}", ended.text());
+    format!("{}{}", ended.text(), ended.stderr)
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "`{part}` is not in:\n{text}");
+    }
+}
+
+fn write(broker: &Broker, topic: &str, batch: &Batch) -> i64 {
+    calls::produce_ok(&mut broker.wire(), topic, 0, batch.build())
+}
+
+fn offset(broker: &Broker, topic: &str, time: i64) -> i64 {
+    calls::list_offsets(&mut broker.wire(), topic, 0, time).offset
+}
+
+/// Those with records, without their leader epochs.
+fn batches(broker: &Broker, topic: &str) -> Vec<(i64, Vec<u8>)> {
+    let all = calls::fetch_all(
+        &mut broker.wire(),
+        topic,
+        0,
+        offset(broker, topic, EARLIEST),
+    );
+    let kept = all.iter().filter(|it| !it.records.is_empty());
+    kept.map(|it: &Received| (it.base_offset, it.bytes[16..].to_vec()))
+        .collect()
+}
+
+fn commit(broker: &Broker, group: &str, topic: &str, offset: i64) {
+    groups::find_coordinator(&mut broker.wire(), group);
+    wait_equal("a commit", 0, || {
+        groups::commit(&mut broker.wire(), group, (-1, ""), topic, (0, offset))
+    });
+}
+
+/// Writes one record in the id's transaction, and leaves that open.
+fn begin(broker: &Broker, id: &str, topic: &str, value: &str) -> Session {
+    let wire = &mut broker.wire();
+    transactions::find_coordinator(wire, id);
+    let session = transactions::producer(wire, id);
+    assert_eq!(transactions::add(wire, id, session, topic, &[0]), 0);
+    let mut batch = Batch::of(&[value]).producer(session.0, session.1, 0);
+    batch.attributes |= 1 << 4;
+    let request: ProduceRequest = calls::produce_request(topic, 0, -1, batch.build())
+        .with_transactional_id(Some(transactions::transactional_id(id)));
+    assert_eq!(
+        wire.call(11, &request).responses[0].partition_responses[0].error_code,
+        0
+    );
+    session
+}
+
+fn transact(broker: &Broker, id: &str, topic: &str, value: &str, commits: bool) {
+    let session = begin(broker, id, topic, value);
+    let end = offset(broker, topic, LATEST);
+    assert_eq!(
+        transactions::end(&mut broker.wire(), 3, id, session, commits).error_code,
+        0
+    );
+    wait_equal("the marker", end + 1, || offset(broker, topic, LATEST));
+}
+
+impl Pair {
+    fn start(topics: &[&str]) -> Self {
+        let [source, target] = [(); 2].map(|()| Settings::default().config(SETTINGS).start());
+        for topic in topics {
+            calls::create_topic(&mut source.wire(), topic, 1);
+        }
+        Self { source, target }
+    }
+
+    fn create(&self, options: &str) -> String {
+        let line = format!(
+            "link create l --source {} {options}",
+            self.source.bootstrap()
+        );
+        output(&self.target, line.trim_end())
+    }
+
+    fn status(&self) -> Value {
+        serde_json::from_str(&output(&self.target, "link status l --json")).unwrap()
+    }
+
+    fn await_copy(&self, topic: &str) {
+        for time in [LATEST, EARLIEST] {
+            wait_equal(topic, offset(&self.source, topic, time), || {
+                offset(&self.target, topic, time)
+            });
+        }
+    }
+
+    #[track_caller]
+    fn await_status(&self, part: &str) {
+        wait_for(part, || {
+            let status = output(&self.target, "link status l");
+            status.contains(part).then_some(()).ok_or(status)
+        });
+    }
+}
+
+#[test]
+fn a_migration_keeps_batches_transactions_settings_and_offsets() {
+    let mut pair = Pair::start(&["t", "left-out"]);
+    let source = &pair.source;
+    output(
+        source,
+        "topic alter t --config retention.ms=-1 --config flush.ms=5",
+    );
+    let (id, epoch) = {
+        let response = calls::init_producer_id(&mut source.wire(), 4);
+        (response.producer_id.0, response.producer_epoch)
+    };
+    for codec in batch::NONE..=batch::ZSTD {
+        let batch = Batch::of(&["a", "b"]).compression(codec).timestamp(1_000);
+        write(
+            source,
+            "t",
+            &batch.producer(id, epoch, 2 * i32::from(codec)),
+        );
+    }
+    transact(source, "x", "t", "aborted", false);
+    transact(source, "x", "t", "committed", true);
+    output(source, "topic delete-records t --before 3 --yes");
+    commit(source, "g", "t", 5);
+    commit(source, "own", "t", 5);
+
+    let report = pair.create("--exclude-topic left-.* --dry-run");
+    assert_has(
+        &report,
+        &[
+            "1 topic, 1 partition, 11 records",
+            "retention.ms=-1",
+            "flush.ms=5",
+            "2 groups",
+        ],
+    );
+    assert_has(&output(&pair.target, "link status"), &["no links"]);
+    pair.create("--exclude-topic left-.*");
+    pair.await_copy("t");
+    let target = &pair.target;
+    let refused = calls::produce(&mut target.wire(), "t", 0, Batch::of(&["no"]).build());
+    assert_eq!(refused.error_code, code::POLICY_VIOLATION);
+    for line in [
+        "topic delete-records t --before 5 --yes",
+        "topic alter t --partitions 2",
+    ] {
+        assert_has(&refusal(target, line), &["POLICY_VIOLATION"]);
+    }
+    commit(target, "own", "t", 9);
+
+    pair.target.kill_and_restart();
+    pair.source.kill_and_restart();
+    let (source, target) = (&pair.source, &pair.target);
+    output(source, "topic alter t --partitions 2");
+    calls::create_topic(&mut source.wire(), "new", 1);
+    write(source, "new", &Batch::of(&["n"]));
+    write(source, "t", &Batch::of(&["last"]));
+    commit(source, "g", "t", 12);
+    assert_has(
+        &output(target, "link promote l --yes"),
+        &["2 topics with 3 partitions", "group own"],
+    );
+
+    assert_eq!(batches(target, "t"), batches(source, "t"));
+    assert_has(
+        &output(target, "link verify l"),
+        &["the same on both sides: 10 batches"],
+    );
+    assert_has(&output(target, "topic describe t"), &["retention.ms"]);
+    for (group, expected) in [("g", 12), ("own", 9)] {
+        wait_equal(group, (0, expected), || {
+            groups::committed(&mut target.wire(), group, "t", 0)
+        });
+    }
+    let response = target
+        .wire()
+        .call(8, &groups::fetch_request(8, "g", "t", 0));
+    assert_eq!(
+        response.groups[0].topics[0].partitions[0].committed_leader_epoch,
+        -1
+    );
+    // The source's last batch of this producer had these very numbers.
+    let colliding = Batch::of(&["c", "d"]).producer(id, epoch, 8);
+    assert_eq!(write(target, "t", &colliding), 15);
+    pair.target.kill_and_restart();
+    let (source, target) = (&pair.source, &pair.target);
+    assert_eq!(write(target, "t", &colliding), 15);
+    wait_equal(
+        "the records",
+        "b\na\nb\na\nb\na\nb\ncommitted\nlast\nc\nd\n".to_owned(),
+        || output(target, "consume t --read-committed"),
+    );
+
+    write(source, "new", &Batch::of(&["too late"]));
+    assert_has(
+        &refusal(target, "link verify l"),
+        &["new-0: the source has offsets 1 to 1"],
+    );
+    output(target, "link delete l");
+    transact(target, "y", "new", "mine", true);
+    assert_eq!(output(target, "consume new --read-committed"), "n\nmine\n");
+}
+
+#[test]
+fn a_failover_aborts_open_transactions_and_says_what_is_lost() {
+    let mut pair = Pair::start(&["t"]);
+    write(&pair.source, "t", &Batch::of(&["kept"]));
+    begin(&pair.source, "x", "t", "open");
+    pair.create("");
+    pair.await_copy("t");
+    assert_has(
+        &refusal(&pair.target, "link promote l --yes --max-wait 1"),
+        &["cancelled"],
+    );
+    // One batch passes the throttle, and tells of the others.
+    pair.source.kill_and_restart();
+    output(&pair.target, "link alter l --throttle 1");
+    wait_equal("the throttle", json!(1), || {
+        pair.status()["throttle_bytes_per_second"].clone()
+    });
+    wait_until("a lag", || {
+        write(&pair.source, "t", &Batch::of(&["lost"]));
+        write(&pair.source, "t", &Batch::of(&["lost"]));
+        pair.status()["lag"].as_u64() > Some(0)
+    });
+    pair.source.kill();
+    assert_has(
+        &refusal(&pair.target, "link promote l --yes"),
+        &["cannot connect to the source", "link failover"],
+    );
+    let said = output(&pair.target, "link failover l --yes");
+    assert_has(&said, &["aborted: 1 open transaction", "lost: "]);
+    assert!(!said.contains("lost: 0 "), "{said}");
+    transact(&pair.target, "x", "t", "after", true);
+    let read = output(&pair.target, "consume t --read-committed");
+    assert_eq!(read.replace("lost\n", ""), "kept\nafter\n");
+}
+
+#[test]
+fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
+    let topics = ["deleted", "recreated", "outrun", "taken"];
+    let mut pair = Pair::start(&topics);
+    calls::create_topic(&mut pair.target.wire(), "taken", 1);
+    for topic in topics {
+        write(&pair.source, topic, &Batch::of(&["a", "b"]));
+    }
+    assert_has(
+        &pair.create(""),
+        &["topic taken: a topic of that name exists here"],
+    );
+    topics[..3].iter().for_each(|it| pair.await_copy(it));
+    pair.target.kill();
+    let source = &pair.source;
+    topics[..2]
+        .iter()
+        .for_each(|it| calls::delete_topic(&mut source.wire(), it));
+    calls::create_topic(&mut source.wire(), "recreated", 1);
+    for topic in &topics[1..3] {
+        write(source, topic, &Batch::of(&["c", "d", "e"]));
+    }
+    write(source, "outrun", &Batch::of(&["f"]));
+    output(source, "topic delete-records outrun --before 5 --yes");
+    pair.target.start_again();
+    pair.await_status("stopped: deleted-0: the topic was deleted at the source");
+    pair.await_status("stopped: recreated-0: the topic was deleted and created again");
+    pair.await_status("stopped: outrun-0: the source has deleted offsets 2 to 4");
+    let target = &pair.target;
+    wait_until("the metric", || {
+        target
+            .admin_get("/metrics")
+            .1
+            .contains("ringmain_link_stopped_partitions{link=\"l\"} 3")
+    });
+    for topic in &topics[..3] {
+        assert_eq!(output(target, &format!("consume {topic}")), "a\nb\n");
+    }
+    assert_has(
+        &refusal(target, "link verify l"),
+        &["differ in 3 partitions"],
+    );
+    assert_has(&refusal(target, "link promote l --yes"), &["is stopped"]);
+
+    output(target, "link resume l --skip");
+    pair.await_copy("outrun");
+    assert_eq!(output(target, "consume outrun"), "f\n");
+    for topic in ["recreated", "taken"] {
+        calls::delete_topic(&mut target.wire(), topic);
+    }
+    ["recreated", "taken"]
+        .iter()
+        .for_each(|it| pair.await_copy(it));
+    assert_has(&output(target, "link abort l --yes"), &["4 mirrors"]);
+    assert!(!output(target, "topic list").contains("outrun"));
+    assert_eq!(output(&pair.source, "consume taken"), "a\nb\n");
+}
+
+#[test]
+fn compaction_gaps_stay() {
+    let pair = Pair::start(&[]);
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    calls::create_topic_with(&mut pair.source.wire(), "c", 1, &settings);
+    let now = batch::now_ms();
+    for (key, step) in ["a", "b", "b", "b", "c"].into_iter().zip(0..) {
+        write(
+            &pair.source,
+            "c",
+            &Batch::keyed(key, Some(vec![step])).timestamp(now - 1_000 + 10 * i64::from(step)),
+        );
+    }
+    let offsets = |broker| {
+        batches(broker, "c")
+            .iter()
+            .map(|it| it.0)
+            .collect::<Vec<_>>()
+    };
+    wait_equal("the compaction", vec![0, 3, 4], || offsets(&pair.source));
+    pair.create("");
+    pair.await_copy("c");
+    assert_eq!(batches(&pair.target, "c"), batches(&pair.source, "c"));
+    output(&pair.target, "link verify l");
+}
+
+#[test]
+fn mistakes_are_refused_with_advice_and_without_secrets() {
+    let pair = Pair::start(&[]);
+    let (source, own) = (pair.source.bootstrap(), pair.target.bootstrap());
+    let home = crate::support::temp_dir();
+    let file = home.path().join("source.properties");
+    let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"u\" password=\"hunter2\";";
+    let properties = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={jaas}\n"
+    );
+    std::fs::write(&file, properties).unwrap();
+    pair.create("");
+    for (line, advice) in [
+        (
+            format!("link create a --source {own}"),
+            "this cluster's own id",
+        ),
+        (
+            format!("link create a/b --source {source}"),
+            "no name for a link",
+        ),
+        (format!("link create l --source {source}"), "exists already"),
+        (
+            format!("link create a --source {source} --topic *"),
+            "regular expression",
+        ),
+        (
+            format!("link create a --source {source} --acls"),
+            "no authorizer",
+        ),
+        (
+            format!("link create a --source {source} -r 3"),
+            "from 1 to 1",
+        ),
+        (
+            format!(
+                "link create a --source {source} --command-config {}",
+                file.display()
+            ),
+            "expects no SASL",
+        ),
+        ("link create a --source nowhere".to_owned(), "HOST:PORT"),
+        ("link status other".to_owned(), "the links are: l"),
+        ("link promote l --topic t".to_owned(), "has no topic `t`"),
+    ] {
+        let message = refusal(&pair.target, &line);
+        assert!(
+            message.contains(advice) && !message.contains("hunter2"),
+            "{line}: {message}"
+        );
+    }
+    assert!(!pair.target.stderr().contains("hunter2"));
+}
