@@ -175,6 +175,36 @@ impl Client {
         read_resources(&body, version).map_err(|it| self.unreadable(ApiKey::DescribeConfigs, it))
     }
 
+    /// The topics that have a value of their own for one setting, with that value. Those that the user may not describe
+    /// are left out.
+    pub(crate) fn topic_overrides(
+        &mut self,
+        topics: &[&str],
+        name: &str,
+    ) -> Result<Vec<(String, String)>, ClientError> {
+        const TOPICS_PER_REQUEST: usize = 500;
+        let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
+        let mut overrides = Vec::new();
+        for topics in topics.chunks(TOPICS_PER_REQUEST) {
+            let resources = topics.iter().map(|topic| {
+                DescribeConfigsResource::default()
+                    .with_resource_type(Resource::Topic(topic).kind())
+                    .with_resource_name(text(topic))
+                    .with_configuration_keys(Some(vec![text(name)]))
+            });
+            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+            let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
+            let results = read_resources(&body, version)
+                .map_err(|source| self.unreadable(ApiKey::DescribeConfigs, source))?;
+            for (topic, configs) in results {
+                let mut configs = configs.into_iter().flatten();
+                let own = configs.find(|it| it.name == name && it.source == ConfigSource::Topic);
+                overrides.extend(own.and_then(|it| Some((topic, it.value?))));
+            }
+        }
+        Ok(overrides)
+    }
+
     /// Changes settings of a topic, all or none. Ask the controller.
     pub fn alter_topic_configs(
         &mut self,
@@ -230,10 +260,11 @@ pub(crate) type Described = Result<Vec<DescribedConfig>, Refusal>;
 
 /// DescribeConfigs 1 to 4, of one resource.
 fn read_configs(body: &[u8], version: i16) -> Result<Described, WireError> {
-    let first = read_resources(body, version)?.into_iter().next();
-    Ok(first.map_or(Ok(Vec::new()), |(_, described)| described))
+    let last = read_resources(body, version)?.pop();
+    Ok(last.map_or(Ok(Vec::new()), |(_, described)| described))
 }
 
+/// DescribeConfigs 1 to 4, with each resource's name.
 pub(crate) fn read_resources(
     body: &[u8],
     version: i16,
@@ -276,14 +307,12 @@ pub(crate) fn read_resources(
         }
         reader.skip_tagged_fields(flexible)?;
         entries.sort_compact_by(|a, b| a.name.cmp(&b.name));
-        resources.push((
-            resource,
-            if code == 0 {
-                Ok(entries)
-            } else {
-                Err((code, message))
-            },
-        ));
+        let described = if code == 0 {
+            Ok(entries)
+        } else {
+            Err((code, message))
+        };
+        resources.push((resource, described));
     }
     Ok(resources)
 }

@@ -13,10 +13,11 @@ use crate::protocol::batch::write_crc;
 use crate::protocol::wire::Reader;
 use crate::storage::BatchView;
 
-/// Takes the bytes as each kind of response, and as batches. The first byte picks versions and rules.
-pub fn source_bytes(data: &[u8]) {
+/// Takes the bytes as each kind of response, and as batches. The first byte picks versions and rules. Returns
+/// whether a mirror would append anything.
+pub fn source_bytes(data: &[u8]) -> bool {
     let Some((&choice, bytes)) = data.split_first() else {
-        return;
+        return false;
     };
     let pick = |first: i16, last: i16| first + i16::from(choice) % (last - first + 1);
     let _ = metadata::read_metadata(bytes, pick(1, 12), &mut |_, _, _| ());
@@ -32,15 +33,16 @@ pub fn source_bytes(data: &[u8]) {
         offset: 0,
     });
     let fetched = read_source_fetch(bytes.into(), pick(10, 13), &wanted);
+    let mut has_appended = false;
     for it in fetched
         .into_iter()
         .flat_map(|(_, results)| results)
         .flatten()
     {
-        follow(choice, it.log_start, it.high_watermark, &it.batches);
+        has_appended |= follow(choice, it.log_start, it.high_watermark, &it.batches);
     }
-    follow(choice, 0, i64::MAX, bytes);
     follow(choice, 0, i64::MAX, &with_right_checksums(bytes));
+    follow(choice, 0, i64::MAX, bytes) || has_appended
 }
 
 /// No fuzzer finds a CRC.
@@ -56,7 +58,7 @@ fn with_right_checksums(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Whatever a cursor accepts must be what a log takes.
-fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) {
+fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bool {
     let (now, leader_epoch) = (TimestampMs(1 << 40), LeaderEpoch(3));
     let rules = MirrorRules {
         tombstone_retention_ms: (choice & 16 != 0).then_some(1000),
@@ -75,6 +77,7 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) {
     if choice & 128 != 0 {
         let _ = cursor.handle_out_of_range(Offset(log_start), &rules);
     }
+    let mut has_appended = false;
     for _ in 0..2 {
         let read = SourceRead {
             log_start: Offset(log_start),
@@ -92,6 +95,7 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) {
                 (rest, end) = (&rest[batch.len()..], batch.last_offset().next());
             }
             assert!(end <= append.end);
+            has_appended = true;
             let range = (append.from, append.end);
             let _ = compare(
                 (&append.batches, batches),
@@ -102,6 +106,7 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) {
         }
         cursor.interrupt();
     }
+    has_appended
 }
 
 #[cfg(test)]

@@ -314,7 +314,7 @@ impl PartitionCall for AppendMirrored {
                 }
             };
             let _ = executor::timeout(COMMIT_WAIT_MAX, committed).await;
-            shard.partitions().wait_for_room().await;
+            shard.partitions().wait_for_room(|_| true).await;
             replies
         })
     }

@@ -13,6 +13,7 @@ use crate::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds}
 use crate::base::compact::{CollectCompact, SortCompact};
 use crate::base::{NodeId, TimestampMs};
 use crate::cluster::MetadataImage;
+use crate::config::flush::{self, RelaxedFlush};
 use crate::console::{ApiError, Json, Query, Session};
 use crate::security::acl::{Operation, ResourceType};
 
@@ -25,6 +26,8 @@ pub(super) type Reports = BTreeMap<i32, Result<Box<NodeOverview>, String>>;
 #[derive(Deserialize)]
 pub(super) struct Parameters {
     window_seconds: Option<u32>,
+    /// The history and the busiest topics are those of this node alone.
+    node: Option<i32>,
 }
 
 #[derive(Serialize)]
@@ -36,6 +39,8 @@ pub(super) struct Overview {
     nodes: Vec<NodeSummary>,
     dedicated_controllers: Vec<ControllerSummary>,
     problems: Vec<Problem>,
+    /// What the operator should know, and may have chosen. It does not affect `health`.
+    notices: Vec<String>,
     history: History,
     hot_topics: Vec<HotTopic>,
 }
@@ -100,7 +105,10 @@ pub(super) async fn get(
     }
     let may_see = |resource, name: &str| session.may(Operation::Describe, resource, name);
     let problems = problems::find(&image, &cluster, &reports, &may_see);
-    let answered = || reports.values().filter_map(|it| it.as_deref().ok());
+    let answered = || {
+        let wanted = (reports.iter()).filter(|(id, _)| parameters.node.is_none_or(|it| it == **id));
+        wanted.filter_map(|(_, it)| it.as_deref().ok())
+    };
     Ok(Json(Overview {
         cluster_id: image.cluster_id().to_string(),
         health: match problems.iter().map(|it| it.severity).min() {
@@ -113,6 +121,7 @@ pub(super) async fn get(
         nodes: nodes(&image, &cluster, &reports),
         dedicated_controllers: controllers(&cluster),
         problems,
+        notices: relaxed_flush(&image, &reports, |it| may_see(ResourceType::Topic, it)).notices(),
         history: History::merge(steps, &latency_bounds_seconds(), answered()),
         hot_topics: hot_topics(answered(), |topic| {
             image.topic(topic).is_some() && may_see(ResourceType::Topic, topic)
@@ -131,6 +140,24 @@ fn controllers(cluster: &ClusterStatus) -> Vec<ControllerSummary> {
             is_controller: cluster.quorum.controller == Some(it.id),
         });
     summaries.collect()
+}
+
+fn relaxed_flush(
+    image: &MetadataImage,
+    reports: &Reports,
+    is_shown: impl Fn(&str) -> bool,
+) -> RelaxedFlush {
+    let brokers = reports
+        .iter()
+        .filter(|(_, report)| report.as_ref().is_ok_and(|it| it.symptoms.is_flush_relaxed));
+    let topics = image.topics().filter(|topic| {
+        let own = topic.overrides.get(flush::TOPIC_KEY);
+        own.is_some_and(|it| flush::is_relaxed(it)) && is_shown(&topic.name)
+    });
+    RelaxedFlush {
+        brokers: brokers.map(|(id, _)| *id).collect(),
+        topics: topics.map(|it| it.name.to_string()).collect(),
+    }
 }
 
 fn nodes(image: &MetadataImage, cluster: &ClusterStatus, reports: &Reports) -> Vec<NodeSummary> {
