@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { Topic } from "../../../src/console/web/src/types";
 import type { Tab } from "../support/browser";
-import type { Cluster, Node } from "../support/cluster";
+import { type Cluster, type Node, startCluster } from "../support/cluster";
 import { eventually } from "../support/processes";
 import type { Steps } from "../support/step";
 import { hangTransaction, reassign } from "../support/wire";
@@ -41,5 +41,21 @@ export const operations: Steps = {
     await tab.see(/ of 5\.7\d MiB/, tab.rows("Reassignments").filter({ hasText: "archive" }));
     await tab.screenshot("reassignments");
     await cluster.ringmain("topic", "delete", "archive", "--yes");
+  },
+
+  async "a link shows its mirrors, and why one is stopped"(tab, cluster) {
+    await tab.go("/links");
+    await tab.see("No link");
+    const source = await startCluster(cluster.binary, `${cluster.nodes[0].dataDir}-source`, 1, {});
+    await source.ringmain("topic", "create", "legacy");
+    await kcat(source, ["-P", "-t", "legacy"], "one\n");
+    await cluster.ringmain("link", "create", "old", "--source", source.bootstrap);
+    await tab.see("copying", tab.rows("Mirrors").filter({ hasText: "legacy" }));
+    await tab.see("caught up");
+    await source.ringmain("topic", "delete", "legacy", "--yes");
+    await tab.see("legacy", tab.rows("Halted partitions"));
+    await tab.screenshot("links");
+    await cluster.ringmain("link", "abort", "old", "--yes");
+    source.nodes[0].kill();
   },
 };

@@ -14,6 +14,7 @@ export interface Node {
 
 export interface Cluster {
   nodes: [Node, ...Node[]];
+  binary: string;
   bootstrap: string;
   ringmain(...args: string[]): Promise<string>;
 }
@@ -73,5 +74,5 @@ export async function startCluster(
   for (const node of nodes)
     await eventually(async () => assert.equal((await fetch(`${node.admin}/readyz`)).status, 200));
   const bootstrap = ids.map((id) => address(id, 0)).join();
-  return { nodes, bootstrap, ringmain: (...args) => run(binary, [...args, "--bootstrap", bootstrap]) };
+  return { nodes, binary, bootstrap, ringmain: (...args) => run(binary, [...args, "--bootstrap", bootstrap]) };
 }

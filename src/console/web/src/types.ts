@@ -329,6 +329,31 @@ export interface Reassignments {
   }[];
 }
 
+export type LinkStage = "copying" | "draining" | "sealed" | "promoted";
+
+/** GET /v1/links gives {items} of these. */
+export interface Link {
+  name: string;
+  source: string;
+  state: LinkStage;
+  throttle_bytes_per_second: number | null;
+  lag: number | null;
+  bytes_per_second: number;
+  seconds_left: number | null;
+  stopped_partitions: number;
+  groups: number;
+  groups_synced_ms: number | null;
+  problems: string[];
+  waiting_for: string[];
+  not_copied: { kind: string; name: string; reason: string }[];
+  topics: {
+    name: string;
+    state: LinkStage;
+    lag: number | null;
+    partitions: { partition: number; state: string; cause: string | null }[];
+  }[];
+}
+
 /** GET /v1/acls gives a Page of these. POST /v1/acls and POST /v1/acls/remove take and answer {acls}. */
 export interface Acl {
   principal: string;

@@ -2,6 +2,7 @@ import { useRoute } from "../lib/router";
 import { CoresPage } from "../pages/cores/CoresPage";
 import { GroupPage } from "../pages/groups/GroupPage";
 import { GroupsPage } from "../pages/groups/GroupsPage";
+import { LinksPage } from "../pages/LinksPage";
 import { NodePage } from "../pages/nodes/NodePage";
 import { NodesPage } from "../pages/nodes/NodesPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
@@ -45,6 +46,8 @@ export function CurrentPage() {
       return <TransactionsPage />;
     case "reassignments":
       return <ReassignmentsPage />;
+    case "links":
+      return <LinksPage />;
     case "security":
       return <SecurityPage />;
     default:

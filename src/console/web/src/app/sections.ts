@@ -7,5 +7,6 @@ export const SECTIONS = [
   { path: "groups", title: "Groups", icon: "groups", key: "g" },
   { path: "transactions", title: "Transactions", icon: "transactions", key: "x" },
   { path: "reassignments", title: "Reassignments", icon: "reassignments", key: "r" },
+  { path: "links", title: "Links", icon: "links", key: "l" },
   { path: "security", title: "Security", icon: "lock", key: "s" },
 ] as const;

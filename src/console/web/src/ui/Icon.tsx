@@ -7,6 +7,7 @@ const PATHS = {
     "M6 7.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5zM1.5 13.5c0-5 9-5 9 0M11 3c2 .8 2 3.2 0 4m1.5 3.2c1.2.6 2 1.7 2 3.3",
   transactions: "M3.5 2h9m-9 12h9M5 2v2.5L8 8l3-3.5V2M5 14v-2.5L8 8l3 3.5V14",
   reassignments: "M2 5h11.5L11 2.5M14 11H2.5L5 13.5",
+  links: "M6 3.5H2v9h4M10 3.5h4v9h-4M5 8h6L9 6m2 2l-2 2",
   theme: "M8 14A6 6 0 1 0 8 2a6 6 0 0 0 0 12zM8 2v12M8 5h5M8 8h6m-6 3h5",
   keyboard: "M1.5 4h13v8.5h-13zM4.5 7h.1M8 7h.1m3.4 0h.1M5.5 10h5",
   logout: "M6.5 2.5h-4v11h4M6.5 8H14l-3-3m3 3l-3 3",
