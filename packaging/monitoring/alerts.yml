@@ -140,6 +140,21 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} falls behind in {{ $labels.topic }}"
           description: "Check with `ringmain group describe` that its consumers run, and add some if they are busy."
+      - alert: RingmainLinkHalted
+        expr: sum by (job, link) (ringmain_link_stopped_partitions + ringmain_link_problems) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.job }} does not copy everything"
+          description: "`ringmain link status` has the cause."
+      - alert: RingmainLinkSourceWritten
+        expr: sum by (job, link) (ringmain_link_source_written_partitions) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The source of link {{ $labels.link }} has records that {{ $value }} promoted partitions lack"
+          description: "A producer may still write there. `ringmain link status` names the topics."
       - alert: RingmainMetricsOmitted
         expr: ringmain_metrics_omitted > 0
         for: 30m

@@ -48,7 +48,9 @@ class Source(ApacheKafka):
     def start(self) -> None:
         config = Path(self.config)
         if self.secured and "SASL_SSL://" not in (text := config.read_text()):
-            config.write_text(text.replace("=PLAINTEXT://", f"=SASL_SSL://{self.secured_address},PLAINTEXT://"))
+            config.write_text(
+                text.replace("=PLAINTEXT://", f"=SASL_SSL://{self.secured_address},PLAINTEXT://")
+            )
         super().start()
 
     def crash(self) -> None:

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::harness::{Cluster, wait_for};
 use crate::http::Http;
+use crate::support::Settings;
 use crate::workload::{Workload, fall_behind};
 use server::{Prometheus, promtool};
 
@@ -128,6 +129,8 @@ fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
     fall_behind(&cluster, "a \"group\"\\\n<b>");
     cluster.create("small", &[1, 2, 3], &[("max.message.bytes", "100")]);
     assert_ne!(cluster[1].produce("small", -1, 10_000, &"x".repeat(200)), 0);
+    let source = Settings::default().start();
+    cluster.run(&format!("link create old --source {}", source.bootstrap()));
 
     let mut all = dashboard_expectations();
     all.extend(alert_expectations(&prometheus));
