@@ -16,6 +16,8 @@ from secured.stores import SECRET, STORE_PASSWORD, Authority, password
 from waiting import PATIENCE_S, wait_for
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
+PROTOCOLS = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL"
+SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
 SOURCE_SETTINGS = {
     "offsets.topic.num.partitions": 2,
     "transaction.state.log.num.partitions": 2,
@@ -35,7 +37,7 @@ class Source(ApacheKafka):
         if secured:
             secured.issue("source", "/CN=source", ["127.0.0.1"])
             settings = settings | {
-                "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL",
+                "listener.security.protocol.map": PROTOCOLS,
                 "ssl.keystore.location": secured.keystore("source"),
                 "ssl.keystore.password": STORE_PASSWORD,
                 "sasl.enabled.mechanisms": "SCRAM-SHA-512",
@@ -57,9 +59,6 @@ class Source(ApacheKafka):
         self.process.kill()
         self.process.wait()
         self.start()
-
-
-SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
 
 
 class Move:

@@ -260,7 +260,7 @@ impl LinkDraft<'_> {
         for (topic, mirror) in select(self.image, self.name, topics)? {
             if !mirror.is_promoted() {
                 self.note(topic);
-                self.edit_link(|link| drop(link.released.insert(topic.name.to_string())));
+                self.edit_link(|link| link.released.extend([topic.name.to_string()]));
                 let deleted = MetadataRecord::TopicDeleted { id: topic.id };
                 self.after.push(MetadataEntry::Record(deleted));
             } else if !topics.is_empty() {
