@@ -26,7 +26,6 @@ mod escaping;
 mod generated;
 mod groups;
 mod kafka_config;
-mod links;
 mod pools;
 mod produce_input;
 mod runner;
