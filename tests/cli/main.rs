@@ -26,6 +26,7 @@ mod escaping;
 mod generated;
 mod groups;
 mod kafka_config;
+mod links;
 mod pools;
 mod produce_input;
 mod runner;

@@ -28,6 +28,7 @@ mod divergence;
 mod elections;
 mod faults;
 mod harness;
+mod links;
 mod lockouts;
 mod log_secrets;
 mod outages;
