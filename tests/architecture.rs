@@ -22,6 +22,7 @@ const LAYERS: [&str; 19] = [
     "broker",
     "admin",
     "client",
+    "mirror",
     "console",
     "node",
     "cli",

@@ -23,6 +23,7 @@ mod config;
 mod disk;
 mod generate;
 mod interrupt;
+mod link;
 mod options;
 mod output;
 mod quota;
@@ -79,6 +80,7 @@ enum Command {
     Cluster(cluster::ClusterArgs),
     Disk(disk::DiskArgs),
     Tier(tier::TierArgs),
+    Link(link::LinkArgs),
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
@@ -156,6 +158,7 @@ fn run(definition: clap::Command) -> ExitCode {
             Command::Cluster(args) => cluster::run(args),
             Command::Disk(args) => disk::run(args),
             Command::Tier(args) => tier::run(args),
+            Command::Link(args) => link::run(args),
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),

@@ -158,6 +158,23 @@ impl Client {
         })
     }
 
+    /// All settings of each topic, by its name.
+    pub(crate) fn describe_topics_configs(
+        &mut self,
+        topics: &[&str],
+    ) -> Result<Vec<(String, Described)>, ClientError> {
+        let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
+        let resources = topics.iter().map(|topic| {
+            DescribeConfigsResource::default()
+                .with_resource_type(Resource::Topic(topic).kind())
+                .with_resource_name(text(topic))
+                .with_configuration_keys(None)
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
+        read_resources(&body, version).map_err(|it| self.unreadable(ApiKey::DescribeConfigs, it))
+    }
+
     /// The topics that have a value of their own for one setting, with that value. Those that the user may not describe
     /// are left out.
     pub(crate) fn topic_overrides(
@@ -239,7 +256,7 @@ impl Client {
 /// An error code and the broker's words.
 type Refusal = (i16, Option<String>);
 
-type Described = Result<Vec<DescribedConfig>, Refusal>;
+pub(crate) type Described = Result<Vec<DescribedConfig>, Refusal>;
 
 /// DescribeConfigs 1 to 4, of one resource.
 fn read_configs(body: &[u8], version: i16) -> Result<Described, WireError> {
@@ -248,7 +265,10 @@ fn read_configs(body: &[u8], version: i16) -> Result<Described, WireError> {
 }
 
 /// DescribeConfigs 1 to 4, with each resource's name.
-fn read_resources(body: &[u8], version: i16) -> Result<Vec<(String, Described)>, WireError> {
+pub(crate) fn read_resources(
+    body: &[u8],
+    version: i16,
+) -> Result<Vec<(String, Described)>, WireError> {
     let flexible = version >= 4;
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time

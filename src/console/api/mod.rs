@@ -8,6 +8,7 @@ mod cursor;
 mod disks;
 mod groups;
 mod internal_topics;
+mod links;
 mod node_configs;
 mod offset_reset;
 mod paging;
@@ -55,6 +56,7 @@ pub(super) fn routes() -> Router<Console> {
         .route("/v1/tier/verify", post(tier::verify))
         .route("/v1/tier/restore", post(tier::restore))
         .route("/v1/tier/adopt", post(tier::adopt))
+        .route("/v1/links", get(links::list))
         .route("/v1/reassignments", get(reassignments::list))
         .route(
             "/v1/nodes/{id}/configs",

@@ -64,7 +64,6 @@ export interface NodeSummary {
   } | null;
 }
 
-/** GET /v1/overview?window_seconds=900 (at most 3600). With `node`, `history` and `hot_topics` are that node's. */
 export interface ControllerSummary {
   id: number;
   address: string;
@@ -72,6 +71,7 @@ export interface ControllerSummary {
   is_controller: boolean;
 }
 
+/** GET /v1/overview?window_seconds=900 (at most 3600). With `node`, `history` and `hot_topics` are that node's. */
 export interface Overview {
   cluster_id: string;
   health: "healthy" | "degraded" | "critical";
@@ -328,6 +328,31 @@ export interface Reassignments {
     removing: number[];
     copied_bytes: number | null;
     total_bytes: number | null;
+  }[];
+}
+
+export type LinkStage = "copying" | "draining" | "sealed" | "promoted";
+
+/** GET /v1/links gives {items} of these. */
+export interface Link {
+  name: string;
+  source: string;
+  state: LinkStage;
+  throttle_bytes_per_second: number | null;
+  lag: number | null;
+  bytes_per_second: number;
+  seconds_left: number | null;
+  stopped_partitions: number;
+  groups: number;
+  groups_synced_ms: number | null;
+  problems: string[];
+  waiting_for: string[];
+  not_copied: { kind: string; name: string; reason: string }[];
+  topics: {
+    name: string;
+    state: LinkStage;
+    lag: number | null;
+    partitions: { partition: number; state: string; cause: string | null }[];
   }[];
 }
 

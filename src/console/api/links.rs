@@ -1,0 +1,28 @@
+//! Lists the links with their progress.
+
+use serde::Serialize;
+
+use crate::client::Cluster;
+use crate::console::{ApiError, Json, Need, Session};
+use crate::mirror::api::{LinkStatus, status};
+use crate::security::acl::{CLUSTER, Operation, ResourceType};
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Links {
+    items: Vec<LinkStatus>,
+}
+
+pub(super) async fn list(session: Session) -> Result<Json<Links>, ApiError> {
+    if !session.may(Operation::Alter, ResourceType::Cluster, CLUSTER) {
+        session.require(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)?;
+    }
+    if session.state().image().links().iter().len() == 0 {
+        return Ok(Json(Links::default()));
+    }
+    Ok(Json(session.kafka(Need::Describe, all).await?))
+}
+
+fn all(cluster: &mut Cluster) -> Result<Links, ApiError> {
+    let (items, _) = status(cluster, None)?;
+    Ok(Links { items })
+}
