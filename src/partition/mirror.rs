@@ -230,7 +230,8 @@ impl Cursor {
         let is_compacted = rules.tombstone_retention_ms.is_some();
         let theirs = Fingerprint::of(first);
         if is_compacted && (theirs.base_offset > last.last_offset || theirs.is_filler()) {
-            return Ok(0);
+            let is_known = theirs.last_offset <= last.last_offset;
+            return Ok(if is_known { first.len() } else { 0 });
         }
         match last.likeness(&theirs) {
             Likeness::Same => Ok(first.len()),

@@ -58,7 +58,8 @@ impl Partitions {
         setup: PartitionSetup,
     ) -> Result<Partition<ShardDisk>, String> {
         if self.0.incarnation.get().is_none() {
-            return Partition::open(&store.storage, setup).await;
+            // Boxed here and below, or the futures nest deeper than the compiler allows.
+            return Box::pin(Partition::open(&store.storage, setup)).await;
         }
         let is_replicated = self
             .0
@@ -85,12 +86,13 @@ impl Partitions {
         // One too many shows that the replay has exceeded the budget.
         budget.count_max += 1;
         let was_mirror = self.0.image.borrow().links().was_mirror(key);
-        Partition::open_linked(
+        let bound = ReplayBound::Budget(budget);
+        Box::pin(Partition::open_linked(
             &store.storage,
             setup,
-            ReplayBound::Budget(budget),
+            bound,
             was_mirror,
-        )
+        ))
         .await
     }
 
