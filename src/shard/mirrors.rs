@@ -298,7 +298,7 @@ impl PartitionCall for AppendMirrored {
                         traffic.in_bytes += bytes;
                         traffic.in_records += records;
                     });
-                    let log_start = partition.log_start();
+                    let log_start = partition.earliest_offset();
                     waits.push((
                         partition.commit_wait(CommitTarget::Records(from), None),
                         partition,

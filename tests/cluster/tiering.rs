@@ -1,6 +1,7 @@
 //! Tiered storage, in a directory. The ignored tests repeat some with MinIO.
 
 use std::fs;
+use std::process::Command;
 
 use kafka_protocol::ResponseError::KafkaStorageError;
 use rdkafka::Message;
@@ -431,6 +432,53 @@ fn a_cluster_comes_back_from_its_store_alone() {
         again["cluster_id"].as_str().unwrap()
     ));
     wait_equal("the adopted objects", 0, || store.logs().len());
+}
+
+/// `tests/fixtures/tier/README.md` says what it holds.
+#[test]
+fn a_store_of_the_first_format_is_restored() {
+    let (cluster, store) = start(1, directory);
+    let fixture = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/tier/store-1.tar.gz"
+    );
+    let mut tar = Command::new("tar");
+    tar.args(["-xzf", fixture, "-C"]).arg(store.root());
+    assert!(tar.status().unwrap().success());
+    let report = cluster.json("tier restore --all");
+    assert_eq!(report["acls_and_quotas"], 2, "{report}");
+    assert_eq!(report["group_configs"], 1, "{report}");
+    assert!(cluster.run("tier verify").contains("intact"));
+    let consumer = clients::consumer(&cluster.bootstrap(), "t", 1);
+    let mut values = Vec::new();
+    clients::consume(&consumer, 3, PATIENCE, |it| {
+        values.push(it.payload().unwrap().to_vec())
+    });
+    assert_eq!(values, [&b"plain"[..], b"committed", b"last"]);
+    wait_equal("the group's offset", (0, 2), || {
+        groups::committed(&mut cluster[1].wire(), "g", "t", 0)
+    });
+}
+
+#[test]
+fn a_tiered_mirror_follows_its_sources_log_start() {
+    let (source, _source_store) = start(1, directory);
+    let (cluster, store) = start(1, directory);
+    source.create("t", &[1], TIERED);
+    fill(&source, 1);
+    cluster.run(&format!("link create l --source {}", source.bootstrap()));
+    wait_equal("the copy", 3, || cluster.offset("t", calls::LATEST));
+    cluster.run("topic alter t -c remote.storage.enable=true -c local.retention.bytes=1");
+    fill(&source, 9);
+    wait_local_start(&cluster, 27);
+    assert_eq!(bases(&read(&cluster[1], 0, 30)), every_batch(0, 30));
+    source.run("topic delete-records t --before 18 --yes");
+    wait_equal("the log start", 18, || cluster.offset("t", EARLIEST));
+    wait_equal("the objects", 1, || store.logs().len());
+    cluster.run("link promote l --yes");
+    fill(&cluster, 3);
+    wait_local_start(&cluster, 36);
+    assert_eq!(bases(&read(&cluster[1], 18, 39)), every_batch(18, 39));
 }
 
 #[test]

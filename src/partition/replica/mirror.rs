@@ -66,7 +66,7 @@ impl<D: Disk> Partition<D> {
         }
         Ok(MirrorPosition {
             leader_epoch,
-            log_start,
+            log_start: self.earliest_offset(),
             end,
             last: last.filter(|it| !it.is_filler() && it.last_offset.next() == end),
             is_blank,
@@ -87,8 +87,11 @@ impl<D: Disk> Partition<D> {
         let source_start = append.source_start;
         let placed = self.place_mirrored(append, now);
         self.replication.wake_watchers();
-        if (self.log_start().next()..=self.high_watermark()).contains(&source_start) {
-            self.delete_records(Some(source_start))?;
+        if (self.earliest_offset().next()..=self.high_watermark()).contains(&source_start) {
+            match self.tier() {
+                Some(_) => self.follow_source_start(source_start),
+                None => _ = self.delete_records(Some(source_start))?,
+            }
         }
         placed
     }

@@ -41,6 +41,8 @@ pub(super) struct Tiered {
     pub is_copy_delayed: bool,
     /// Since when a segment is due and none was uploaded.
     pub lagging_since: Option<Duration>,
+    /// Of a mirror: its source's log start, which the leader commits as its own.
+    pub source_start: Offset,
     pub retry_at: Duration,
     pub backoff: Duration,
 }
@@ -90,6 +92,7 @@ impl<D: Disk> Partition<D> {
                     needs_manifest: false,
                     is_copy_delayed: false,
                     lagging_since: None,
+                    source_start: Offset::ZERO,
                     retry_at: Duration::ZERO,
                     backoff: Duration::ZERO,
                 }));
@@ -100,6 +103,10 @@ impl<D: Disk> Partition<D> {
     pub(super) fn with_tiered<T>(&self, change: impl FnOnce(&mut Tiered) -> T) -> Option<T> {
         let mut replication = self.replication.state.borrow_mut();
         replication.tiered.as_deref_mut().map(change)
+    }
+
+    pub(super) fn follow_source_start(&self, start: Offset) {
+        self.with_tiered(|it| it.source_start = start);
     }
 
     /// Whether an unclean election or a lost tail has left this log without the last tiered record. Leading from it
@@ -142,7 +149,10 @@ impl<D: Disk> Partition<D> {
             true => self.high_watermark(),
             false => tier.end.offset.min(self.high_watermark()),
         };
-        let expired = self.log.expiry(retention, uploaded(tier), now).await?;
+        // A link compares a mirror's last batch with the source's.
+        let kept_from = self.log_end().plus(-i64::from(self.is_mirror()));
+        let end = uploaded(tier).min(kept_from.max(Offset::ZERO));
+        let expired = self.log.expiry(retention, end, now).await?;
         if let Some(tier) = self.tier()
             && !self.log.is_truncating()
         {

@@ -207,6 +207,10 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         // This only rolls the active segment.
         let rolled = log.expiry(idle, replica.high_watermark(), now).await;
         rolled.map_err(|error| error.to_string())?;
+        let source_start = replica.with_tiered(|it| it.source_start);
+        if let Some(start) = source_start.filter(|it| *it > tier.start && replica.is_mirror()) {
+            return self.commit_start(start).await;
+        }
         let Some(retention) = replica.retention() else {
             return Ok(());
         };
