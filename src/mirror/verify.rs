@@ -25,6 +25,7 @@ use crate::storage::log_manager::PartitionKey;
 
 /// A request returns what it has after this time.
 const TIME_MAX: Duration = Duration::from_secs(2);
+const EMPTY_FETCHES_MAX: u32 = 20;
 const READ_BYTES: usize = 2 << 20;
 
 /// Goes on with the partitions in their order. An error says nothing about the data.
@@ -150,13 +151,26 @@ impl Sides<'_> {
             bytes: READ_BYTES as i32,
             partition_bytes: READ_BYTES as i32,
         };
-        let mut fetched = self.source.ask(self.address, |client| {
-            client.set_response_bytes_max(RESPONSE_BYTES_MAX);
-            client.fetch_from_source(&wanted, limits)
-        })?;
-        // A source that throttles its client responds with no partitions.
-        let Some(theirs) = fetched.pop().flatten() else {
-            return Ok(());
+        let mut attempts = 0;
+        let theirs = loop {
+            let mut fetched = self.source.ask(self.address, |client| {
+                client.set_response_bytes_max(RESPONSE_BYTES_MAX);
+                client.fetch_from_source(&wanted, limits)
+            })?;
+            // A source that throttles its client responds with no partitions.
+            let Some(it) = fetched.pop().flatten() else {
+                return Ok(());
+            };
+            // A tiered one has no batches while it waits for its store.
+            if it.error_code != 0 || !it.batches.is_empty() || it.high_watermark <= from {
+                break it;
+            }
+            attempts += 1;
+            if attempts == EMPTY_FETCHES_MAX {
+                return Err(format!(
+                    "the source returns nothing for offset {from}; if the topic is tiered there, check its object store"
+                ));
+            }
         };
         let ours = self.host.shards.read(self.key, Offset(from), READ_BYTES);
         if theirs.error_code != 0 || ours.is_err() {

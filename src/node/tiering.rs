@@ -102,7 +102,9 @@ fn image_in_charge(state: &AdminState) -> Option<Arc<MetadataImage>> {
 }
 
 async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
-    let (mut saved, mut version) = (None, None);
+    /// A write of the node that was in charge before may arrive for so long.
+    const REPEAT_AFTER: Duration = Duration::from_secs(120);
+    let (mut saved, mut version, mut repeat_at) = (None, None, None);
     loop {
         sleep(TICK).await;
         let Some((image, config)) = image_in_charge(state).zip(state.config()) else {
@@ -111,11 +113,12 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
         };
         let tiers = image.tiers();
         let is_unused = tiers.topics.is_empty() && tiers.purges.is_empty() && saved.is_none();
-        if is_unused || version == Some(image.version()) {
+        let must_repeat = repeat_at.is_some_and(|at| Instant::now() >= at);
+        if is_unused || (version == Some(image.version()) && !must_repeat) {
             continue;
         }
         let current = catalog_of(&image, &config);
-        if saved.as_ref() != Some(&current) {
+        if saved.as_ref() != Some(&current) || must_repeat {
             let bytes = catalog::encode(&current, TimestampMs::now().0);
             let key = catalog::catalog_key(image.cluster_id());
             if bucket.put(key, bytes).await.is_err() {
@@ -123,6 +126,10 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
                 continue;
             }
         }
+        repeat_at = match saved {
+            None => Some(Instant::now() + REPEAT_AFTER),
+            Some(_) => repeat_at.filter(|_| !must_repeat),
+        };
         (saved, version) = (Some(current), Some(image.version()));
     }
 }

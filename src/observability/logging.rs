@@ -66,9 +66,13 @@ pub(crate) fn init_with(format: LogFormat) {
 }
 
 /// Dependencies dump what they send and receive at DEBUG and TRACE, OAuth secrets and tokens included. No filter can
-/// enable those levels for them.
+/// enable those levels for them. `object_store` logs each retry at INFO, without a limit.
 fn may_be_logged(metadata: &Metadata<'_>) -> bool {
-    *metadata.level() <= Level::INFO || levels::is_own_target(metadata.target())
+    let level_max = match metadata.target().starts_with("object_store") {
+        true => Level::WARN,
+        false => Level::INFO,
+    };
+    *metadata.level() <= level_max || levels::is_own_target(metadata.target())
 }
 
 /// Ends the process with a last line, which no log level hides.

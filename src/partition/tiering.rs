@@ -30,9 +30,8 @@ use crate::storage::Retention;
 use crate::storage::log::Expiry;
 use crate::storage::log_manager::PartitionKey;
 use crate::tier::cache::{Cache, Host};
-use crate::tier::keys::{Place, Stamp};
+use crate::tier::keys::{MANIFEST, Stamp};
 use crate::tier::manifest::Manifest;
-use crate::tier::store::Listed;
 
 /// Of one core.
 const UPLOADS_MAX: usize = 4;
@@ -157,27 +156,47 @@ pub(super) fn expiry(
     expired
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Garbage {
-    /// No later manifest can list them: it takes its objects from this one, or has its own, higher stamp.
+/// Sorts the listed keys of one partition.
+#[derive(Debug)]
+pub(super) struct Garbage {
+    committed: Option<Stamp>,
+    /// A replaced manifest, which replicas with an older image may still read.
+    spared: Option<Stamp>,
+    /// An attempt uploads at most one object, so its stamp names that.
+    live_objects: BTreeSet<Stamp>,
+    /// No later manifest can list them: it takes its objects from the committed one, or has its own, higher stamp.
     pub deletable: Vec<String>,
     /// Whether there are objects of later attempts. A new manifest makes them deletable.
     pub has_uncommitted: bool,
 }
 
-pub(crate) fn garbage(listed: Vec<Listed>, committed: Option<&Manifest>, place: &Place) -> Garbage {
-    let live = committed.map(|it| it.keys(place)).unwrap_or_default();
-    let mut garbage = Garbage::default();
-    for Listed { key, .. } in listed {
-        let Some(stamp) = Stamp::of_key(&key).filter(|_| !live.contains(&key)) else {
-            continue;
-        };
-        match committed.is_some_and(|it| stamp < it.stamp || flaw!(DeleteUncommittedObjects)) {
-            true => garbage.deletable.push(key),
-            false => garbage.has_uncommitted = true,
+impl Garbage {
+    pub fn new(committed: Option<&Manifest>, spared: Option<Stamp>) -> Self {
+        let objects = committed.into_iter().flat_map(|it| &it.objects);
+        Self {
+            committed: committed.map(|it| it.stamp),
+            spared,
+            live_objects: objects.map(|it| it.stamp).collect(),
+            deletable: Vec::new(),
+            has_uncommitted: false,
         }
     }
-    garbage
+
+    pub fn consider(&mut self, key: String) {
+        let Some(stamp) = Stamp::of_key(&key) else {
+            return;
+        };
+        let is_object = key.ends_with(".log") || key.ends_with(".meta");
+        if (is_object && self.live_objects.contains(&stamp))
+            || (key.ends_with(MANIFEST) && [self.committed, self.spared].contains(&Some(stamp)))
+        {
+            return;
+        }
+        match (self.committed).is_some_and(|it| stamp < it || flaw!(DeleteUncommittedObjects)) {
+            true => self.deletable.push(key),
+            false => self.has_uncommitted = true,
+        }
+    }
 }
 
 #[cfg(test)]

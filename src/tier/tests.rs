@@ -219,8 +219,9 @@ fn mock(respond: fn(&str, usize) -> (u16, String)) -> (String, Heads) {
             let (status, body) = respond(&head, number);
             seen.lock().unwrap().push(head);
             let length = body.len();
-            let head =
-                format!("HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {length}");
+            let head = format!(
+                "HTTP/1.1 {status} -\r\nconnection: close\r\nlocation: /moved\r\ncontent-length: {length}"
+            );
             let _ = write!(&stream, "{head}\r\n\r\n{body}");
         }
     });
@@ -319,4 +320,21 @@ fn an_instance_role_comes_from_the_address_that_the_setting_names() {
     assert_eq!(block_on(bucket.list("t".to_owned())).unwrap().len(), 1);
     assert!(asked.lock().unwrap()[0].starts_with("PUT /latest/api/token"));
     assert!(heads.lock().unwrap()[0].contains("role-id/"));
+}
+
+#[test]
+fn a_redirect_is_not_followed() {
+    let (url, heads) = mock(|_, _| (307, String::new()));
+    let found = read(&s3(url, keys()), "a", None);
+    assert!(
+        matches!(found, Err(StoreError::Unavailable(_))),
+        "{found:?}"
+    );
+    assert!(
+        heads
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|it| !it.contains("/moved"))
+    );
 }

@@ -434,6 +434,70 @@ fn a_cluster_comes_back_from_its_store_alone() {
     wait_equal("the adopted objects", 0, || store.logs().len());
 }
 
+#[test]
+fn a_replica_with_another_store_keeps_its_records() {
+    let (mut cluster, _store) = start(3, directory);
+    let other = ObjectStore::directory();
+    cluster[2].stop();
+    other.configure(&mut cluster[2]);
+    cluster[2].start();
+    cluster.wait_healthy();
+    cluster.create("t", &[1, 2, 3], TIERED);
+    fill(&cluster, 7);
+    cluster[2].wait_log(&["do all nodes have the same store?"]);
+    wait_until("one local segment", || {
+        cluster[3].segments("t-0").len() == 1
+    });
+    assert_eq!(bases(&read(&cluster[2], 0, 21)), every_batch(0, 21));
+}
+
+#[test]
+fn a_new_replica_joins_without_the_manifest() {
+    let (cluster, store) = start(3, directory);
+    cluster.create("t", &[1], TIERED);
+    fill(&cluster, 4);
+    wait_local_start(&cluster, 9);
+    fs::remove_file(&store.objects("manifest")[0]).unwrap();
+    assert_eq!(cluster[1].reassign("t", 0, Some(&[1, 2])), 0);
+    cluster.wait_state("t", 1, &[1, 2]);
+}
+
+#[test]
+fn uploads_that_older_metadata_lacks_are_taken_over() {
+    let (mut cluster, store) = start(1, directory);
+    cluster.create("t", &[1], TIERED);
+    fill(&cluster, 4);
+    wait_local_start(&cluster, 9);
+    cluster[1].stop();
+    let path = cluster[1].data_dir.join("metadata/quorum.log");
+    let older = fs::read(&path).unwrap();
+    cluster[1].start();
+    fill(&cluster, 6);
+    wait_local_start(&cluster, 27);
+    cluster[1].stop();
+    fs::write(&path, older).unwrap();
+    cluster[1].start();
+    cluster[1].wait_log(&["uploads that the metadata lacked"]);
+    fill(&cluster, 3);
+    wait_local_start(&cluster, 36);
+    wait_equal("the manifests", 1, || store.objects("manifest").len());
+    assert_eq!(bases(&read(&cluster[1], 0, 39)), every_batch(0, 39));
+}
+
+#[test]
+fn a_cluster_does_not_restore_its_own_topic() {
+    let (cluster, store) = start(1, directory);
+    cluster.create("t", &[1], TIERED);
+    wait_until("the catalog", || !store.objects("metadata").is_empty());
+    let status = cluster[1].status();
+    let id = status["cluster_id"].as_str().unwrap();
+    let refusal = failure_of(
+        &cluster,
+        &format!("tier restore t --as u --from-cluster {id}"),
+    );
+    assert!(refusal.contains("a topic of this cluster"), "{refusal}");
+}
+
 /// `tests/fixtures/tier/README.md` says what it holds.
 #[test]
 fn a_store_of_the_first_format_is_restored() {

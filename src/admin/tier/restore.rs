@@ -254,7 +254,11 @@ impl<S: Store> Restore<'_, S> {
         let offsets: Vec<_> = offsets.collect();
         let mut partitions = Vec::new();
         for index in (0..saved.partition_count).filter(|_| saved.is_tiered) {
-            let state = self.newest_state(saved, index, report).await?;
+            // The former cluster's manifests may be gone by now.
+            let state = match self.adopted_state(name, index) {
+                Some(state) => Some(state),
+                None => self.newest_state(saved, index, report).await?,
+            };
             restored.states.extend(state.map(|it| (index, it)));
             let end = state.map_or(Offset::ZERO, |it| it.end.offset);
             let known_end = progress.high_watermarks.get(&(saved.id, index));
@@ -288,6 +292,12 @@ impl<S: Store> Restore<'_, S> {
             replication_factor,
             partitions,
         })
+    }
+
+    fn adopted_state(&self, topic: &str, partition: i32) -> Option<TierState> {
+        let key = self.image.topic(topic)?.key(partition);
+        let is_adopted = self.image.tier_place(key).origins.last()?.is_adopted;
+        self.image.tier(key).filter(|_| is_adopted)
     }
 
     /// Without the states of its partitions.

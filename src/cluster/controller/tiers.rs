@@ -170,6 +170,14 @@ fn restore(
         return Err(ControllerErrorKind::InvalidRequest
             .with("Another topic has adopted these objects, and may delete them."));
     }
+    let is_own = |it: &Origin| {
+        image.topic_by_id(it.topic_id).is_some() || tiers.purges.contains_key(&it.topic_id)
+    };
+    if restored.origins.iter().any(is_own) {
+        return Err(ControllerErrorKind::InvalidRequest.with(
+            "These objects belong to a topic of this cluster, which deletes them. Restore it in another cluster.",
+        ));
+    }
     let decision = topics::create_topics(image, vec![restored.topic.clone()], context);
     if let Reply::TopicsCreated(results) = decision.reply {
         results.into_iter().try_for_each(|it| it.result.map(drop))?;
@@ -206,9 +214,7 @@ fn adopt(image: &MetadataImage, cluster_id: &str) -> Result<Vec<MetadataEntry>, 
     for (&id, tier) in &image.tiers().topics {
         let mut origins = tier.origins.clone();
         for origin in origins.iter_mut().filter(|it| it.cluster_id == cluster_id) {
-            let is_in_use =
-                cluster_id == &**image.cluster_id() && image.topic_by_id(origin.topic_id).is_some();
-            if !sources.insert(origin.topic_id) || is_in_use {
+            if !sources.insert(origin.topic_id) {
                 let name = image.topic_by_id(id).map_or("", |it| &*it.name);
                 return refuse(format!(
                     "Topic '{name}' shares its objects with another topic of this cluster, so nothing was adopted."

@@ -130,11 +130,12 @@ impl<D: Disk> Partition<D> {
         Ok(Break(CountedRead { read, records }))
     }
 
-    /// While the image's manifest is being loaded, the one before it.
+    /// While the image's manifest is being loaded, the one before it. That hides a failure only if it has `needed`.
     fn cached_manifest<H: TierHost>(
         &self,
         cache: &Cache<H>,
         place: &Place,
+        needed: Offset,
     ) -> Result<Option<Arc<Manifest>>, StoreError> {
         let known = self.known_manifest();
         let stamp = self.tier().and_then(|it| it.manifest);
@@ -147,7 +148,7 @@ impl<D: Disk> Partition<D> {
                 self.keep_manifest(&manifest);
                 Ok(Some(manifest))
             }
-            Err(error) if known.is_none() => Err(error),
+            Err(error) if known.as_ref().is_none_or(|it| it.end <= needed) => Err(error),
             Ok(None) | Err(_) => Ok(known),
         }
     }
@@ -158,7 +159,7 @@ impl<D: Disk> Partition<D> {
         place: &Place,
         offset: Offset,
     ) -> Result<ControlFlow<Option<Hit>, Offset>, StoreError> {
-        let manifest = self.cached_manifest(cache, place)?;
+        let manifest = self.cached_manifest(cache, place, offset)?;
         let objects = manifest
             .as_ref()
             .map_or(&[][..], |it| it.objects_from(offset));
@@ -223,14 +224,14 @@ impl<D: Disk> Partition<D> {
                 continue;
             }
             let local = local?;
-            let place = self.with_tiered(|it| Arc::clone(&it.place));
-            let Some((tier, place)) = self.tier().zip(place).filter(|_| starts.0 < starts.1) else {
+            let Some(tier) = self.tier().filter(|_| starts.0 < starts.1) else {
                 return Ok(Some(local));
             };
+            let place = self.with_tiered(|it| Arc::clone(&it.place));
             let search = Search {
                 replica: self,
                 tiering: tiering.ok_or_else(no_store)?,
-                place,
+                place: place.ok_or(PartitionError::NotLeader)?,
                 offsets: starts.0..starts.1,
                 deadline,
             };
@@ -299,7 +300,8 @@ impl<D: Disk, H: TierHost> Search<'_, D, H> {
         }
         let cache = &self.tiering.cache;
         let manifest = cache.wait(self.deadline, || {
-            let manifest = self.replica.cached_manifest(cache, &self.place)?;
+            let last = self.offsets.end.plus(-1);
+            let manifest = self.replica.cached_manifest(cache, &self.place, last)?;
             Ok(manifest.filter(|it| it.end >= self.offsets.end))
         });
         let manifest = manifest.await?;

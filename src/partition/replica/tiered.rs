@@ -17,7 +17,8 @@ use crate::io::disk::Disk;
 use crate::observability::snapshot::TierSnapshot;
 use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
 use crate::storage::Retention;
-use crate::tier::keys::Place;
+use crate::tier::inspect::newest_manifest;
+use crate::tier::keys::{Place, Stamp};
 use crate::tier::manifest::{Manifest, Object};
 use crate::tier::store::{Store, StoreError};
 
@@ -37,6 +38,12 @@ pub(super) struct Tiered {
     pub check_at: Duration,
     pub sweep_at: Duration,
     pub needs_manifest: bool,
+    /// The manifest before the committed one, and until when it is not deleted.
+    pub replaced: Option<(Stamp, Duration)>,
+    /// The leader has seen that the store is not ahead of the image.
+    pub knows_all_commits: bool,
+    /// As of the last local retention.
+    pub is_short_of_space: bool,
     /// The next segment waits for `remote.copy.lag.*`.
     pub is_copy_delayed: bool,
     /// Since when a segment is due and none was uploaded.
@@ -90,6 +97,9 @@ impl<D: Disk> Partition<D> {
                     check_at: Duration::ZERO,
                     sweep_at: Duration::ZERO,
                     needs_manifest: false,
+                    replaced: None,
+                    knows_all_commits: false,
+                    is_short_of_space: false,
                     is_copy_delayed: false,
                     lagging_since: None,
                     source_start: Offset::ZERO,
@@ -136,7 +146,11 @@ impl<D: Disk> Partition<D> {
         is_short_of_space: bool,
         now: TimestampMs,
     ) -> io::Result<()> {
-        let Some((tier, config)) = self.tier().zip(self.with_tiered(|it| it.config)) else {
+        let config = self.with_tiered(|it| {
+            it.is_short_of_space = is_short_of_space;
+            it.config
+        });
+        let Some((tier, config)) = self.tier().zip(config) else {
             return Ok(());
         };
         let retention = Retention {
@@ -147,6 +161,8 @@ impl<D: Disk> Partition<D> {
         };
         let uploaded = |tier: TierState| match flaw!(DeleteBeforeUpload) {
             true => self.high_watermark(),
+            // This node may have another store than the leader, such as a directory that is not shared.
+            false if self.known_manifest().is_none() => tier.start.min(self.high_watermark()),
             false => tier.end.offset.min(self.high_watermark()),
         };
         // A link compares a mirror's last batch with the source's.
@@ -184,7 +200,7 @@ impl<D: Disk> Partition<D> {
         };
         let has_work = match self.is_leader() {
             true => self.has_leader_work(now),
-            false => awaits_reset || self.restart().is_some(),
+            false => awaits_reset || self.restart().is_some() || self.unread_tier().is_some(),
         };
         has_work && now >= retry_at
     }
@@ -201,8 +217,22 @@ impl<D: Disk> Partition<D> {
             self.reset_to_lead(&*tiering.host).await?;
         } else if let Some(restart) = self.restart() {
             self.reset_to_follow(&*tiering.host, restart).await?;
+        } else if let Some((tier, place)) = self.unread_tier() {
+            let loaded = self.load_manifest(tiering.host.store(), &place, tier).await;
+            loaded.map_err(|error| match error {
+                StoreError::Missing(_) => format!(
+                    "{error}, so this replica keeps its local records; do all nodes have the same store?"
+                ),
+                _ => error.to_string(),
+            })?;
         }
         Ok(false)
+    }
+
+    /// If there are remote records, and this replica has not read any of their manifests.
+    fn unread_tier(&self) -> Option<(TierState, Arc<Place>)> {
+        let place = self.with_tiered(|it| it.manifest.is_none().then(|| Arc::clone(&it.place)))?;
+        self.tier().filter(TierState::has_records).zip(place)
     }
 
     pub(in crate::partition) fn end_tier_work(
@@ -244,7 +274,9 @@ impl<D: Disk> Partition<D> {
     }
 
     pub(super) fn keep_manifest(&self, manifest: &Arc<Manifest>) {
-        if self.tier().and_then(|it| it.manifest) == Some(manifest.stamp) {
+        let (stamp, known) = (manifest.stamp, self.known_manifest().map(|it| it.stamp));
+        let named = self.tier().and_then(|it| it.manifest);
+        if named.is_some_and(|it| it.generation == stamp.generation) && known < Some(stamp) {
             self.with_tiered(|it| it.manifest = Some(Arc::clone(manifest)));
         }
     }
@@ -316,9 +348,19 @@ impl<D: Disk> Partition<D> {
         let Some(place) = place.filter(|_| tier.has_records()) else {
             return Ok((tier.end, None));
         };
-        let manifest = self.load_manifest(host.store(), &place, tier).await?;
+        let manifest = match self.load_manifest(host.store(), &place, tier).await {
+            Ok(manifest) => manifest,
+            Err(error @ StoreError::Unavailable(_)) => return Err(error),
+            Err(error) => {
+                let successor = Box::pin(successor(host.store(), &place, tier)).await?;
+                if successor.is_none() {
+                    error!(%error, "going on without the idempotent producers that wrote last below offset {}", tier.end.offset);
+                }
+                successor
+            }
+        };
         let object = manifest.and_then(|it| it.objects_from(from.plus(-1)).first().copied());
-        let Some(object) = object else {
+        let Some(object) = object.filter(|it| Some(it.stamp) <= tier.manifest) else {
             return Ok((tier.end, None));
         };
         let end = LogEnd {
@@ -326,6 +368,19 @@ impl<D: Disk> Partition<D> {
             offset: object.end,
         };
         Ok((end, producers_after(host.store(), &place, &object).await?))
+    }
+}
+
+/// A later manifest than the one that `tier` names, which may have been deleted for it.
+async fn successor(
+    store: &impl Store,
+    place: &Place,
+    tier: TierState,
+) -> Result<Option<Arc<Manifest>>, StoreError> {
+    match newest_manifest(store, place).await {
+        Ok(Some((it, _))) if Some(it.stamp) > tier.manifest => Ok(Some(Arc::new(it))),
+        Err(error @ StoreError::Unavailable(_)) => Err(error),
+        Ok(_) | Err(_) => Ok(None),
     }
 }
 

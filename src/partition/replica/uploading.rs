@@ -1,10 +1,14 @@
 //! The leader of a tiered partition: retention, uploads, manifests and the deletion of garbage, one step at a time.
 //! Each step begins from the image, so after a failure nothing has to be undone.
 
+mod lost_commits;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_lite::future::or;
+use tracing::warn;
 
 use super::tiered::producers_after;
 use super::{Partition, bytes_of};
@@ -16,15 +20,16 @@ use crate::cluster::reports::LogEnd;
 use crate::config::tier::TierConfig;
 use crate::io::disk::Disk;
 use crate::partition::replayed::Replayed;
-use crate::partition::tiering::{self, Span, TierHost, Tiering};
+use crate::partition::tiering::{self, Garbage, Span, TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
 use crate::storage::{BatchView, DerivedState, Retention};
 use crate::tier::keys::{Place, Stamp};
 use crate::tier::manifest::{Manifest, Meta, Object};
-use crate::tier::store::{Store, Upload};
+use crate::tier::store::{Store, StoreError, Upload};
 
 /// What the core reads and checks between two pauses.
 const READ_BYTES: u64 = 256 << 10;
+const KEYS_PER_PAUSE: usize = 1024;
 
 /// One step of the leader of one epoch.
 struct Step<'a, D: Disk, H> {
@@ -54,6 +59,7 @@ impl<D: Disk> Partition<D> {
         let has_work = self.with_tiered(|it| {
             if std::mem::replace(&mut it.epoch, epoch) != epoch {
                 (it.check_at, it.sweep_at, it.lagging_since) = (now, now, None);
+                it.knows_all_commits = false;
             }
             let is_due = has_segment && !it.config.is_copy_disabled && !it.is_copy_delayed;
             it.lagging_since = is_due.then(|| it.lagging_since.unwrap_or(now));
@@ -134,7 +140,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         // Records may have been deleted while the first commit was under way.
         let local_start = replica.log_start();
         let Some(tier) = replica.tier().filter(|it| it.end.offset >= local_start) else {
-            return self.commit_start(local_start).await.map(|()| true);
+            return self.begin_at(local_start).await.map(|()| true);
         };
         let store = self.host.store();
         let manifest = replica.load_manifest(store, &self.place, tier).await;
@@ -152,6 +158,12 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             let known = manifest.as_ref().ok().and_then(|it| it.as_deref());
             checked = self.apply_retention(tier, known).await;
         }
+        if let Err(error @ StoreError::Unavailable(_)) = &manifest {
+            return Err(error.to_string());
+        }
+        if Box::pin(self.recover_commits(manifest.is_err())).await? {
+            return Ok(true);
+        }
         let manifest = manifest?;
         let extended = self.extend(manifest.as_deref()).await;
         if extended.is_err() {
@@ -159,6 +171,21 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         }
         let swept = self.sweep().await;
         checked.and(swept).and(extended)
+    }
+
+    /// Commits the first state, or one that gives up a tier which ends below the local log.
+    async fn begin_at(&self, local_start: Offset) -> Result<(), String> {
+        if local_start > Offset::ZERO && Box::pin(self.recover_commits(false)).await? {
+            return Ok(());
+        }
+        if let Some(tier) = self.replica.tier().filter(TierState::has_records) {
+            if tier.end.offset >= local_start {
+                return Ok(());
+            }
+            warn!(dir = %self.replica.log.dir().display(), tier_end = %tier.end.offset, %local_start,
+                "the leader lacks the records behind the tier end, so the log now starts with its own");
+        }
+        self.commit_start(local_start).await
     }
 
     fn stamp(&self) -> Result<Stamp, String> {
@@ -257,11 +284,19 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             |it: &Manifest| it.start < tier.start || it.stamp.generation != self.place.generation;
         let needs_manifest = previous.is_some_and(is_outdated)
             || replica.with_tiered(|it| it.needs_manifest) == Some(true);
-        let permit = match self.is_upload_due(tier).await? {
-            true => Some(self.tiering.uploads.acquire(1).await),
-            false if needs_manifest => None,
-            false => return Ok(false),
-        };
+        let mut permit = None;
+        if self.is_upload_due(tier).await? {
+            // Retention must not wait for the uploads of other partitions.
+            let check_is_due = async {
+                self.host.sleep(self.tiering.settings.task_interval).await;
+                None
+            };
+            let acquired = async { Some(self.tiering.uploads.acquire(1).await) };
+            permit = or(acquired, check_is_due).await;
+        }
+        if permit.is_none() && !needs_manifest {
+            return Ok(false);
+        }
         let tier = self.tier()?;
         if tier.manifest != previous.map(|it| it.stamp) {
             return Ok(true);
@@ -287,10 +322,20 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         drop(permit);
         epochs.truncate_from_start(tier.start);
         next.epochs = epochs.entries().to_vec();
+        self.commit_manifest(&Arc::new(next), tier.manifest).await?;
+        Ok(true)
+    }
+
+    async fn commit_manifest(
+        &self,
+        next: &Arc<Manifest>,
+        previous: Option<Stamp>,
+    ) -> Result<(), String> {
+        let (replica, stamp) = (self.replica, next.stamp);
         let key = self.place.manifest_key(stamp);
         self.host.store().put(key, next.encode()).await?;
         let update = TierUpdate::Manifest {
-            previous: tier.manifest,
+            previous,
             end: LogEnd {
                 epoch: next.end_epoch,
                 offset: next.end,
@@ -300,10 +345,14 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         };
         self.commit(stamp, update, |it| it.manifest == Some(stamp))
             .await?;
-        replica.keep_manifest(&Arc::new(next));
-        replica.with_tiered(|it| (it.needs_manifest, it.lagging_since) = (false, None));
+        replica.keep_manifest(next);
+        let spared_until = self.host.now() + self.tiering.settings.sweep_delay;
+        replica.with_tiered(|it| {
+            (it.needs_manifest, it.lagging_since) = (false, None);
+            it.replaced = previous.map(|stamp| (stamp, spared_until));
+        });
         self.sweep_soon();
-        Ok(true)
+        Ok(())
     }
 
     async fn is_upload_due(&self, tier: TierState) -> Result<bool, String> {
@@ -313,6 +362,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             return Ok(false);
         };
         let mut is_due = config.copy_lag_ms == Some(0)
+            || self.replica.with_tiered(|it| it.is_short_of_space) == Some(true)
             || (config.copy_lag_bytes).is_some_and(|lag| log.bytes_from(end).at_least >= lag);
         if let Some(lag_ms) = config.copy_lag_ms.filter(|_| !is_due) {
             let newest = log.segment_time(tier.end.offset).await;
@@ -469,10 +519,19 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         for prefix in self.place.prefixes(|it| it.is_adopted) {
             listed.extend(store.list(prefix).await?);
         }
-        let garbage = tiering::garbage(listed, manifest.as_deref(), &self.place);
+        let replaced = replica.with_tiered(|it| it.replaced).flatten();
+        let spared = replaced.filter(|(_, until)| now < *until);
+        let mut garbage = Garbage::new(manifest.as_deref(), spared.map(|it| it.0));
+        for (count, it) in listed.into_iter().enumerate() {
+            garbage.consider(it.key);
+            if (count + 1).is_multiple_of(KEYS_PER_PAUSE) {
+                self.host.pause().await;
+            }
+        }
         store.delete(garbage.deletable).await?;
+        let next_at = now.saturating_add(settings.sweep_interval);
         replica.with_tiered(|it| {
-            it.sweep_at = now.saturating_add(settings.sweep_interval);
+            it.sweep_at = spared.map_or(next_at, |(_, until)| until.min(next_at));
             it.needs_manifest = garbage.has_uncommitted;
         });
         Ok(())

@@ -1,6 +1,6 @@
 //! Gives the replicas of this shard their roles.
 
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::{Partitions, Store};
 use crate::storage::lost;
@@ -9,11 +9,15 @@ use crate::base::time::monotonic_now;
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::Incarnation;
 
+use crate::config::tier::is_tiered;
 use crate::io::executor;
+use crate::observability::rate_limit::RateLimit;
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
 use crate::shard::messages::{PartitionKey, ShardDisk};
+
+static WITHOUT_STORE: RateLimit<3, 30> = RateLimit::new();
 
 impl Partitions {
     /// To be called before the first image is applied.
@@ -119,15 +123,24 @@ impl Partitions {
             self.forget_lost().await;
         }
         let (config, image) = (self.config(), self.image());
+        let (mut topic_id, mut tier) = (None, None);
         for key in keys {
             let Ok(partition) = self.get(key) else {
                 continue;
             };
-            let topic = image.topic_by_id(key.topic_id);
-            partition.configure_tier(
-                topic.and_then(|it| config.tier_config(&it.overrides)),
-                &image,
-            );
+            if topic_id.replace(key.topic_id) != Some(key.topic_id) {
+                let topic = image.topic_by_id(key.topic_id);
+                tier = topic.and_then(|it| config.tier_config(&it.overrides));
+                if let Some(topic) = topic.filter(|it| tier.is_none() && is_tiered(&it.overrides))
+                    && WITHOUT_STORE.allows()
+                {
+                    error!(
+                        topic = &*topic.name,
+                        "the topic is tiered, and this node has no object store, so it can neither upload nor read remote records; set ringmain.tier.url and restart it"
+                    );
+                }
+            }
+            partition.configure_tier(tier, &image);
             if partition
                 .follow_image(&image, config.node_id, incarnation, monotonic_now())
                 .await

@@ -4,7 +4,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::{Certificate, ClientOptions, RetryConfig};
+use object_store::client::{HttpClient, HttpConnector};
+use object_store::{ClientOptions, RetryConfig};
+use reqwest::{Certificate, NoProxy, Proxy, redirect};
 
 use crate::base::text::{printable, shortened_to};
 use crate::config::tier::{Credentials, Location, S3Config};
@@ -12,38 +14,18 @@ use crate::config::tier::{Credentials, Location, S3Config};
 /// Of a request that fails with a 5xx status, a 429 or a broken connection. Callers try again later in any case.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 const MESSAGE_BYTES_MAX: usize = 600;
 
 /// Reads nothing of AWS's environment variables or files.
 pub(super) fn connect(config: &S3Config) -> Result<AmazonS3, String> {
-    // It fails only if a provider is installed already.
-    let _ = crate::security::tls::ring_provider().install_default();
-    let is_plain = config.endpoint.starts_with("http://");
-    let mut options = ClientOptions::new()
-        .with_allow_http(is_plain)
-        .with_no_system_certificates(is_plain || config.ca_file.is_some())
-        .with_timeout(config.request_timeout);
-    if let Some(file) = &config.ca_file {
-        let unusable = |reason: String| {
-            let file = file.display();
-            format!("`ringmain.tier.s3.ca.file` ({file}) cannot be used: {reason}")
-        };
-        let pem = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
-        let certificates =
-            Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
-        if certificates.is_empty() {
-            return Err(unusable("it has no PEM certificate".to_owned()));
-        }
-        for certificate in certificates {
-            options = options.with_root_certificate(certificate);
-        }
-    }
     let endpoint = match config.is_path_style {
         true => config.endpoint.clone(),
         false => (config.endpoint).replacen("://", &format!("://{}.", config.bucket), 1),
     };
     let builder = AmazonS3Builder::new()
-        .with_client_options(options)
+        .with_http_connector(Connector(http_client(config)?))
+        .with_allow_http(true)
         .with_endpoint(endpoint)
         .with_virtual_hosted_style_request(!config.is_path_style)
         .with_bucket_name(&config.bucket)
@@ -63,6 +45,56 @@ pub(super) fn connect(config: &S3Config) -> Result<AmazonS3, String> {
         Credentials::InstanceRole { metadata_url } => builder.with_metadata_endpoint(metadata_url),
     };
     builder.build().map_err(|error| error.to_string())
+}
+
+#[derive(Debug)]
+struct Connector(reqwest::Client);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.0.clone()))
+    }
+}
+
+/// The library's own would follow a redirect to any address, and send plain HTTP with a role's credentials to a proxy.
+fn http_client(config: &S3Config) -> Result<reqwest::Client, String> {
+    // It fails only if a provider is installed already.
+    let _ = crate::security::tls::ring_provider().install_default();
+    let mut builder = reqwest::Client::builder()
+        .user_agent(concat!("ringmain/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .no_proxy()
+        .http1_only()
+        .connect_timeout(CONNECT_TIME_MAX)
+        .timeout(config.request_timeout);
+    let mut proxies = ["HTTPS_PROXY", "https_proxy"]
+        .map(std::env::var)
+        .into_iter();
+    if let Some(url) = proxies.find_map(|it| it.ok().filter(|it| !it.is_empty())) {
+        // The URL may hold a password.
+        let proxy = Proxy::https(url).map_err(|_| "HTTPS_PROXY is not a URL".to_owned())?;
+        builder = builder.proxy(proxy.no_proxy(NoProxy::from_env()));
+    }
+    if let Some(file) = &config.ca_file {
+        let unusable = |reason: String| {
+            let file = file.display();
+            format!("`ringmain.tier.s3.ca.file` ({file}) cannot be used: {reason}")
+        };
+        let pem = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
+        let certificates =
+            Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
+        if certificates.is_empty() {
+            return Err(unusable("it has no PEM certificate".to_owned()));
+        }
+        builder = builder.tls_certs_only(certificates);
+    } else if config.endpoint.starts_with("http://") {
+        // The system may have none.
+        builder = builder.tls_certs_only(Vec::new());
+    }
+    builder.build().map_err(|error| match error.source() {
+        Some(cause) => cause.to_string(),
+        None => error.to_string(),
+    })
 }
 
 /// Of a response's body only the code and the message are kept: the rest may repeat the request's headers.
