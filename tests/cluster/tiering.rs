@@ -264,7 +264,7 @@ fn deletion_frees_the_store(new_store: NewStore) {
     );
     cluster
         .run("topic alter t -c remote.storage.enable=false -c remote.log.delete.on.disable=true");
-    assert_eq!(cluster.offset("t", EARLIEST), 36);
+    wait_equal("the log start", 36, || cluster.offset("t", EARLIEST));
     wait_objects(0);
     cluster.run("topic alter t -c remote.storage.enable=true -c segment.ms=100");
     wait_objects(1);

@@ -94,3 +94,30 @@ tests:
             exp_annotations:
               summary: Core 2 of a has almost no idle time
               description: The console's Cores page shows its hottest partitions. Add partitions or cores, or batch more.
+
+  - name: an outage of the object store alerts, and one failed request does not
+    interval: 1m
+    input_series:
+      - series: ringmain_tier_upload_lag_seconds{job="ringmain", instance="a"}
+        values: 0+60x20
+      - series: ringmain_tier_request_errors_total{job="ringmain", instance="a", operation="put"}
+        values: 0+12x20
+      - series: ringmain_tier_request_errors_total{job="ringmain", instance="b", operation="get"}
+        values: 0 0 0 0 0 1+0x15
+    alert_rule_test:
+      - alertname: RingmainObjectStoreErrors
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, instance: a }
+            exp_annotations:
+              summary: Requests of a to the object store keep failing
+              description: The node's log names the cause. `ringmain tier verify` finds missing and damaged objects.
+      - alertname: RingmainUploadLag
+        eval_time: 15m
+      - alertname: RingmainUploadLag
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, instance: a }
+            exp_annotations:
+              summary: A partition on a has uploaded nothing for 16m 0s
+              description: Its disk fills meanwhile. `ringmain tier status` and the node's log name the cause.
