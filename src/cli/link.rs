@@ -5,6 +5,7 @@ mod report;
 mod status;
 mod verify;
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -147,7 +148,7 @@ struct AbortArgs {
     yes: bool,
 }
 
-/// Delete a link whose topics are all promoted, and its stored credentials
+/// Delete a link whose topics are all promoted
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -327,7 +328,7 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
             listed(&mirrors)
         )
     };
-    confirm(
+    insist(
         args.yes || mirrors.is_empty(),
         question,
         "nothing was deleted",
@@ -441,6 +442,15 @@ fn load(path: &std::path::Path) -> Result<(ClientProperties, Connector), String>
     let properties = ClientProperties::read(path)?;
     let connector = Connector::load(&properties).map_err(|it| it.to_string())?;
     Ok((properties, connector))
+}
+
+/// [`confirm`], where a script must give `--yes` too.
+fn insist(yes: bool, question: impl FnOnce() -> String, declined: &str) -> Result<(), Failure> {
+    if !yes && !std::io::stdin().is_terminal() {
+        let message = format!("{declined}: it asks first, and there is no terminal; give --yes");
+        return Err(Failure::usage(message));
+    }
+    confirm(yes, question, declined)
 }
 
 /// The first few names.

@@ -51,7 +51,8 @@ pub(crate) struct SourceFetched {
 pub(crate) struct SourceOffset {
     pub topic: String,
     pub partition: i32,
-    pub offset: i64,
+    /// `None` while an open transaction has committed one.
+    pub offset: Option<i64>,
     pub metadata: String,
 }
 
@@ -126,7 +127,7 @@ impl Client {
         })
     }
 
-    /// All that a group has committed. With `must_be_stable`, an open transaction is an error. Ask its coordinator.
+    /// All that a group has committed. With `must_be_stable`, those of open transactions are told apart. Ask its coordinator.
     pub(crate) fn source_group_offsets(
         &mut self,
         group: &str,
@@ -220,13 +221,18 @@ pub(crate) fn read_group_offsets(
             let metadata = reader.read_nullable_string(true)?.unwrap_or_default();
             let code = reader.read_i16()?;
             reader.skip_tagged_fields(true)?;
-            first_code = if first_code == 0 { code } else { first_code };
+            let is_stable = code != kafka_protocol::ResponseError::UnstableOffsetCommit.code();
+            if first_code == 0 && is_stable {
+                first_code = code;
+            }
             // Each offset gets a copy of the name.
-            if offset >= 0 && topic.len() <= crate::base::limits::TOPIC_NAME_CHARS_MAX {
+            if (offset >= 0 || !is_stable)
+                && topic.len() <= crate::base::limits::TOPIC_NAME_CHARS_MAX
+            {
                 offsets.push(SourceOffset {
                     topic: topic.to_owned(),
                     partition,
-                    offset,
+                    offset: is_stable.then_some(offset),
                     metadata: metadata.to_owned(),
                 });
             }

@@ -1,13 +1,12 @@
 //! Where the source has the partitions that this node copies.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
 
 use super::runner::Runner;
-use super::source::{NO_LEADER, Source, refusal};
+use super::source::{NO_LEADER, Source, SourceMetadata, refusal};
 use crate::base::TopicId;
 use crate::client::TopicInfo;
 
@@ -48,31 +47,18 @@ impl Trouble {
     }
 }
 
-/// Some topics of the source, each with the leader epochs of its partitions.
+/// Some topics of the source.
 #[derive(Debug, Default)]
-pub(super) struct Directory(BTreeMap<String, (TopicInfo, BTreeMap<i32, i32>)>);
+pub(super) struct Directory(SourceMetadata);
 
 impl Directory {
     pub fn read(source: &mut Source, topics: &[&str]) -> Result<Self, String> {
-        let mut epochs = BTreeMap::new();
-        epochs.extend(topics.iter().map(|it| (*it, BTreeMap::new())));
-        let info = source.metadata(Some(topics), &mut |topic, partition, epoch| {
-            if let Some(epochs) = epochs.get_mut(topic) {
-                epochs.insert(partition, epoch);
-            }
-        })?;
-        let mut found = BTreeMap::new();
-        for topic in info.topics {
-            if let Some(epochs) = epochs.remove(topic.name.as_str()) {
-                found.insert(topic.name.clone(), (topic, epochs));
-            }
-        }
-        Ok(Self(found))
+        source.metadata(Some(topics)).map(Self)
     }
 
     /// The source's topic, if it is still the one that is mirrored.
     pub fn topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, Trouble> {
-        let Some((topic, _)) = self.0.get(name) else {
+        let Some(topic) = self.0.topic(name) else {
             return Err(Trouble::passing(
                 "the source has not been asked about it yet",
             ));
@@ -87,12 +73,8 @@ impl Directory {
             .binary_search_by_key(&partition, |it| it.index)
             .ok();
         let leader = found.and_then(|at| partitions[at].leader.as_deref());
-        let epoch = self
-            .0
-            .get(name)
-            .and_then(|(_, epochs)| epochs.get(&partition));
         leader
-            .zip(epoch.copied())
+            .zip(self.0.leader_epoch(name, partition))
             .ok_or_else(|| Trouble::passing(NO_LEADER))
     }
 }
@@ -129,9 +111,7 @@ pub(super) fn run(runner: &Runner) {
             runner.set_problem(SUBJECT, None);
             continue;
         }
-        if is_stale {
-            source.rotate();
-        } else if Instant::now() < due {
+        if !is_stale && Instant::now() < due {
             continue;
         }
         let names: Vec<&str> = topics.iter().map(|it| &**it).collect();

@@ -2,6 +2,7 @@
 //! more, and has the mirrors sealed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::directory::Directory;
 use super::runner::Runner;
@@ -13,6 +14,12 @@ use crate::client::topics::LATEST;
 use crate::cluster::controller::links::LinkCommand;
 use crate::cluster::links::Phase;
 use crate::partition::mirror::drain::{Drain, Ends, STILL_TIME, Wait};
+
+/// Before the whole source is surveyed again.
+const RETRY_TIME: Duration = Duration::from_millis(500);
+
+/// Mirrors with their numbers of partitions.
+pub(super) type Drained = BTreeMap<TopicId, usize>;
 
 /// By the request that began them.
 #[derive(Default)]
@@ -42,27 +49,33 @@ fn finish(
     request: i64,
     drain: &mut Drain,
 ) -> Result<(), String> {
-    observe(runner, source, request, drain)?;
+    let drained = observe(runner, source, request, drain)?;
     let image = runner.host.state.image();
     let Some(link) = image.links().get(&runner.name) else {
         return Ok(());
     };
-    sync::follow(runner, source, link, true)?;
+    if let Err(error) = sync::follow(runner, source, link, Some(&drained)) {
+        runner.sleep(RETRY_TIME);
+        return Err(error);
+    }
     // The offsets are of these ends only if nothing has moved meanwhile.
     let topics = observe(runner, source, request, drain)?;
+    if topics != drained {
+        return Err("the source has new topics or partitions".to_owned());
+    }
     let sealed = runner
         .host
         .change(&runner.name, LinkCommand::Drained { request, topics });
     sealed.map(drop).map_err(|it| it.message)
 }
 
-/// The request's mirrors with their numbers of partitions, if they are drained.
+/// The request's mirrors, if they are drained.
 fn observe(
     runner: &Runner,
     source: &mut Source,
     request: i64,
     drain: &mut Drain,
-) -> Result<BTreeMap<TopicId, usize>, String> {
+) -> Result<Drained, String> {
     let (image, mut mirrors) = (runner.host.state.image(), Vec::new());
     for (id, mirror) in image.links().mirrors_of(&runner.name) {
         if mirror.phase == (Phase::Draining { request }) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
+use tracing::info;
 
 use super::directory::Trouble;
 use super::runner::Runner;
@@ -39,6 +40,8 @@ pub(super) struct Assigned {
     pub source_id: TopicId,
     pub source_epoch: i32,
     pub leader_epoch: LeaderEpoch,
+    /// After `link resume --skip`.
+    pub skips_once: bool,
     pub rules: MirrorRules,
 }
 
@@ -322,11 +325,15 @@ impl Fetcher<'_> {
             }
         };
         partition.news.trouble = Some(None);
-        partition.news.has_skipped = rules.may_skip && cursor.is_following();
+        partition.news.has_skipped = partition.assigned.skips_once && cursor.is_following();
         if cursor.fetch_offset() > former_offset {
             partition.served_in = self.round;
         }
         if let Some(append) = &append {
+            if append.missed_until > append.from {
+                info!(link = self.runner.name, topic = &*partition.assigned.topic, partition = key.partition,
+                    from = %append.from, until = %append.missed_until, "a mirror skips offsets that the source has deleted");
+            }
             self.copied.0 += append.batches.len() as u64;
             self.copied.1 += (append.end.0 - append.from.max(append.missed_until).0).unsigned_abs();
         }
@@ -374,7 +381,12 @@ impl Fetcher<'_> {
             if let Some(((_, end), (_, former_end))) = news.source.zip(progress.source) {
                 growth = growth.saturating_add((end.0 - former_end.0).max(0).unsigned_abs());
             }
-            progress.source = news.source.or(progress.source);
+            // Nothing tells where the source of a stopped partition ends.
+            let is_refused = matches!(&news.trouble, Some(Some(it)) if it.is_lasting);
+            progress.source = match news.stop {
+                Some(_) => None,
+                None => news.source.or(progress.source.filter(|_| !is_refused)),
+            };
             progress.stop = news.stop.or(progress.stop);
             progress.has_skipped |= news.has_skipped;
             if let Some(trouble) = news.trouble {

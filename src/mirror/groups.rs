@@ -7,14 +7,15 @@ use kafka_protocol::ResponseError;
 
 use super::Host;
 use super::api::Note;
+use super::draining::Drained;
 use super::source::{Source, explain};
 use super::topics::{Matcher, Survey};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::base::text::{printable, shortened};
 use crate::base::{Offset, TimestampMs};
 use crate::broker::topics::offsets_topic;
-use crate::client::ClientError;
 use crate::client::source::SourceOffset;
+use crate::client::{ClientError, TopicInfo};
 use crate::cluster::Command;
 use crate::cluster::links::{Link, Stop};
 use crate::shard::coordinators::OFFSETS_TOPIC;
@@ -70,11 +71,6 @@ pub(super) fn read(
                         {
                             Ok(Vec::new())
                         }
-                        ClientError::Refused { code, .. }
-                            if code == ResponseError::UnstableOffsetCommit.code() =>
-                        {
-                            Err("an open transaction has committed offsets for it".to_owned())
-                        }
                         error => Err(explain(error)),
                     }),
                     name: group.name,
@@ -88,19 +84,23 @@ pub(super) fn read(
     result
 }
 
-/// One pass. An error means that some offsets may be missing or old.
+/// One pass. An error means that some offsets may be missing or old. The last pass before a promotion is given the
+/// `drained` mirrors: their offsets must be final, and those of others do not matter.
 pub(super) fn copy(
     source: &mut Source,
-    host: &Host,
+    (host, name): (&Host, &str),
     (survey, link): (&Survey, &Link),
-    must_be_stable: bool,
+    drained: Option<&Drained>,
     status: &mut GroupsStatus,
 ) -> Result<(), String> {
-    let (started, mut pass) = (TimestampMs::now(), Pass::new(host, survey));
-    let result = read(source, (survey, link), must_be_stable, &mut |group| {
+    let (started, mut pass) = (TimestampMs::now(), Pass::new(host, name, survey, drained));
+    let mut result = read(source, (survey, link), drained.is_some(), &mut |group| {
         pass.add(group)
     });
     pass.commit();
+    if drained.is_some() {
+        result = result.and_then(|()| check_coordinators(source, survey));
+    }
     let result = result.and(pass.failure.map_or(Ok(()), Err));
     pass.status.synced = if result.is_ok() {
         Some(started)
@@ -112,8 +112,24 @@ pub(super) fn copy(
     result
 }
 
+/// No broker lists a group whose coordinator is missing or moves.
+fn check_coordinators(source: &mut Source, survey: &Survey) -> Result<(), String> {
+    let Some(before) = survey.info_of(OFFSETS_TOPIC) else {
+        return Ok(());
+    };
+    let leaders =
+        |topic: &TopicInfo| Vec::from_iter(topic.partitions.iter().map(|it| it.leader_id));
+    let metadata = source.metadata(Some(&[OFFSETS_TOPIC]))?;
+    let is_steady = metadata.topic(OFFSETS_TOPIC).map(leaders) == Some(leaders(before))
+        && before.partitions.iter().all(|it| it.leader.is_some());
+    is_steady
+        .then_some(())
+        .ok_or_else(|| "some groups have no coordinator at the source at present".to_owned())
+}
+
 struct Pass<'a> {
     host: &'a Host,
+    drained: Option<&'a Drained>,
     /// The partitions whose offsets are copied, by the name of their topic.
     keys: BTreeMap<(&'a str, i32), PartitionKey>,
     queued: Vec<LinkedOffsets>,
@@ -122,13 +138,16 @@ struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    fn new(host: &'a Host, survey: &'a Survey) -> Self {
+    fn new(host: &'a Host, name: &str, survey: &'a Survey, drained: Option<&'a Drained>) -> Self {
         let (image, mut keys) = (host.state.image(), BTreeMap::new());
         for source in &survey.info.topics {
             let Some(topic) = image.topic(&source.name) else {
                 continue;
             };
-            let mirror = image.links().mirror(topic.id);
+            let mirror = image
+                .links()
+                .mirror(topic.id)
+                .filter(|it| it.link.as_deref() == Some(name));
             let Some(mirror) = mirror.filter(|it| it.is_fetching() && it.source_id == source.id)
             else {
                 continue;
@@ -145,11 +164,16 @@ impl<'a> Pass<'a> {
         }
         Self {
             host,
+            drained,
             keys,
             queued: Vec::new(),
             status: GroupsStatus::default(),
             failure: None,
         }
+    }
+
+    fn matters(&self, key: &PartitionKey) -> bool {
+        self.drained.is_none_or(|it| it.contains_key(&key.topic_id))
     }
 
     fn fail(&mut self, group: &str, reason: &str) {
@@ -171,7 +195,14 @@ impl<'a> Pass<'a> {
                 .keys
                 .get(&(offset.topic.as_str(), offset.partition))
                 .copied();
-            linked.extend(key.map(|key| (key, Offset(offset.offset), offset.metadata)));
+            match (key, offset.offset) {
+                (Some(key), Some(at)) => linked.push((key, Offset(at), offset.metadata)),
+                (Some(key), None) if self.matters(&key) => self.fail(
+                    &group.name,
+                    "an open transaction has committed some of them",
+                ),
+                _ => {}
+            }
         }
         if linked.is_empty() {
             return;
@@ -182,10 +213,12 @@ impl<'a> Pass<'a> {
             .chain([group.name.len()])
             .any(|it| it > GROUP_TEXT_BYTES_MAX)
         {
-            return self.fail(
-                &group.name,
-                "its name or metadata is too long; exclude it with `ringmain link alter`",
-            );
+            if linked.iter().any(|it| self.matters(&it.0)) {
+                let reason =
+                    "its name or metadata is too long; exclude it with `ringmain link alter`";
+                self.fail(&group.name, reason);
+            }
+            return;
         }
         self.status.count += 1;
         self.status
@@ -217,22 +250,26 @@ impl<'a> Pass<'a> {
         );
         let ends = self.host.shards.high_watermarks(keys.into_iter().collect());
         for linked in &mut queued {
-            let count = linked.offsets.len();
-            linked.offsets.retain_mut(|(key, offset, _)| {
-                ends.get(key)
-                    .inspect(|end| *offset = (*offset).min(**end))
-                    .is_some()
-            });
-            if linked.offsets.len() < count {
+            if (linked.offsets.iter()).any(|(key, ..)| self.matters(key) && !ends.contains_key(key))
+            {
                 self.fail(
                     &linked.group,
                     "a mirror partition has no leader that answers",
                 );
             }
+            linked.offsets.retain_mut(|(key, offset, _)| {
+                ends.get(key)
+                    .inspect(|end| *offset = (*offset).min(**end))
+                    .is_some()
+            });
         }
-        let groups: Vec<String> = queued.iter().map(|it| it.group.clone()).collect();
+        let matters = |it: &LinkedOffsets| it.offsets.iter().any(|(key, ..)| self.matters(key));
+        let groups: Vec<_> = queued
+            .iter()
+            .map(|it| (it.group.clone(), matters(it)))
+            .collect();
         let mut outcomes = self.host.shards.commit(queued).into_iter();
-        for group in groups {
+        for (group, matters) in groups {
             match outcomes.next() {
                 Some(LinkedOutcome::Stored) => {}
                 Some(LinkedOutcome::InUse) => self.status.notes.push(Note::new(
@@ -240,6 +277,7 @@ impl<'a> Pass<'a> {
                     group,
                     "it has members here or has committed here, and keeps those offsets; to take the source's, stop it and delete it here",
                 )),
+                _ if !matters => {}
                 Some(LinkedOutcome::Failed(reason)) => self.fail(&group, &reason),
                 None => self.fail(&group, "the node is stopping"),
             }

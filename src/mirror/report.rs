@@ -219,7 +219,8 @@ fn add_groups(source: &mut Source, (link, survey): (&Link, &Survey), report: &mu
 
 fn add_security(source: &mut Source, link: &Link, report: &mut Report) {
     let mut security = SourceSecurity::default();
-    let (acls, quotas) = (security.read_acls(source), security.read_quotas(source));
+    let acls = security.read_acls(source, &link.copied_security);
+    let quotas = security.read_quotas(source);
     let parts = [
         (
             "acl",

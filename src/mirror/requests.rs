@@ -297,9 +297,7 @@ impl Mirrors {
             .map_err(invalid)?;
         if has_new_access {
             let mut source = self.source(&spec, Some(&link.source_cluster_id))?;
-            source
-                .metadata(Some(&[]), &mut |_, _, _| ())
-                .map_err(invalid)?;
+            source.metadata(Some(&[])).map_err(invalid)?;
         }
         Ok(spec)
     }

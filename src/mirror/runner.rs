@@ -204,6 +204,7 @@ impl Runner {
                 continue;
             };
             let tombstone_retention_ms = tombstone_retention_ms(&defaults, topic);
+            let is_purged = is_purged_when_read(&defaults, topic);
             for (key, partition) in topic.keys().zip(&topic.partitions) {
                 leaders.extend(Some(partition.leader).filter(|it| it.0 >= 0));
                 if partition.leader != node {
@@ -224,9 +225,10 @@ impl Runner {
                             source_id: mirror.source_id,
                             source_epoch,
                             leader_epoch: partition.leader_epoch,
+                            skips_once: mirror.skipping.contains(&key.partition),
                             rules: MirrorRules {
                                 tombstone_retention_ms,
-                                may_skip: mirror.skipping.contains(&key.partition),
+                                may_skip: is_purged || mirror.skipping.contains(&key.partition),
                                 since_ms: mirror.since_ms,
                             },
                         }),
@@ -257,6 +259,7 @@ impl Runner {
                 && progress.unassigned != unassigned
             {
                 self.log_stop(image, key, &trouble.cause);
+                progress.source = None;
             }
             progress.unassigned = unassigned;
         }
@@ -359,6 +362,14 @@ impl Runner {
                 );
             }
         }
+    }
+}
+
+/// Kafka Streams deletes what it has processed from its repartition topics, and nothing else deletes there.
+fn is_purged_when_read(defaults: &TopicDefaults, topic: &TopicImage) -> bool {
+    topic.name.ends_with("-repartition") && {
+        let config = TopicConfig::from_overrides(defaults, &topic.overrides);
+        !config.cleanup_policy.compact && config.retention_ms.or(config.retention_bytes).is_none()
     }
 }
 

@@ -25,7 +25,8 @@ pub(super) struct SourceSecurity {
 }
 
 impl SourceSecurity {
-    pub fn read_acls(&mut self, source: &mut Source) -> Result<(), String> {
+    /// `copied` is [`Link::copied_security`].
+    pub fn read_acls(&mut self, source: &mut Source, copied: &BTreeSet<u64>) -> Result<(), String> {
         let acls = match source.try_ask_any(|it| it.acls())? {
             Err(ClientError::Refused { code, .. })
                 if code == ResponseError::SecurityDisabled.code() =>
@@ -35,19 +36,7 @@ impl SourceSecurity {
             acls => acls.map_err(explain)?,
         };
         for acl in acls {
-            let fence = (
-                ResourceType::Topic,
-                Operation::Write,
-                Permission::Deny,
-                WILDCARD_PRINCIPAL,
-            );
-            if (
-                acl.resource,
-                acl.operation,
-                acl.permission,
-                acl.principal.as_str(),
-            ) == fence
-            {
+            if is_fence(&acl, copied) {
                 let reason = "it is taken for the fence that keeps producers off the source, and would keep them off this cluster too";
                 self.notes.push(Note::new("acl", acl, reason));
             } else {
@@ -134,6 +123,14 @@ impl SourceSecurity {
     }
 }
 
+/// Whether it keeps everybody from writing to all topics, or to some and is newer than the link's first copy.
+fn is_fence(acl: &Acl, copied: &BTreeSet<u64>) -> bool {
+    let denies_writes = acl.resource == ResourceType::Topic
+        && (acl.operation, acl.permission) == (Operation::Write, Permission::Deny)
+        && acl.principal == WILDCARD_PRINCIPAL;
+    denies_writes && (acl.name == "*" || !(copied.is_empty() || copied.contains(&digest(acl))))
+}
+
 fn digest(item: &impl Serialize) -> u64 {
     let json =
         serde_json::to_vec(item).expect("ACLs and entities have string keys and go to memory");
@@ -148,19 +145,19 @@ pub(super) fn copy(
     name: &str,
     link: &Link,
 ) -> Result<Vec<Note>, String> {
-    let mut theirs = SourceSecurity::default();
-    if link.spec.copies_acls {
-        theirs.read_acls(source)?;
-    }
-    if link.spec.copies_quotas {
-        theirs.read_quotas(source)?;
-    }
     let image = host.state.image();
     let former = image
         .links()
         .get(name)
         .map(|it| it.copied_security.clone())
         .unwrap_or_default();
+    let mut theirs = SourceSecurity::default();
+    if link.spec.copies_acls {
+        theirs.read_acls(source, &former)?;
+    }
+    if link.spec.copies_quotas {
+        theirs.read_quotas(source)?;
+    }
     let (changes, copied) = theirs.changes(image.security(), &former);
     let chunks: Vec<_> = changes.chunks(SECURITY_CHANGES_PER_REQUEST_MAX).collect();
     for (index, changes) in chunks.iter().enumerate() {
@@ -195,6 +192,28 @@ pub(super) fn copy(
 mod tests {
     use super::*;
     use crate::security::acl::PatternType;
+
+    #[test]
+    fn a_denial_that_was_there_before_the_link_is_no_fence() {
+        let deny = |name: &str| Acl {
+            resource: ResourceType::Topic,
+            principal: WILDCARD_PRINCIPAL.to_owned(),
+            pattern: PatternType::Literal,
+            name: name.to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Write,
+            permission: Permission::Deny,
+        };
+        let (first, later) = (BTreeSet::new(), BTreeSet::from([digest(&deny("old"))]));
+        for (name, copied, expected) in [
+            ("*", &first, true),
+            ("old", &first, false),
+            ("old", &later, false),
+            ("new", &later, true),
+        ] {
+            assert_eq!(is_fence(&deny(name), copied), expected, "{name}");
+        }
+    }
 
     #[test]
     fn only_what_the_link_has_created_is_removed() {

@@ -94,6 +94,45 @@ pub(super) fn explain(error: ClientError) -> String {
     printable(&shortened_to(&text, 1000))
 }
 
+/// One broker's view of the source.
+#[derive(Debug, Default)]
+pub(super) struct SourceMetadata {
+    pub info: ClusterInfo,
+    /// The leader epochs, by topic and partition.
+    epochs: BTreeMap<String, BTreeMap<i32, i32>>,
+}
+
+impl SourceMetadata {
+    pub fn topic(&self, name: &str) -> Option<&TopicInfo> {
+        let topics = &self.info.topics;
+        let found = topics.binary_search_by(|it| it.name.as_str().cmp(name));
+        found.ok().map(|at| &topics[at])
+    }
+
+    pub fn leader_epoch(&self, topic: &str, partition: i32) -> Option<i32> {
+        self.epochs.get(topic)?.get(&partition).copied()
+    }
+
+    /// By the first leader epoch that differs, or else by the number of partitions.
+    fn is_newer_than(&self, other: &Self) -> bool {
+        for topic in &self.info.topics {
+            if other.topic(&topic.name).is_none_or(|it| it.id != topic.id) {
+                continue;
+            }
+            for partition in &topic.partitions {
+                let epoch = |it: &Self| it.leader_epoch(&topic.name, partition.index);
+                if let Some((ours, theirs)) = epoch(self).zip(epoch(other))
+                    && ours != theirs
+                {
+                    return ours > theirs;
+                }
+            }
+        }
+        let count = |it: &Self| it.epochs.values().map(BTreeMap::len).sum::<usize>();
+        count(self) > count(other)
+    }
+}
+
 /// One thread's connections, each opened when it is needed.
 pub(super) struct Source {
     access: Arc<Access>,
@@ -170,23 +209,42 @@ impl Source {
         Err(failure)
     }
 
-    /// Has another broker answer from now on: this one may be cut off, and have stale metadata.
-    pub fn rotate(&mut self) {
-        let first = self.known.len().min(1);
-        self.known.rotate_left(first);
+    /// The newer of two brokers' answers: one that is cut off from its cluster goes on naming itself as the leader.
+    pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<SourceMetadata, String> {
+        let mut newest = self.metadata_of_any(topics)?;
+        self.learn_brokers(&newest.info);
+        if self.known.len() > 1 {
+            self.known.rotate_left(1);
+            if let Ok(other) = self.metadata_of_any(topics)
+                && other.is_newer_than(&newest)
+            {
+                self.learn_brokers(&other.info);
+                newest = other;
+            }
+        }
+        Ok(newest)
     }
 
-    pub fn metadata(
-        &mut self,
-        topics: Option<&[&str]>,
-        epochs: &mut dyn FnMut(&str, i32, i32),
-    ) -> Result<ClusterInfo, String> {
-        let info = self
-            .try_ask_any(|it| it.metadata_with_epochs(topics, epochs))?
-            .map_err(explain)?;
-        if info.brokers.len() > BROKERS_MAX {
-            return Err(format!("the source has more than {BROKERS_MAX} brokers"));
+    fn metadata_of_any(&mut self, topics: Option<&[&str]>) -> Result<SourceMetadata, String> {
+        let asked = self.try_ask_any(|client| {
+            let mut epochs = BTreeMap::<String, BTreeMap<i32, i32>>::new();
+            let info =
+                client.metadata_with_epochs(topics, &mut |topic, partition, epoch| match epochs
+                    .get_mut(topic)
+                {
+                    Some(known) => drop(known.insert(partition, epoch)),
+                    None => drop(epochs.insert(topic.to_owned(), [(partition, epoch)].into())),
+                })?;
+            Ok(SourceMetadata { info, epochs })
+        });
+        let metadata = asked?.map_err(explain)?;
+        match metadata.info.brokers.len() > BROKERS_MAX {
+            true => Err(format!("the source has more than {BROKERS_MAX} brokers")),
+            false => Ok(metadata),
         }
+    }
+
+    fn learn_brokers(&mut self, info: &ClusterInfo) {
         let listed: Vec<&String> = info.brokers.iter().map(|it| &it.address).collect();
         self.known.retain(|it| listed.contains(&it));
         for address in listed {
@@ -194,7 +252,6 @@ impl Source {
                 self.known.push(address.clone());
             }
         }
-        Ok(info)
     }
 
     /// The offset of each partition of the topics, in their order, from the leaders. Each broker is asked once.
@@ -237,5 +294,44 @@ pub(super) fn refusal(code: i16) -> String {
     match code == kafka_protocol::ResponseError::TopicAuthorizationFailed.code() {
         true => "the link's user may not read the topic at the source; grant it Read and DescribeConfigs there (TOPIC_AUTHORIZATION_FAILED)".to_owned(),
         false => format!("the source responds with {}", error_name(code)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::TopicId;
+    use crate::client::PartitionInfo;
+
+    fn view(id: u128, epochs: &[i32]) -> SourceMetadata {
+        let partitions = (0..).zip(epochs).map(|(index, _)| PartitionInfo {
+            index,
+            ..PartitionInfo::default()
+        });
+        let mut view = SourceMetadata::default();
+        view.info.topics.push(TopicInfo {
+            name: "t".to_owned(),
+            id: TopicId(uuid::Uuid::from_u128(id)),
+            error_code: 0,
+            is_internal: false,
+            partitions: partitions.collect(),
+        });
+        let epochs = (0..).zip(epochs.iter().copied()).collect();
+        view.epochs.insert("t".to_owned(), epochs);
+        view
+    }
+
+    #[test]
+    fn a_broker_that_has_missed_an_election_or_a_partition_is_not_believed() {
+        let known = view(1, &[3, 3]);
+        for (other, is_newer) in [
+            (view(1, &[3, 4]), true),
+            (view(1, &[3, 3, 0]), true),
+            (view(1, &[3, 3]), false),
+            (view(1, &[3, 2, 0]), false),
+            (view(2, &[9, 9]), false),
+        ] {
+            assert_eq!(other.is_newer_than(&known), is_newer, "{other:?}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 use super::api::Note;
-use super::draining::Drains;
+use super::draining::{Drained, Drains};
 use super::groups::{self, GroupsStatus};
 use super::runner::Runner;
 use super::security;
@@ -55,7 +55,7 @@ pub(super) fn run(runner: &Runner) {
         };
         if Instant::now() >= due || spec.as_ref() != Some(&link.spec) {
             spec = Some(link.spec.clone());
-            let result = follow(runner, &mut source, link, false).map(drop);
+            let result = follow(runner, &mut source, link, None);
             due = Instant::now()
                 + if result.is_ok() {
                     INTERVAL
@@ -74,13 +74,13 @@ pub(super) fn run(runner: &Runner) {
     }
 }
 
-/// One pass. With `is_last`, a group's offsets that a transaction may still change are an error.
+/// One pass. With `drained`, it is the last one for those mirrors.
 pub(super) fn follow(
     runner: &Runner,
     source: &mut Source,
     link: &Link,
-    is_last: bool,
-) -> Result<Survey, String> {
+    drained: Option<&Drained>,
+) -> Result<(), String> {
     let (host, name) = (&runner.host, runner.name.as_str());
     let mut survey = Survey::take(source, host, name, link)?;
     let followed = survey.follow(host, name);
@@ -88,14 +88,18 @@ pub(super) fn follow(
     let image = host.state.image();
     watch_promoted(runner, source, &image, &survey);
     if image.links().has_ended(name) {
-        return Ok(survey);
+        return Ok(());
     }
     let mut status = runner.shared().sync.groups.clone();
-    let committed = groups::copy(source, host, (&survey, link), is_last, &mut status);
+    let committed = groups::copy(source, (host, name), (&survey, link), drained, &mut status);
     runner.shared().sync.groups = status;
-    let notes = security::copy(source, host, name, link)?;
-    runner.shared().sync.security_notes = notes;
-    followed.and(committed).map(|()| survey)
+    match security::copy(source, host, name, link) {
+        Ok(notes) => runner.shared().sync.security_notes = notes,
+        // The link goes on copying them after this promotion.
+        Err(_) if drained.is_some() && !link.is_closing => {}
+        Err(error) => return Err(error),
+    }
+    followed.and(committed)
 }
 
 /// Nothing keeps producers from the source of a promoted topic, so this looks out for them.

@@ -98,7 +98,7 @@ impl Survey {
             .config()
             .map(|it| it.topic_defaults)
             .unwrap_or_default();
-        let info = source.metadata(None, &mut |_, _, _| ())?;
+        let info = source.metadata(None)?.info;
         let (phase, mut wanted, mut notes) =
             (first_phase(&image, name, link), BTreeMap::new(), Vec::new());
         for topic in &info.topics {

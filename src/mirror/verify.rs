@@ -171,12 +171,16 @@ impl Sides<'_> {
             }
         }
         let ours = ours.map_err(|it| it.to_string())?;
-        if self.sealed_at.is_some() {
+        let batches = theirs.batches.freeze();
+        // A source that was failed over itself has such markers too, and ours are then copies.
+        if self.sealed_at.is_some()
+            && without_final_aborts(batches.clone(), verified.until) == verified.until
+        {
             verified.until = without_final_aborts(ours.clone(), verified.until);
         }
         let range = (Offset(from), Offset(verified.until));
         match compare(
-            (&ours, &theirs.batches),
+            (&ours, &batches),
             range,
             self.is_compacted,
             &mut verified.tally,

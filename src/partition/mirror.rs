@@ -32,7 +32,7 @@ pub(crate) struct MirrorPosition {
     pub end: Offset,
     /// `None` if the log is empty, or ends with a filler.
     pub last: Option<Fingerprint>,
-    /// It has never had a record, so it may begin wherever the source does.
+    /// It has never had a record or been caught up, so it may begin wherever the source does.
     pub is_blank: bool,
 }
 
@@ -211,6 +211,7 @@ impl Cursor {
         (self.next, self.is_uninterrupted) = (Next::Copy, true);
         self.note_progress(high_watermark, now);
         let end = self.position.end;
+        self.position.is_blank &= high_watermark > end;
         let starts_later = self.position.log_start < log_start && log_start <= end;
         Ok((end > from || starts_later).then(|| MirrorAppend {
             leader_epoch: self.position.leader_epoch,

@@ -1,6 +1,9 @@
 //! `ringmain link` from one Ringmain node to another.
 
-use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{AddOffsetsToTxnRequest, ProduceRequest, TxnOffsetCommitRequest};
 use serde_json::{Value, json};
 
 use crate::runner::{Ended, run};
@@ -292,6 +295,15 @@ fn a_failover_aborts_open_transactions_and_says_what_is_lost() {
 fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
     let topics = ["deleted", "recreated", "outrun", "taken"];
     let mut pair = Pair::start(&topics);
+    // As Kafka Streams creates and purges it.
+    let purged = "app-repartition";
+    calls::create_topic_with(
+        &mut pair.source.wire(),
+        purged,
+        1,
+        &[("retention.ms", "-1")],
+    );
+    write(&pair.source, purged, &Batch::of(&["a"]));
     calls::create_topic(&mut pair.target.wire(), "taken", 1);
     for topic in topics {
         write(&pair.source, topic, &Batch::of(&["a", "b"]));
@@ -301,8 +313,15 @@ fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
         &["topic taken: a topic of that name exists here"],
     );
     topics[..3].iter().for_each(|it| pair.await_copy(it));
+    pair.await_copy(purged);
     pair.target.kill();
     let source = &pair.source;
+    write(source, purged, &Batch::of(&["b"]));
+    write(source, purged, &Batch::of(&["c"]));
+    output(
+        source,
+        &format!("topic delete-records {purged} --before 2 --yes"),
+    );
     topics[..2]
         .iter()
         .for_each(|it| calls::delete_topic(&mut source.wire(), it));
@@ -316,6 +335,8 @@ fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
     pair.await_status("stopped: deleted-0: the topic was deleted at the source");
     pair.await_status("stopped: recreated-0: the topic was deleted and created again");
     pair.await_status("stopped: outrun-0: the source has deleted offsets 2 to 4");
+    pair.await_copy(purged);
+    assert_eq!(pair.status()["lag"], Value::Null);
     let target = &pair.target;
     wait_until("the metric", || {
         target
@@ -341,9 +362,56 @@ fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
     ["recreated", "taken"]
         .iter()
         .for_each(|it| pair.await_copy(it));
-    assert_has(&output(target, "link abort l --yes"), &["4 mirrors"]);
+    assert_has(&output(target, "link abort l --yes"), &["5 mirrors"]);
     assert!(!output(target, "topic list").contains("outrun"));
     assert_eq!(output(&pair.source, "consume taken"), "a\nb\n");
+}
+
+#[test]
+fn a_transaction_that_commits_offsets_holds_up_only_the_promotion_of_their_topic() {
+    let pair = Pair::start(&["first", "second"]);
+    let (source, target) = (&pair.source, &pair.target);
+    for topic in ["first", "second"] {
+        write(source, topic, &Batch::of(&["a", "b"]));
+        commit(source, "g", topic, 1);
+    }
+    let wire = &mut source.wire();
+    transactions::find_coordinator(wire, "x");
+    let session = transactions::producer(wire, "x");
+    let add = AddOffsetsToTxnRequest::default()
+        .with_transactional_id(transactions::transactional_id("x"))
+        .with_producer_id(session.0.into())
+        .with_producer_epoch(session.1)
+        .with_group_id(groups::group_id("g"));
+    assert_eq!(wire.call(3, &add).error_code, 0);
+    let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(2);
+    let topic = TxnOffsetCommitRequestTopic::default()
+        .with_name(calls::name("second"))
+        .with_partitions(vec![partition]);
+    let pending = TxnOffsetCommitRequest::default()
+        .with_transactional_id(add.transactional_id)
+        .with_producer_id(add.producer_id)
+        .with_producer_epoch(session.1)
+        .with_group_id(add.group_id)
+        .with_topics(vec![topic]);
+    assert_eq!(wire.call(3, &pending).topics[0].partitions[0].error_code, 0);
+    pair.create("");
+
+    let line = ["link", "promote", "l", "--yes", "--topic", "second"];
+    let address = target.bootstrap();
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| run(&address, &line, b"").code);
+        output(target, "link promote l --yes --topic first");
+        pair.await_status("an open transaction has committed some of them");
+        assert_eq!(transactions::end(wire, 3, "x", session, true).error_code, 0);
+        assert_eq!(second.join().unwrap(), Some(0));
+    });
+    for (topic, expected) in [("first", 1), ("second", 2)] {
+        assert_eq!(
+            groups::committed(&mut target.wire(), "g", topic, 0),
+            (0, expected)
+        );
+    }
 }
 
 #[test]
@@ -419,6 +487,7 @@ fn mistakes_are_refused_with_advice_and_without_secrets() {
         ),
         ("link create a --source nowhere".to_owned(), "HOST:PORT"),
         ("link status other".to_owned(), "the links are: l"),
+        ("link promote l".to_owned(), "give --yes"),
         ("link promote l --topic t".to_owned(), "has no topic `t`"),
     ] {
         let message = refusal(&pair.target, &line);

@@ -7,11 +7,9 @@ use clap::Args;
 
 use super::report::print_notes;
 use super::status::{ago, causes, time_left};
-use super::{Selection, listed, parse_time};
+use super::{Selection, insist, listed, parse_time};
 use crate::cli::Failure;
-use crate::cli::output::{
-    Column, Listing, confirm, counted, print_json, print_line, print_lines, tell,
-};
+use crate::cli::output::{Column, Listing, counted, print_json, print_line, print_lines, tell};
 use crate::client::Cluster;
 use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage};
 
@@ -75,7 +73,10 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
             active(&before)
         )
     };
-    confirm(args.yes, question, "nothing was promoted")?;
+    for note in before.not_copied.iter().filter(|it| it.kind == "group") {
+        tell(&format!("group {}: {}", note.name, note.reason));
+    }
+    insist(args.yes, question, "nothing was promoted")?;
     let after = carry_out(selection, cluster, false, args.max_wait)?;
     if selection.json {
         return print_json(&after);
@@ -107,7 +108,7 @@ pub(super) fn failover(args: &FailoverArgs) -> Result<(), Failure> {
             unpromoted(&before)
         )
     };
-    confirm(args.yes, question, "nothing was changed")?;
+    insist(args.yes, question, "nothing was changed")?;
     let after = carry_out(selection, cluster, true, None)?;
     match selection.json {
         true => print_json(&after),
@@ -274,7 +275,7 @@ fn print_losses(before: &LinkStatus, after: &LinkStatus) -> Result<(), Failure> 
     ))?;
     if unknown > 0 {
         print_line(&format!(
-            "the source's end is unknown for {}, whose leaders here have not seen it",
+            "more may be lost in {}, where the source's end is unknown",
             counted(unknown, "partition")
         ))?;
     }
@@ -285,9 +286,14 @@ fn print_losses(before: &LinkStatus, after: &LinkStatus) -> Result<(), Failure> 
         ))?;
     }
     print_line(&format!(
-        "groups go on from the offsets that were copied {}",
+        "groups go on from the offsets that were copied {}; to make lost results again, rewind them with `ringmain group reset-offsets`",
         ago(before.groups_synced_ms)
     ))?;
+    let mut stops = causes(before);
+    stops.retain(|it| it.starts_with("stopped"));
+    stops
+        .iter()
+        .try_for_each(|it| print_line(&format!("was {it}")))?;
     let mut notes = before.not_copied.clone();
     notes.retain(|it| it.kind == "group" || it.kind == "topic");
     print_notes(&notes)

@@ -107,6 +107,17 @@ fn a_blank_mirror_begins_with_the_batch_that_holds_the_sources_start() {
 }
 
 #[test]
+fn an_empty_mirror_that_was_caught_up_can_be_outrun() {
+    let mut cursor = blank();
+    cursor.handle_read(read(0, 0, &[]), &PLAIN, NOW).unwrap();
+    let (end, source_start) = (Offset(0), Offset(5));
+    assert_eq!(
+        cursor.handle_out_of_range(source_start, &PLAIN),
+        Err(Stop::Outrun { end, source_start })
+    );
+}
+
+#[test]
 fn the_last_batch_is_compared_after_an_interruption() {
     let diverged = Err(Stop::Diverged { offset: Offset(0) }.into());
     for (rules, first, expected) in [
