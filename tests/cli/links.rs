@@ -4,7 +4,7 @@ use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, ProduceRequest, TxnOffsetCommitRequest};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::runner::{Ended, run};
 use crate::support::batch::{self, Batch, Received};
@@ -267,17 +267,14 @@ fn a_failover_aborts_open_transactions_and_says_what_is_lost() {
         &refusal(&pair.target, "link promote l --yes --max-wait 1"),
         &["cancelled"],
     );
-    // One batch passes the throttle, and tells of the others.
-    pair.source.kill_and_restart();
     output(&pair.target, "link alter l --throttle 1");
-    wait_equal("the throttle", json!(1), || {
-        pair.status()["throttle_bytes_per_second"].clone()
-    });
-    wait_until("a lag", || {
+    pair.target.kill();
+    for _ in 0..5 {
         write(&pair.source, "t", &Batch::of(&["lost"]));
-        write(&pair.source, "t", &Batch::of(&["lost"]));
-        pair.status()["lag"].as_u64() > Some(0)
-    });
+    }
+    // One batch passes the throttle, and tells of the others.
+    pair.target.start_again();
+    wait_until("a lag", || pair.status()["lag"].as_u64() > Some(0));
     pair.source.kill();
     assert_has(
         &refusal(&pair.target, "link promote l --yes"),
