@@ -31,7 +31,7 @@ Examples:
   ringmain link create old --source kafka-1:9092
   ringmain link status old
   ringmain link verify old
-  ringmain link promote old                                  # once the source's clients have stopped
+  ringmain link promote old                                  # once its clients have stopped
 
 --bootstrap names the Ringmain cluster that is copied to. A link never changes its source.
 docs/migration.md leads through a migration.")]

@@ -92,11 +92,11 @@ pub(crate) enum Phase {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum Stop {
     #[error(
-        "the source has truncated its log below offset {end}, where this copy ends; keep the copy with `link failover`, or delete the topic here to copy it again"
+        "the source has truncated its log below offset {end}, where this copy ends; keep the copy with `link failover --topic`, or delete the topic here to copy it again"
     )]
     Truncated { end: Offset },
     #[error(
-        "the source has other records at offset {offset} than this copy; keep the copy with `link failover`, or delete the topic here to copy it again"
+        "the source has other records at offset {offset} than this copy; keep the copy with `link failover --topic`, or delete the topic here to copy it again"
     )]
     Diverged { offset: Offset },
     #[error(

@@ -293,7 +293,7 @@ pub(crate) fn ask<T: DeserializeOwned>(
         reason,
     };
     let (what, patience) = match request {
-        Request::Status { .. } => ("no status", Duration::ZERO),
+        Request::Status { .. } => ("cannot read links", Duration::ZERO),
         Request::Create { .. } => ("cannot create the link", SOURCE_PATIENCE),
         Request::Verify { .. } => ("cannot verify", SOURCE_PATIENCE),
         _ => ("cannot change the link", SOURCE_PATIENCE),

@@ -59,9 +59,7 @@ impl Directory {
     /// The source's topic, if it is still the one that is mirrored.
     pub fn topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, Trouble> {
         let Some(topic) = self.0.topic(name) else {
-            return Err(Trouble::passing(
-                "the source has not been asked about it yet",
-            ));
+            return Err(Trouble::passing("the source has not told about it yet"));
         };
         check_topic(topic, id).map(|()| topic)
     }
@@ -82,11 +80,11 @@ impl Directory {
 fn check_topic(topic: &TopicInfo, id: TopicId) -> Result<(), Trouble> {
     match ResponseError::try_from_code(topic.error_code) {
         Some(ResponseError::UnknownTopicOrPartition) => Err(Trouble::lasting(
-            "the topic was deleted at the source; keep the copy with `link failover`, or delete it with `link abort`",
+            "the topic was deleted at the source; keep the copy with `link failover --topic`, or delete it with `link abort --topic`",
         )),
         None | Some(ResponseError::LeaderNotAvailable) if topic.id == id => Ok(()),
         None => Err(Trouble::lasting(
-            "the topic was deleted and created again at the source; keep the copy with `link failover`, or delete the topic here to copy the new one",
+            "the topic was deleted and created again at the source; keep the copy with `link failover --topic`, or delete the topic here to copy the new one",
         )),
         Some(_) => Err(Trouble::of_code(topic.error_code)),
     }

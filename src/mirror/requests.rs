@@ -269,9 +269,10 @@ impl Mirrors {
         let mut source = self.source(&link.spec, Some(&link.source_cluster_id))?;
         let survey = Survey::take(&mut source, &self.host, name, &link);
         let mut survey = survey.map_err(|it| {
-            invalid(format!(
-                "{it}; without the source, use `ringmain link failover`"
-            ))
+            invalid(match it.contains("link failover") {
+                true => it,
+                false => format!("{it}; without the source, use `ringmain link failover`"),
+            })
         })?;
         survey.follow(&self.host, name).map_err(invalid)
     }

@@ -98,10 +98,10 @@ fn print_summary(link: &LinkStatus) -> Result<(), Failure> {
         ))?;
         print_line(&format!("time left: {}", time_left(link)))?;
         let groups = counted(link.groups as u64, "group");
-        print_line(&format!(
-            "offsets:   {groups}, last copied {}",
-            ago(link.groups_synced_ms)
-        ))?;
+        print_line(&match link.groups_synced_ms {
+            None => "offsets:   waiting for the next copy".to_owned(),
+            synced => format!("offsets:   {groups}, last copied {}", ago(synced)),
+        })?;
     }
     for reason in &link.waiting_for {
         print_line(&format!("waiting:   {reason}"))?;
