@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 use super::api::{LinkStatus, PartitionState, PartitionStatus, Stage, TopicStatus};
+use super::directory::Trouble;
 use super::runner::{Progress, Runner};
 use crate::base::Offset;
 use crate::cluster::MetadataImage;
@@ -135,11 +136,9 @@ fn of_partition(
     let (progress, seal) = (led.map(|it| it.0), mirror.seals.get(&partition));
     let source = progress.and_then(|it| it.source);
     let trouble = progress.and_then(|it| it.unassigned.as_ref().or(it.trouble.as_ref()));
-    let stop = mirror
-        .stops
-        .get(&partition)
-        .copied()
-        .or(progress.and_then(|it| Some(it.stop?.1)));
+    // `link resume` knows of a stop only once it is in the metadata.
+    let unstored = progress.and_then(|it| Some(Trouble::passing(it.stop?.1)));
+    let (stop, trouble) = (mirror.stops.get(&partition), unstored.as_ref().or(trouble));
     let (state, cause) = match (mirror.phase, stop, trouble) {
         (Phase::Promoted { .. }, ..) => (PartitionState::Promoted, None),
         (Phase::Sealed, ..) if seal.is_some() => (PartitionState::Sealed, None),

@@ -119,10 +119,12 @@ class Move:
             self.wait_for_status(lambda it: it["lag"] == 0, "zero lag")
             for isolation in ["read_uncommitted", "read_committed"]:
                 for _ in range(60):
-                    if self.read(self.target, topic, isolation) == self.read(self.source, topic, isolation):
+                    ours, theirs = (self.read(at, topic, isolation) for at in (self.target, self.source))
+                    if ours == theirs:
                         break
                 else:
-                    raise AssertionError(f"{topic} differs for {isolation}:\n{self.link('status')}")
+                    ranges = [[(it["start"], it["end"]) for it in side.values()] for side in (ours, theirs)]
+                    raise AssertionError(f"{topic} differs for {isolation}: {ranges}\n{self.link('status')}")
 
     def kill_target(self) -> None:
         """All nodes at once."""
@@ -152,6 +154,11 @@ class Move:
         self.wait_for_status(lambda it: states(it) == {order.index("promoted")}, f"the promotion of {topics}")
 
 
+def trim(move: Move) -> None:
+    """Up to an offset inside a batch."""
+    move.ask(move.source, "delete", topic="trimmed", count=333)
+
+
 def fill(move: Move) -> None:
     source = move.source
     move.create("codecs", 3, "retention.ms=86400000")
@@ -161,8 +168,7 @@ def fill(move: Move) -> None:
     move.produce(source, "stamped", 500, "lz4")
     move.create("trimmed", 1)
     move.produce(source, "trimmed", 1000, "gzip")
-    # Inside a batch.
-    move.ask(source, "delete", topic="trimmed", count=333)
+    trim(move)
     move.create("paid", 2)
     for name, commit in [("a", True), ("b", False), ("open", None), ("a", True)]:
         move.transact(source, name, commit)
@@ -181,6 +187,12 @@ def fill(move: Move) -> None:
 
 def copy_and_promote(move: Move, protocols: list[str]) -> None:
     source, target = move.source, move.target
+
+    def crash_source() -> None:
+        source.crash()
+        # Kafka stores a log start only once a minute.
+        trim(move)
+
     fill(move)
     consumed = {protocol: move.consume(source, protocol, 3000) for protocol in protocols}
     report = json.loads(move.link("create", "--source", source.bootstrap, "--dry-run", "--json"))
@@ -191,7 +203,7 @@ def copy_and_promote(move: Move, protocols: list[str]) -> None:
     assert "codecs" not in move.ringmain(target, "topic", "list"), "a dry run creates nothing"
 
     move.link("create", "--source", source.bootstrap, "--throttle", "20K")
-    for kill in [move.kill_target, source.crash]:
+    for kill in [move.kill_target, crash_source]:
         move.wait_for_status(lambda it: it["bytes_per_second"] > 0, "a running copy")
         move.produce(source, "codecs", 2000)
         kill()
@@ -213,7 +225,7 @@ def copy_and_promote(move: Move, protocols: list[str]) -> None:
     move.ask(source, "end", id="open", commit=False)
     for protocol in protocols:
         consumed[protocol] += move.consume(source, protocol, 500)
-    move.promote_with_kills("stamped", "draining", source.crash)
+    move.promote_with_kills("stamped", "draining", crash_source)
     move.promote_with_kills("trimmed,compacted", "draining", move.kill_target)
     move.promote_with_kills("codecs", "sealed", move.kill_target)
     move.promote_with_kills("paid,late", "promoted", move.kill_target)
