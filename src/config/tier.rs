@@ -8,6 +8,7 @@ use super::broker::BrokerConfig;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Entries, Reader};
 use super::topic::TopicDefaults;
+use super::value::Value;
 
 pub(crate) const URL: &str = "ringmain.tier.url";
 pub(crate) const ENABLE: &str = "remote.storage.enable";
@@ -71,7 +72,10 @@ impl fmt::Debug for Credentials {
 }
 
 fn text(settings: &BrokerSettings, name: &str) -> Option<String> {
-    let text = Reader(|name: &str| settings.value(name)).text(name)?;
+    let text = match settings.value(name) {
+        Some(Value::Password(secret)) => secret,
+        _ => Reader(|name: &str| settings.value(name)).text(name)?,
+    };
     Some(text.trim().to_owned()).filter(|it| !it.is_empty())
 }
 

@@ -54,7 +54,10 @@ fn start_on(mut cluster: Cluster, store: &ObjectStore) -> Cluster {
     cluster.nodes.iter_mut().for_each(|it| store.configure(it));
     cluster.set_racks();
     cluster.revive();
-    cluster.wait_healthy();
+    // The status of a sole node has no cluster.
+    if cluster.nodes.len() > 1 {
+        cluster.wait_healthy();
+    }
     cluster
 }
 
@@ -489,7 +492,7 @@ fn a_cluster_does_not_restore_its_own_topic() {
     let (cluster, store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
     wait_until("the catalog", || !store.objects("metadata").is_empty());
-    let status = cluster[1].status();
+    let status: Value = serde_json::from_str(&cluster[1].get("/v1/status").1).unwrap();
     let id = status["cluster_id"].as_str().unwrap();
     let refusal = failure_of(
         &cluster,
