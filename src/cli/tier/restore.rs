@@ -166,10 +166,11 @@ fn text(report: &RestoreReport, is_dry_run: bool) -> String {
             .map(|it| format!("problem: {}", printable(it))),
     );
     let id = printable(&report.cluster_id);
-    notes.push(match is_dry_run {
-        true => "nothing was changed".to_owned(),
-        false => format!("once that cluster is gone for good, let retention delete its objects: ringmain tier adopt {id}"),
-    });
+    if is_dry_run {
+        notes.push("nothing was changed".to_owned());
+    } else if report.topics.iter().any(|it| !it.partitions.is_empty()) {
+        notes.push(format!("once that cluster is gone for good, let retention delete its objects: ringmain tier adopt {id}"));
+    }
     format!(
         "from cluster {id}\n\n{}\n\n{}",
         listing.text(),

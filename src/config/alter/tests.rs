@@ -225,7 +225,8 @@ fn bad_values_are_refused_in_kafkas_words() {
         (
             "remote.storage.enable",
             "true",
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. \
+             Set ringmain.tier.url on all nodes first.",
         ),
     ];
     for (name, text, message) in rows {
