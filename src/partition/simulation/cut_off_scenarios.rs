@@ -15,7 +15,7 @@ const SILENCE_MS: u64 = 3_000;
 
 impl Script {
     /// Separates these nodes from the others, but not from the clients.
-    fn cut_off(&self, side: &[i32]) {
+    pub fn cut_off(&self, side: &[i32]) {
         let (inside, outside): (Vec<_>, Vec<_>) =
             self.plan.nodes().partition(|node| side.contains(&node.0));
         let cut = &mut self.network.borrow_mut().cut;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::records::decode;
 use super::scheduler::Process;
 use super::world::{CLIENTS, World};
-use crate::base::Offset;
+use crate::base::{NodeId, Offset};
 use crate::cluster::MetadataImage;
 use crate::storage::log_manager::PartitionKey;
 use crate::tier::manifest::Manifest;
@@ -25,6 +25,9 @@ pub struct Objects {
     pub contents: RefCell<BTreeMap<String, Bytes>>,
     pub fault_percent: Cell<u64>,
     pub is_down: Cell<bool>,
+    /// The node whose listings wait, and whether one has.
+    pub stalls_listings_of: Cell<Option<NodeId>>,
+    pub has_stalled_listing: Cell<bool>,
     /// When the last late request takes effect.
     pub last_effect_ms: Cell<u64>,
 }
@@ -97,6 +100,11 @@ impl Store for SimStore {
     }
 
     async fn list(&self, prefix: String) -> Result<Vec<Listed>, StoreError> {
+        let objects = &self.world.objects;
+        while objects.stalls_listings_of.get() == Some(self.process.node) {
+            objects.has_stalled_listing.set(true);
+            self.process.sleep(20).await;
+        }
         self.request(move |world| world.listed(&prefix)).await
     }
 

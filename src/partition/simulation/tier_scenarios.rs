@@ -9,7 +9,7 @@ use super::faults::Injector;
 use super::plan::{Cleanup, Plan};
 use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
-use super::seeds::{outcome_of, run_seeds};
+use super::seeds::run_seeds;
 use super::world::{Cluster, World};
 use crate::base::NodeId;
 use crate::partition::flaws::Flaw;
@@ -66,15 +66,6 @@ async fn disturb_store(world: Rc<World>) {
 #[test]
 fn tiered_seeds_keep_the_invariants() {
     run_seeds("tiered_seeds", SEEDS, EXPECTED_EVENTS, run);
-}
-
-#[test]
-fn a_deposed_leader_would_delete_live_objects_without_the_stamps() {
-    let catches = |seed: &u64| {
-        let outcome = Flaw::DeleteUncommittedObjects.during(|| outcome_of(|| drop(run(*seed))));
-        outcome.is_err_and(|message| message.contains("a live object is"))
-    };
-    assert!((0..10 * SEEDS).any(|seed| catches(&seed)));
 }
 
 fn start(replicas: i32, allows_unclean_election: bool) -> Script {
@@ -167,4 +158,28 @@ fn an_unclean_leader_begins_again_at_the_tier_end() {
     }
     scenario();
     assert_caught(Flaw::LeadBelowTierEnd, "lacks the tier end", scenario);
+}
+
+#[test]
+fn a_deposed_leader_deletes_nothing_of_its_successor() {
+    fn scenario() {
+        let script = start(3, false);
+        script.write_into_the_tier();
+        script.objects.stalls_listings_of.set(Some(NodeId(1)));
+        script.run_until("node 1 looks for garbage", || {
+            script.objects.has_stalled_listing.get()
+        });
+        let manifest = || script.image().tier(script.key).and_then(|it| it.manifest);
+        let former = manifest();
+        script.cut_off(&[1]);
+        script.wait_for(2, &[2, 3]);
+        script.write_segments();
+        script.run_until("node 2 has uploaded", || manifest() > former);
+        script.objects.stalls_listings_of.set(None);
+        script.run_for(3_000);
+        script.heal_network();
+        script.finish_tiered();
+    }
+    scenario();
+    assert_caught(Flaw::DeleteUncommittedObjects, "a live object is", scenario);
 }
