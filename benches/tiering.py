@@ -101,7 +101,7 @@ class Node:
             "process.roles": "broker,controller" if number == 1 else "broker",
             "listeners": f"PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{own}",
             "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": f"1@127.0.0.1:{controller}",
+            "controller.quorum.bootstrap.servers": f"127.0.0.1:{controller}",
             "ringmain.commit.log.bytes": 64 << 20,
             "log.segment.bytes": SEGMENT_BYTES,
             "log.retention.check.interval.ms": 500,
