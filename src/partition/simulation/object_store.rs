@@ -216,25 +216,20 @@ impl World {
             });
             for node in self.partition(key).replicas {
                 let broker = self.broker(node).expect("all nodes run");
-                let mut position = Some(Offset::ZERO);
-                // Each read has the full patience: a cache that is smaller than two indexes waits for a pin to end each time.
-                while let Some(from) = position {
-                    let broker = Rc::clone(&broker);
-                    position = self.block_on(node, async move {
-                        loop {
-                            let replica = broker.replica(key).expect("it has converged");
-                            let next = from.max(replica.earliest_offset());
-                            if next >= replica.log_start() {
-                                broker.check_search(&replica).await;
-                                break None;
-                            }
-                            match broker.consume(&replica, next).await {
-                                Ok(end) if end > next => break Some(end),
-                                _ => broker.process.sleep(20).await,
-                            }
+                self.block_on(node, async move {
+                    let mut next = Offset::ZERO;
+                    loop {
+                        let replica = broker.replica(key).expect("it has converged");
+                        next = next.max(replica.earliest_offset());
+                        if next >= replica.log_start() {
+                            break broker.check_search(&replica).await;
                         }
-                    });
-                }
+                        match broker.consume(&replica, next).await {
+                            Ok(end) if end > next => next = end,
+                            _ => broker.process.sleep(20).await,
+                        }
+                    }
+                });
             }
         }
     }

@@ -214,7 +214,9 @@ impl Broker {
     }
 
     pub async fn consume(&self, replica: &Replica, from: Offset) -> Response {
-        let is_damaged = || self.world.has_damaged_segment(self.node, replica.key());
+        // Local retention may have deleted the damage unseen.
+        let is_local = from >= replica.log_start();
+        let is_damaged = || is_local && self.world.has_damaged_segment(self.node, replica.key());
         let was_damaged = is_damaged();
         let (epoch, isolation) = (replica.leader_epoch(), Isolation::Committed);
         let read_local = async |from| match replica.is_leader() {
