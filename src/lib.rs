@@ -16,6 +16,7 @@ pub mod io;
 
 pub mod net;
 pub mod storage;
+mod tier;
 
 pub mod cluster;
 pub mod coordinator;
@@ -28,11 +29,15 @@ pub mod broker;
 pub mod admin;
 pub mod client;
 
+mod mirror;
+
 mod console;
 
 mod node;
 
 pub mod cli;
 
+#[cfg(fuzzing)]
+pub use mirror::fuzzing as mirror_fuzzing;
 #[cfg(fuzzing)]
 pub use node::fuzzing as node_fuzzing;

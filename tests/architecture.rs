@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders of `src`, lowest first. Each may import those before it, but for the rows below.
-const LAYERS: [&str; 18] = [
+const LAYERS: [&str; 20] = [
     "base",
     "config",
     "observability",
@@ -14,6 +14,7 @@ const LAYERS: [&str; 18] = [
     "io",
     "net",
     "storage",
+    "tier",
     "cluster",
     "coordinator",
     "partition",
@@ -21,6 +22,7 @@ const LAYERS: [&str; 18] = [
     "broker",
     "admin",
     "client",
+    "mirror",
     "console",
     "node",
     "cli",
@@ -49,6 +51,7 @@ const NARROWER: [(&str, &[&str]); 4] = [
             "security",
             "protocol",
             "net",
+            "tier",
             "cluster",
             "shard",
         ],

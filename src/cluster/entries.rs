@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::image::tiers::{TIER_LEVEL, TierChange};
 use super::image::{Overrides, PartitionChange, PartitionImage, Registration, ReplicaStates};
+use super::links::LinkChange;
 use super::records::MetadataRecord;
 use crate::base::versions::FIRST_METADATA_LEVEL;
 use crate::base::{NodeId, TopicId};
@@ -34,6 +36,8 @@ pub enum MetadataEntry {
         group: String,
         overrides: Overrides,
     },
+    /// A link, or one of its mirrors.
+    Link(Box<LinkChange>),
     /// A process has registered, or has begun its controlled shutdown.
     RegistrationReplaced {
         node: NodeId,
@@ -55,12 +59,16 @@ pub enum MetadataEntry {
     ElectionDefaultsSet(Overrides),
     /// An ACL, a SCRAM credential or a quota.
     Security(Box<SecurityChange>),
+    Tier(Box<TierChange>),
 }
 
 impl MetadataEntry {
-    /// The metadata level from which all nodes can read it. The quorum refuses it below that level.
+    /// The metadata level that all nodes must support before it is written.
     pub(crate) fn level(&self) -> u16 {
         match self {
+            Self::Link(_) => 2,
+            Self::MetadataLevelSet(level) => *level,
+            Self::Tier(_) => TIER_LEVEL,
             #[cfg(test)]
             Self::OfLevel(level) => *level,
             _ => FIRST_METADATA_LEVEL,
@@ -69,6 +77,10 @@ impl MetadataEntry {
 
     pub(crate) fn from_records(records: &[MetadataRecord]) -> Vec<Self> {
         records.iter().cloned().map(Self::Record).collect()
+    }
+
+    pub(crate) fn from_link(change: LinkChange) -> Self {
+        Self::Link(Box::new(change))
     }
 
     pub(crate) fn from_security(change: SecurityChange) -> Self {

@@ -17,10 +17,12 @@ use crate::security::image::SecurityImage;
 use crate::storage::log_manager::PartitionKey;
 
 use super::entries::MetadataEntry;
+use super::links::{LinkChange, Links};
 use super::records::MetadataRecord;
 
 mod reassignment;
 mod replication;
+pub(crate) mod tiers;
 
 pub(crate) use reassignment::Reassignment;
 pub(crate) use replication::{
@@ -36,6 +38,7 @@ pub struct MetadataImage {
     version: i64,
     cluster_id: Arc<str>,
     metadata_level: u16,
+    links: Links,
     brokers: Arc<BTreeMap<NodeId, BrokerImage>>,
     topics_by_name: Arc<BTreeMap<Arc<str>, Arc<TopicImage>>>,
     topics_by_id: Arc<HashMap<TopicId, Arc<TopicImage>>>,
@@ -49,6 +52,7 @@ pub struct MetadataImage {
     replica_states: Arc<BTreeMap<PartitionKey, Arc<ReplicaStates>>>,
     election_defaults: Option<Arc<Overrides>>,
     security: SecurityImage,
+    tiers: Arc<tiers::Tiers>,
 }
 
 /// A broker as clients reach it.
@@ -178,6 +182,7 @@ impl MetadataImage {
             version: 0,
             cluster_id: cluster_id.into(),
             metadata_level: FIRST_METADATA_LEVEL,
+            links: Links::default(),
             brokers: Arc::default(),
             topics_by_name: Arc::default(),
             topics_by_id: Arc::default(),
@@ -191,7 +196,12 @@ impl MetadataImage {
             replica_states: Arc::default(),
             election_defaults: None,
             security: SecurityImage::default(),
+            tiers: Arc::default(),
         }
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.links
     }
 
     /// ACLs, SCRAM credentials and quotas.
@@ -212,6 +222,15 @@ impl MetadataImage {
     /// Which formats of entries all nodes can read; see [`crate::base::versions`].
     pub(crate) fn metadata_level(&self) -> u16 {
         self.metadata_level
+    }
+
+    /// Whether the cluster has that level, or all registered nodes support it.
+    pub(crate) fn supports_metadata_level(&self, level: u16) -> bool {
+        let supports = |node: NodeId| {
+            self.registration(node)
+                .is_some_and(|it| it.metadata_levels.max >= level)
+        };
+        level <= self.metadata_level || self.nodes().all(supports)
     }
 
     /// All brokers, by id.
@@ -331,6 +350,14 @@ impl MetadataImage {
         for entry in entries {
             match entry {
                 MetadataEntry::Record(record) => self.apply(record)?,
+                MetadataEntry::Link(change) => {
+                    if let LinkChange::MirrorReplaced { id, .. } = &**change {
+                        // The shards look only at topics that have changed.
+                        self.put_topic(TopicImage::clone(&*self.existing_topic(*id)?))?;
+                    }
+                    self.links.apply(change);
+                    self.version += 1;
+                }
                 MetadataEntry::MetadataLevelSet(level) => {
                     self.metadata_level = *level;
                     self.version += 1;
@@ -359,6 +386,10 @@ impl MetadataImage {
                 }
                 MetadataEntry::PartitionsChanged { id, changes } => {
                     self.change_partitions(*id, changes)?;
+                    self.version += 1;
+                }
+                MetadataEntry::Tier(change) => {
+                    self.change_tiers(change)?;
                     self.version += 1;
                 }
                 MetadataEntry::Security(change) => {
@@ -403,8 +434,10 @@ impl MetadataImage {
             MetadataRecord::TopicDeleted { id } => {
                 let topic = self.existing_topic(*id)?;
                 Arc::make_mut(&mut self.topics_by_name).remove(&topic.name);
+                self.links.forget_topic(*id);
                 Arc::make_mut(&mut self.topics_by_id).remove(id);
                 self.partition_count -= topic.partitions.len();
+                self.end_tiering(*id);
                 self.prune_replica_states(Some(*id));
             }
             MetadataRecord::PartitionsAdded { id, partitions } => {
@@ -416,6 +449,9 @@ impl MetadataImage {
                 let mut topic = TopicImage::clone(&*self.existing_topic(*id)?);
                 topic.overrides = overrides.clone();
                 self.put_topic(topic)?;
+                if !crate::config::tier::is_tiered(overrides) {
+                    self.end_tiering(*id);
+                }
                 self.prune_replica_states(Some(*id));
             }
             MetadataRecord::BrokerConfigsReplaced { broker, overrides } => match broker {
@@ -461,8 +497,10 @@ impl MetadataImage {
             .map(MetadataEntry::MetadataLevelSet)
             .into_iter()
             .chain(records)
+            .chain(self.links.to_changes().map(MetadataEntry::from_link))
             .chain(groups)
             .chain(self.replication_entries())
+            .chain(self.tier_entries())
             .chain(self.security.to_changes().map(MetadataEntry::from_security))
             .collect()
     }

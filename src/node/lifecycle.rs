@@ -17,13 +17,14 @@ use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
-use super::{NodeError, clean_stop, security};
+use super::{NodeError, clean_stop, security, tiering};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
 use crate::base::TopicId;
 use crate::base::compact::CollectCompact;
 use crate::broker::Broker;
 use crate::broker::dispatch::BrokerService;
+use crate::broker::links::LinkCall;
 use crate::cluster::MetadataImage;
 use crate::cluster::identity::Identity;
 use crate::cluster::log_dirs::LogDirs;
@@ -32,6 +33,7 @@ use crate::cluster::reports::{BrokerEpoch, Incarnation};
 use crate::config::cluster::ClusterConfig;
 use crate::config::{BrokerConfig, format_cores};
 use crate::io::open_files::OpenFiles;
+use crate::mirror::{Mirrors, QUEUED_CALLS_MAX};
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
@@ -80,6 +82,7 @@ impl Lifecycle {
             never = self.listeners.refuse_clients() => match never {},
         };
         self.state.set_image(Arc::clone(&image));
+        tiering::prepare(self.state.bucket(), &image)?;
         let data_dir = self.config.data_dir.clone();
         let joined = Joined {
             identity: Identity {
@@ -107,8 +110,19 @@ impl Lifecycle {
                 data_dir.display()
             ))
         })?;
-        let shards = self.spawn_shards(&image, &log_dirs, open_files)?;
+        let (link_calls, link_requests) = flume::bounded(QUEUED_CALLS_MAX);
+        let shards = self.spawn_shards(&image, &log_dirs, open_files, link_calls)?;
         let handle = shards.handle();
+        let mirrors = Mirrors::start(
+            (
+                self.state.clone(),
+                self.quorum.control.clone(),
+                shards.handle(),
+            ),
+            &self.config,
+            self.security.authorizer().is_some(),
+            link_requests,
+        );
         // A signal stays pending until the shards have started: one that was stopped earlier would never respond.
         let (is_open, shards) = spawn_blocking(move || (shards.wait_ready(), shards))
             .await
@@ -129,7 +143,7 @@ impl Lifecycle {
                 })
                 .await;
             let publishing = Arc::default();
-            self.spawn_tasks(&shards, &log_dirs, &moving, &publishing);
+            self.spawn_tasks(&shards, &log_dirs, &moving, &publishing, &mirrors);
             let forgetter = Forgetter {
                 dirs: Arc::clone(&log_dirs),
                 state: self.state.clone(),
@@ -152,6 +166,7 @@ impl Lifecycle {
             epoch = service.run(|| self.ready_line(), &mut signals).await;
             info!("stopping: flushing and closing all partitions");
         }
+        mirrors.stop();
         // A partition between two cores would not be closed.
         let _no_moves = timeout(MOVE_WAIT_MAX, moving.lock()).await;
         handle.stop().await;
@@ -174,6 +189,7 @@ impl Lifecycle {
         image: &Arc<MetadataImage>,
         log_dirs: &Arc<LogDirs>,
         open_files: OpenFiles,
+        link_calls: flume::Sender<LinkCall>,
     ) -> Result<Shards, NodeError> {
         let setup = ShardsSetup {
             config: Arc::clone(&self.config),
@@ -196,10 +212,11 @@ impl Lifecycle {
             console: self.console.clone(),
             deleted_topics: Arc::clone(&self.deleted_topics),
             log_dirs: Arc::clone(log_dirs),
+            tier: self.state.tier_link(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {
-            let broker = Broker::new(shard, control.clone());
+            let broker = Broker::new(shard, control.clone()).with_links(link_calls.clone());
             let service = |name| BrokerService(Rc::new(broker.on_listener(name)));
             names.iter().cloned().map(service).collect()
         })
@@ -212,6 +229,7 @@ impl Lifecycle {
         log_dirs: &Arc<LogDirs>,
         moving: &MoveTurn,
         publishing: &Arc<Mutex<()>>,
+        mirrors: &Arc<Mirrors>,
     ) {
         let bridge = Bridge {
             quorum: self.quorum.clone(),
@@ -220,6 +238,7 @@ impl Lifecycle {
             log_dirs: Arc::clone(log_dirs),
             config: Arc::clone(&self.config),
             publishing: Arc::clone(publishing),
+            mirrors: Arc::clone(mirrors),
         };
         if self.cluster.is_clustered() {
             tokio::spawn(
@@ -243,6 +262,9 @@ impl Lifecycle {
             turn: Arc::clone(moving),
         };
         tokio::spawn(balancer.run());
+        if let Some(link) = self.state.tier_link() {
+            tokio::spawn(tiering::keep_up(link, self.state.clone()));
+        }
     }
 
     fn identity(
@@ -348,6 +370,7 @@ struct Bridge {
     config: Arc<BrokerConfig>,
     /// Held while the map of replicas and an image go to the shards.
     publishing: Arc<Mutex<()>>,
+    mirrors: Arc<Mirrors>,
 }
 
 impl Bridge {
@@ -369,6 +392,7 @@ impl Bridge {
             let deleted = former.topics_gone_in(&image).map(|it| it.id);
             self.forget_topics(deleted.collect()).await;
             self.state.set_image(image);
+            self.mirrors.follow();
             self.quorum.send(Event::Published).await;
         }
     }

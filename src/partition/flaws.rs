@@ -42,8 +42,22 @@ pub(crate) enum Flaw {
     OutputBeforeCommit,
     /// A new coordinator replays only what its high watermark covers.
     LoadBeforeCommit,
+    /// A mirror remembers the producers of its source.
+    MirroredProducersKept,
+    /// A mirror continues its log without looking whether the source still has its last batch.
+    NoSourceComparison,
+    /// A mirror is promoted with open transactions.
+    SealWithoutAborts,
     /// A new coordinator does not resume the transactions and groups that it has loaded.
     NoResumeAfterLoad,
+    /// Local retention does not wait for uploads.
+    DeleteBeforeUpload,
+    /// A sweep deletes all that its manifest does not list, also what a later leader has uploaded.
+    DeleteUncommittedObjects,
+    /// A replica leads although it lacks tiered records.
+    LeadBelowTierEnd,
+    /// A follower that begins at an object boundary knows no producers.
+    NoTieredProducers,
 }
 
 thread_local! {

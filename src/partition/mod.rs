@@ -27,6 +27,7 @@ pub(crate) mod fetch_plan;
 mod flaws;
 mod leadership;
 pub mod list_offsets;
+pub(crate) mod mirror;
 pub mod producers;
 pub(crate) mod redirection;
 pub(crate) mod repair;
@@ -37,6 +38,7 @@ mod samples;
 #[cfg(test)]
 mod simulation;
 pub mod state;
+pub(crate) mod tiering;
 pub mod transactions;
 
 mod compat;

@@ -225,6 +225,13 @@ impl ProducerStates {
         }
     }
 
+    pub(crate) fn forget_unless_open(&mut self, producer_id: ProducerId) {
+        let producer = self.producers.get(&producer_id);
+        if producer.is_some_and(|it| it.transaction_first_offset.is_none()) {
+            self.forget(producer_id);
+        }
+    }
+
     /// How many producers are remembered.
     pub fn len(&self) -> usize {
         self.producers.len()
@@ -452,6 +459,14 @@ impl ProducerStates {
         producer.written_below = last_offset.next();
         producer.last_append = now;
         producer
+    }
+
+    /// For a snapshot at an offset below which all transactions are decided.
+    pub(crate) fn forget_transactions(&mut self) {
+        for producer in self.producers.values_mut() {
+            producer.transaction_first_offset = None;
+        }
+        self.transactions.clear();
     }
 
     /// Forgets everything: the log was cut or emptied, and what remains will be replayed.

@@ -11,15 +11,19 @@ pub(crate) mod flush_times;
 pub(crate) mod follower;
 mod follower_reads;
 mod leader;
+pub(crate) mod mirror;
 mod moving;
 mod producer_expiry;
+pub(crate) mod remote_reads;
 mod role;
 pub(crate) mod serving;
 #[cfg(test)]
 mod storage_tests;
 #[cfg(test)]
 mod tests;
+mod tiered;
 mod truncation;
+mod uploading;
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -163,11 +167,21 @@ impl<D: Disk> Partition<D> {
         setup: PartitionSetup,
         bound: ReplayBound,
     ) -> Result<Self, String> {
+        Self::open_linked(core, setup, bound, false).await
+    }
+
+    /// [`Partition::open_replica`] of a partition that a link may have created.
+    pub(crate) async fn open_linked(
+        core: &Rc<CoreStorage<D>>,
+        setup: PartitionSetup,
+        bound: ReplayBound,
+        was_mirror: bool,
+    ) -> Result<Self, String> {
         let disk = &core.disk;
         let epochs = prepare_folder(disk, &setup).await?;
         let has_epochs = epochs.is_some();
         let replayed = Replayed::new(epochs.unwrap_or_default(), setup.now).within(bound);
-        let replayed = Rc::new(RefCell::new(replayed));
+        let replayed = Rc::new(RefCell::new(replayed.of_mirror(was_mirror)));
         let replication = Rc::new(Replication::new(RoleState::default(), setup.on_commit));
         let assignment = Assignment::none();
         // The real range is known after recovery; until then nothing is visible.
@@ -446,7 +460,9 @@ impl<D: Disk> Partition<D> {
         isolation: Isolation,
     ) -> Result<ListedOffset, PartitionError> {
         let plan = {
-            let epochs = &self.replayed.borrow().epochs;
+            let (replayed, tiered) = (self.replayed.borrow(), self.tier());
+            let tiered = tiered.map(|_| self.visible_epochs());
+            let epochs = tiered.as_ref().unwrap_or(&replayed.epochs);
             let state = self.state.borrow();
             list_offsets::plan(timestamp, version, leader_epoch, isolation, &state, epochs)?
         };
@@ -495,9 +511,7 @@ impl<D: Disk> Partition<D> {
             return Err(PartitionError::NotLeader);
         }
         // Replication needs the epoch before the log start; clients are told nothing below it.
-        let mut epochs = self.replayed.borrow().epochs.clone();
-        epochs.truncate_from_start(state.log_start());
-        Ok(epochs.end_offset_for(asked, state.log_end()))
+        Ok(self.visible_epochs().end_offset_for(asked, state.log_end()))
     }
 
     /// Moves the log's start up to `before` (the high watermark where none is given) and returns
@@ -532,25 +546,29 @@ impl<D: Disk> Partition<D> {
         &self,
         now: TimestampMs,
     ) -> std::io::Result<Option<Expiry>> {
-        let retention = {
-            let config = self.config.borrow();
-            if !config.cleanup_policy.delete {
-                return Ok(None);
-            }
-            Retention {
-                ms: config.retention_ms,
-                bytes: config.retention_bytes,
-            }
+        // Of a tiered partition only a commit moves the log start.
+        let Some(retention) = self.retention().filter(|_| self.tier().is_none()) else {
+            return Ok(None);
         };
         let visible_end = self.high_watermark();
         let expired = self.log.expiry(retention, visible_end, now).await?;
         // A follower takes its log start from its leader. It only looked in order to roll an expired segment.
-        if expired.below <= self.log_start() || !self.is_leader() {
+        if expired.below <= self.log_start() || !self.is_leader() || self.tier().is_some() {
             return Ok(None);
         }
         self.delete_records(Some(expired.below))
             .map_err(std::io::Error::other)?;
         Ok(Some(expired))
+    }
+
+    /// `None` if the topic deletes nothing.
+    fn retention(&self) -> Option<Retention> {
+        let config = self.config.borrow();
+        // A mirror's log start follows its source's.
+        (config.cleanup_policy.delete && !self.is_mirror()).then_some(Retention {
+            ms: config.retention_ms,
+            bytes: config.retention_bytes,
+        })
     }
 
     /// Compacts the log where the topic asks for it and it is due. At most `keys_max` keys are noted.
@@ -575,7 +593,8 @@ impl<D: Disk> Partition<D> {
     ) -> std::io::Result<Option<Compacted>> {
         let rules = {
             let config = self.config.borrow();
-            if !config.cleanup_policy.compact {
+            // A broker's default policy can change under a tiered topic.
+            if !config.cleanup_policy.compact || self.tier().is_some() {
                 return Ok(None);
             }
             CompactionRules {

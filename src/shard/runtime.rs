@@ -24,6 +24,7 @@ use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
 use super::startup::{DirReaders, StoreSetup};
+use super::tiering::keep_tiering;
 use crate::base::ShardId;
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::cluster::{MetadataImage, placement};
@@ -192,6 +193,22 @@ impl ShardsHandle {
         }
         drop(running);
         let _ = ended.recv_async().await;
+    }
+
+    /// Runs a task on the first shard. The caller bounds their number. There is no result if the shard stops.
+    pub(super) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<T> + Send + 'static,
+    ) -> flume::Receiver<T> {
+        let (sender, result) = flume::bounded(1);
+        let start = move |shard: &Rc<Shard>| {
+            let task = task(Rc::clone(shard));
+            executor::spawn_local(async move { drop(sender.try_send(task.await)) }).detach();
+        };
+        if let Some(address) = self.0.first() {
+            let _ = address.send_job(Job::Run(Box::new(start)));
+        }
+        result
     }
 
     /// Asks all shards to flush and end.
@@ -422,6 +439,9 @@ impl ShardSeed {
         );
         if let Some(link) = &self.link {
             shard.set_security(Arc::clone(&link.security));
+            if let Some(tier) = &link.tier {
+                shard.set_tier_link(tier.clone());
+            }
         }
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
@@ -658,6 +678,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         if partitions.log_dirs().has_map() {
             let moves = keep_moving(Rc::clone(&self.shard), self.image_turn.clone());
             self.background.push(executor::spawn_local(moves));
+        }
+        if let Some(tiering) = self.shard.tiering() {
+            let tiering = keep_tiering(Rc::clone(&self.shard), Rc::clone(tiering));
+            self.background.push(executor::spawn_local(tiering));
         }
         let removal = keep_short(partitions.clone());
         self.background.push(executor::spawn_local(removal));

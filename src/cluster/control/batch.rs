@@ -8,8 +8,10 @@ use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::cluster::controller::draft::Drafts;
 use crate::cluster::controller::elect_leaders::{self, ElectionResults, ElectionType};
 use crate::cluster::controller::group_configs::{self, GroupEdits, GroupRefusals};
+use crate::cluster::controller::links::{self, LinkCommand, LinkReply};
 use crate::cluster::controller::reassign::{self, ReassignErrors, Reassignments};
 use crate::cluster::controller::security::{self, SecurityRefusals};
+use crate::cluster::controller::tiers::{self, TierRequest};
 use crate::cluster::controller::{
     Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide, unregister,
 };
@@ -31,6 +33,7 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 /// Each channel has room for its one answer.
 pub(crate) enum Request {
     Command(Command, flume::Sender<Answer>),
+    Link(String, LinkCommand, flume::Sender<Answer<LinkReply>>),
     Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
     Unregister(NodeId, flume::Sender<Answer<()>>),
     /// The control plane passes it to the quorum's leader.
@@ -45,6 +48,7 @@ pub(crate) enum Request {
         validate_only: bool,
         reply: flume::Sender<Answer<SecurityRefusals>>,
     },
+    Tiers(TierRequest, flume::Sender<Answer<()>>),
     StoreInitialUsers(Vec<UserCredential>, flume::Sender<Answer<()>>),
     ElectLeaders {
         kind: ElectionType,
@@ -58,7 +62,9 @@ impl Request {
         match self {
             Self::Quorum(_, reply) => drop(reply.try_send(Err(error))),
             Self::Command(_, reply) => drop(reply.try_send(Err(error))),
+            Self::Link(_, _, reply) => drop(reply.try_send(Err(error))),
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
+            Self::Tiers(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
@@ -130,7 +136,9 @@ impl Batch {
             Request::Command(command, reply) => {
                 let answer = decide(&self.image, command.clone(), context).and_then(
                     |Decision { records, reply }| {
-                        self.add(records.into_iter().map(MetadataEntry::Record).collect())
+                        let level = tiers::level_for(&records);
+                        let records = records.into_iter().map(MetadataEntry::Record);
+                        self.add(level.into_iter().chain(records).collect())
                             .map(|()| reply)
                     },
                 );
@@ -155,6 +163,10 @@ impl Batch {
                 let entries = if *validate_only { Vec::new() } else { entries };
                 respond(reply, self.add(entries).map(|()| refusals))
             }
+            Request::Tiers(request, reply) => {
+                let entries = tiers::decide(&self.image, request, context);
+                respond(reply, entries.and_then(|it| self.add(it)))
+            }
             Request::StoreInitialUsers(users, reply) => {
                 let entries = security::decide_initial_users(&self.image, users);
                 respond(reply, entries.and_then(|it| self.add(it)))
@@ -167,6 +179,11 @@ impl Batch {
                 let (drafts, results) =
                     elect_leaders::decide(&self.image, *kind, partitions.as_ref(), &self.damaged);
                 respond(reply, self.add_drafts(drafts).map(|()| results))
+            }
+            Request::Link(name, command, reply) => {
+                let decided = links::decide(&self.image, name, command, context);
+                let answer = decided.and_then(|(entries, it)| self.add(entries).map(|()| it));
+                respond(reply, answer)
             }
             Request::Reassign(request, reply) => {
                 let (drafts, errors) = reassign::decide(&self.image, request);
@@ -196,9 +213,19 @@ impl Batch {
         Ok(())
     }
 
-    fn add(&mut self, entries: Vec<MetadataEntry>) -> Answer<()> {
-        if entries.is_empty() {
+    /// Raises the metadata level first if an entry needs that.
+    fn add(&mut self, mut entries: Vec<MetadataEntry>) -> Answer<()> {
+        let Some(level) = entries.iter().map(MetadataEntry::level).max() else {
             return Ok(());
+        };
+        entries.retain(|it| !matches!(it, MetadataEntry::MetadataLevelSet(_)));
+        if !self.image.supports_metadata_level(level) {
+            return Err(ControllerErrorKind::InvalidRequest.with(format!(
+                "The change needs metadata level {level}. Upgrade all nodes first, and unregister those that are gone."
+            )));
+        }
+        if level > self.image.metadata_level() {
+            entries.insert(0, MetadataEntry::MetadataLevelSet(level));
         }
         let len = encode_entries(&entries).len();
         // Together with those before it, which are below GROUP_BYTES_MAX, it must fit a batch.

@@ -32,11 +32,13 @@ pub(crate) mod elect_leaders;
 mod failover;
 mod internal_topics;
 mod isr;
+pub(crate) mod links;
 pub(crate) mod reassign;
 pub(crate) mod recovery;
 pub(crate) mod registration;
 pub(crate) mod security;
 pub(crate) mod sessions;
+pub(crate) mod tiers;
 pub(crate) mod unregister;
 
 pub use assign::check_replicas;

@@ -1,5 +1,6 @@
 use super::*;
 use crate::config::tests::{broker, entries};
+use crate::config::value::Value;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -224,7 +225,8 @@ fn bad_values_are_refused_in_kafkas_words() {
         (
             "remote.storage.enable",
             "true",
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. \
+             Set ringmain.tier.url on all nodes first.",
         ),
     ];
     for (name, text, message) in rows {

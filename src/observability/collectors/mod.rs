@@ -2,9 +2,11 @@
 
 mod cores;
 mod groups;
+mod links;
 mod process;
 mod requests;
 mod resources;
+mod tier;
 mod topics;
 
 use std::fmt;
@@ -34,6 +36,8 @@ pub(super) fn register(
         node: Arc::clone(node),
     };
     registry.register_collector(Box::new(resources::Resources(sources())));
+    registry.register_collector(Box::new(tier::Tier(sources())));
+    registry.register_collector(Box::new(links::Links(Arc::clone(node))));
     registry.register_collector(Box::new(Bounded(sources())));
 }
 

@@ -77,14 +77,9 @@ impl<D: Disk> Partition<D> {
         {
             let len = self.check_copied(&batches, leader_epoch)?.len();
             let start = self.log_start();
-            Box::pin(self.reset_with(
-                start,
-                self.epoch_before(start),
-                Some(batches.split_to(len)),
-                now,
-            ))
-            .await
-            .map_err(storage_error)?;
+            Box::pin(self.reset_with(self.end_at(start), Some(batches.split_to(len)), None, now))
+                .await
+                .map_err(storage_error)?;
         }
         if source.dropped_below > from {
             self.inherit_dropped_below(&batches, source).await?;
@@ -194,7 +189,7 @@ impl<D: Disk> Partition<D> {
         self.fill_until(gap.end, epoch, now)
     }
 
-    fn fill_until(
+    pub(super) fn fill_until(
         &self,
         end: Offset,
         epoch: LeaderEpoch,
@@ -212,7 +207,11 @@ impl<D: Disk> Partition<D> {
         self.place_copied(&gap_filler(base, delta, epoch.max(LeaderEpoch(0))), now)
     }
 
-    fn place_copied(&self, bytes: &Bytes, now: TimestampMs) -> Result<(), PartitionError> {
+    pub(super) fn place_copied(
+        &self,
+        bytes: &Bytes,
+        now: TimestampMs,
+    ) -> Result<(), PartitionError> {
         let batch = BatchView::header(bytes).map_err(storage_error)?;
         let (base_offset, last_offset, leader_epoch) = (
             batch.base_offset(),

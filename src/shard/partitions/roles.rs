@@ -1,6 +1,6 @@
 //! Gives the replicas of this shard their roles.
 
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::{Partitions, Store};
 use crate::storage::lost;
@@ -9,11 +9,15 @@ use crate::base::time::monotonic_now;
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::Incarnation;
 
+use crate::config::tier::is_tiered;
 use crate::io::executor;
+use crate::observability::rate_limit::RateLimit;
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
 use crate::shard::messages::{PartitionKey, ShardDisk};
+
+static WITHOUT_STORE: RateLimit<3, 30> = RateLimit::new();
 
 impl Partitions {
     /// To be called before the first image is applied.
@@ -58,7 +62,8 @@ impl Partitions {
         setup: PartitionSetup,
     ) -> Result<Partition<ShardDisk>, String> {
         if self.0.incarnation.get().is_none() {
-            return Partition::open(&store.storage, setup).await;
+            // Boxed here and below, or the futures nest deeper than the compiler allows.
+            return Box::pin(Partition::open(&store.storage, setup)).await;
         }
         let is_replicated = self
             .0
@@ -84,7 +89,15 @@ impl Partitions {
         let mut budget = self.producer_budget();
         // One too many shows that the replay has exceeded the budget.
         budget.count_max += 1;
-        Partition::open_replica(&store.storage, setup, ReplayBound::Budget(budget)).await
+        let was_mirror = self.0.image.borrow().links().was_mirror(key);
+        let bound = ReplayBound::Budget(budget);
+        Box::pin(Partition::open_linked(
+            &store.storage,
+            setup,
+            bound,
+            was_mirror,
+        ))
+        .await
     }
 
     /// The registration has told the controller.
@@ -99,19 +112,38 @@ impl Partitions {
         }
     }
 
-    pub(super) async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
+    pub(in crate::shard) async fn assign_roles(
+        &self,
+        keys: impl IntoIterator<Item = PartitionKey>,
+    ) {
         let Some(incarnation) = self.0.incarnation.get() else {
             return;
         };
         if self.own_id().is_some() {
             self.forget_lost().await;
         }
-        let (node, image) = (self.config().node_id, self.image());
+        let (config, image) = (self.config(), self.image());
+        let (mut topic_id, mut tier) = (None, None);
         for key in keys {
-            if let Ok(partition) = self.get(key)
-                && partition
-                    .follow_image(&image, node, incarnation, monotonic_now())
-                    .await
+            let Ok(partition) = self.get(key) else {
+                continue;
+            };
+            if topic_id.replace(key.topic_id) != Some(key.topic_id) {
+                let topic = image.topic_by_id(key.topic_id);
+                tier = topic.and_then(|it| config.tier_config(&it.overrides));
+                if let Some(topic) = topic.filter(|it| tier.is_none() && is_tiered(&it.overrides))
+                    && WITHOUT_STORE.allows()
+                {
+                    error!(
+                        topic = &*topic.name,
+                        "the topic is tiered, and this node has no object store, so it can neither upload nor read remote records; set ringmain.tier.url and restart it"
+                    );
+                }
+            }
+            partition.configure_tier(tier, &image);
+            if partition
+                .follow_image(&image, config.node_id, incarnation, monotonic_now())
+                .await
             {
                 // Parked consumers learn of the new leader by reading again.
                 self.wake_all(key);

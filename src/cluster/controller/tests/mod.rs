@@ -10,10 +10,12 @@ mod configs;
 mod disks;
 mod elections;
 mod features;
+mod links;
 mod partitions;
 mod placement;
 mod reassignments;
 mod restores;
+mod tiers;
 mod topics;
 
 fn context() -> ControllerContext {

@@ -173,6 +173,8 @@ export interface Partition {
   start_offset: Offset | null;
   end_offset: Offset | null;
   size_bytes: number | null;
+  /** Only of a tiered partition. */
+  tier?: { end_offset: Offset; size_bytes: number; lag_records: number | null };
 }
 
 /**
@@ -326,6 +328,31 @@ export interface Reassignments {
     removing: number[];
     copied_bytes: number | null;
     total_bytes: number | null;
+  }[];
+}
+
+export type LinkStage = "copying" | "draining" | "sealed" | "promoted";
+
+/** GET /v1/links gives {items} of these. */
+export interface Link {
+  name: string;
+  source: string;
+  state: LinkStage;
+  throttle_bytes_per_second: number | null;
+  lag: number | null;
+  bytes_per_second: number;
+  seconds_left: number | null;
+  stopped_partitions: number;
+  groups: number;
+  groups_synced_ms: number | null;
+  problems: string[];
+  waiting_for: string[];
+  not_copied: { kind: string; name: string; reason: string }[];
+  topics: {
+    name: string;
+    state: LinkStage;
+    lag: number | null;
+    partitions: { partition: number; state: string; cause: string | null }[];
   }[];
 }
 

@@ -1,0 +1,299 @@
+//! Copies the committed offsets of the source's groups, capped at the mirrors' high watermarks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_lite::future::block_on;
+use kafka_protocol::ResponseError;
+
+use super::Host;
+use super::api::Note;
+use super::draining::Drained;
+use super::source::{Source, explain};
+use super::topics::{Matcher, Survey};
+use crate::base::limits::GROUP_TEXT_BYTES_MAX;
+use crate::base::text::{printable, shortened};
+use crate::base::{Offset, TimestampMs};
+use crate::broker::topics::offsets_topic;
+use crate::client::source::SourceOffset;
+use crate::client::{ClientError, TopicInfo};
+use crate::cluster::Command;
+use crate::cluster::links::{Link, Stop};
+use crate::shard::coordinators::OFFSETS_TOPIC;
+use crate::shard::mirrors::{LinkedOffsets, LinkedOutcome};
+use crate::storage::log_manager::PartitionKey;
+
+/// With their metadata, they fit one message between nodes.
+const OFFSETS_PER_COMMIT: usize = 100;
+const COMMITS_AT_A_TIME: usize = 256;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct GroupsStatus {
+    /// When all were last copied.
+    pub synced: Option<TimestampMs>,
+    pub count: usize,
+    /// Those with members at the source.
+    pub active: Vec<String>,
+    pub notes: Vec<Note>,
+}
+
+/// A group of the source that the link's filter includes.
+pub(super) struct SourceGroup {
+    pub name: String,
+    pub is_active: bool,
+    /// `Classic`, `Consumer`, `Share` or `Streams`, if the source tells.
+    pub kind: Option<String>,
+    pub offsets: Result<Vec<SourceOffset>, String>,
+}
+
+/// Hands out the groups one by one. A broker that fails is an error once the others have been asked.
+pub(super) fn read(
+    source: &mut Source,
+    (survey, link): (&Survey, &Link),
+    must_be_stable: bool,
+    take: &mut dyn FnMut(SourceGroup),
+) -> Result<(), String> {
+    let (mut matcher, mut result) = (Matcher::new(&link.spec.groups)?, Ok(()));
+    for broker in &survey.info.brokers {
+        let mut ask = || {
+            // A broker lists the groups that it coordinates.
+            for group in source.ask(&broker.address, |it| it.list_groups())? {
+                if !matcher.matches(&group.name) {
+                    continue;
+                }
+                let offsets = source.try_ask(&broker.address, |it| {
+                    it.source_group_offsets(&group.name, must_be_stable)
+                })?;
+                take(SourceGroup {
+                    is_active: !matches!(group.state.as_deref(), None | Some("Empty" | "Dead")),
+                    offsets: offsets.or_else(|error| match error {
+                        ClientError::Refused { code, .. }
+                            if code == ResponseError::GroupIdNotFound.code() =>
+                        {
+                            Ok(Vec::new())
+                        }
+                        error => Err(explain(error)),
+                    }),
+                    name: group.name,
+                    kind: group.kind,
+                });
+            }
+            Ok(())
+        };
+        result = result.and(ask());
+    }
+    result
+}
+
+/// One pass. An error means that some offsets may be missing or old. The last pass before a promotion is given the
+/// `drained` mirrors: their offsets must be final, and those of others do not matter.
+pub(super) fn copy(
+    source: &mut Source,
+    (host, name): (&Host, &str),
+    (survey, link): (&Survey, &Link),
+    drained: Option<&Drained>,
+    status: &mut GroupsStatus,
+) -> Result<(), String> {
+    let (started, mut pass) = (TimestampMs::now(), Pass::new(host, name, survey, drained));
+    let mut result = read(source, (survey, link), drained.is_some(), &mut |group| {
+        pass.add(group)
+    });
+    pass.commit();
+    if drained.is_some() {
+        result = result.and_then(|()| check_coordinators(source, survey));
+    }
+    let result = result.and(pass.failure.map_or(Ok(()), Err));
+    pass.status.synced = if result.is_ok() {
+        Some(started)
+    } else {
+        status.synced
+    };
+    pass.status.notes.dedup();
+    *status = pass.status;
+    result
+}
+
+/// No broker lists a group whose coordinator is missing or moves.
+fn check_coordinators(source: &mut Source, survey: &Survey) -> Result<(), String> {
+    let Some(before) = survey.info_of(OFFSETS_TOPIC) else {
+        return Ok(());
+    };
+    let leaders =
+        |topic: &TopicInfo| Vec::from_iter(topic.partitions.iter().map(|it| it.leader_id));
+    let metadata = source.metadata(Some(&[OFFSETS_TOPIC]))?;
+    let is_steady = metadata.topic(OFFSETS_TOPIC).map(leaders) == Some(leaders(before))
+        && before.partitions.iter().all(|it| it.leader.is_some());
+    is_steady
+        .then_some(())
+        .ok_or_else(|| "some groups have no coordinator at the source at present".to_owned())
+}
+
+struct Pass<'a> {
+    host: &'a Host,
+    drained: Option<&'a Drained>,
+    /// The partitions whose offsets are copied, by the name of their topic.
+    keys: BTreeMap<(&'a str, i32), PartitionKey>,
+    queued: Vec<LinkedOffsets>,
+    status: GroupsStatus,
+    failure: Option<String>,
+}
+
+impl<'a> Pass<'a> {
+    fn new(host: &'a Host, name: &str, survey: &'a Survey, drained: Option<&'a Drained>) -> Self {
+        let (image, mut keys) = (host.state.image(), BTreeMap::new());
+        for source in &survey.info.topics {
+            let Some(topic) = image.topic(&source.name) else {
+                continue;
+            };
+            let mirror = image
+                .links()
+                .mirror(topic.id)
+                .filter(|it| it.link.as_deref() == Some(name));
+            let Some(mirror) = mirror.filter(|it| it.is_fetching() && it.source_id == source.id)
+            else {
+                continue;
+            };
+            // There, the source's offsets mean other records.
+            let has_diverged = |key: &PartitionKey| {
+                matches!(
+                    mirror.stops.get(&key.partition),
+                    Some(Stop::Diverged { .. } | Stop::Truncated { .. })
+                )
+            };
+            let kept = topic.keys().filter(|key| !has_diverged(key));
+            keys.extend(kept.map(|key| ((source.name.as_str(), key.partition), key)));
+        }
+        Self {
+            host,
+            drained,
+            keys,
+            queued: Vec::new(),
+            status: GroupsStatus::default(),
+            failure: None,
+        }
+    }
+
+    fn matters(&self, key: &PartitionKey) -> bool {
+        self.drained.is_none_or(|it| it.contains_key(&key.topic_id))
+    }
+
+    fn fail(&mut self, group: &str, reason: &str) {
+        let failure = format!(
+            "the offsets of group `{}` are not copied: {reason}",
+            shortened(group)
+        );
+        self.failure.get_or_insert(printable(&failure));
+    }
+
+    fn add(&mut self, group: SourceGroup) {
+        let offsets = match group.offsets {
+            Ok(offsets) => offsets,
+            Err(reason) => return self.fail(&group.name, &reason),
+        };
+        let mut linked = Vec::new();
+        for offset in offsets {
+            let key = self
+                .keys
+                .get(&(offset.topic.as_str(), offset.partition))
+                .copied();
+            match (key, offset.offset) {
+                (Some(key), Some(at)) => linked.push((key, Offset(at), offset.metadata)),
+                (Some(key), None) if self.matters(&key) => self.fail(
+                    &group.name,
+                    "an open transaction has committed some of them",
+                ),
+                _ => {}
+            }
+        }
+        if linked.is_empty() {
+            return;
+        }
+        if linked
+            .iter()
+            .map(|it| it.2.len())
+            .chain([group.name.len()])
+            .any(|it| it > GROUP_TEXT_BYTES_MAX)
+        {
+            if linked.iter().any(|it| self.matters(&it.0)) {
+                let reason =
+                    "its name or metadata is too long; exclude it with `ringmain link alter`";
+                self.fail(&group.name, reason);
+            }
+            return;
+        }
+        self.status.count += 1;
+        self.status
+            .active
+            .extend(group.is_active.then(|| shortened(&group.name).into_owned()));
+        for offsets in linked.chunks(OFFSETS_PER_COMMIT) {
+            self.queued.push(LinkedOffsets {
+                group: group.name.clone(),
+                offsets: offsets.to_vec(),
+            });
+            if self.queued.len() >= COMMITS_AT_A_TIME {
+                self.commit();
+            }
+        }
+    }
+
+    fn commit(&mut self) {
+        let mut queued = std::mem::take(&mut self.queued);
+        if queued.is_empty() {
+            return;
+        }
+        create_offsets_topic(self.host);
+        let mut keys = BTreeSet::new();
+        keys.extend(
+            queued
+                .iter()
+                .flat_map(|it| &it.offsets)
+                .map(|(key, ..)| *key),
+        );
+        let ends = self.host.shards.high_watermarks(keys.into_iter().collect());
+        for linked in &mut queued {
+            if (linked.offsets.iter()).any(|(key, ..)| self.matters(key) && !ends.contains_key(key))
+            {
+                self.fail(
+                    &linked.group,
+                    "a mirror partition has no leader that answers",
+                );
+            }
+            linked.offsets.retain_mut(|(key, offset, _)| {
+                ends.get(key)
+                    .inspect(|end| *offset = (*offset).min(**end))
+                    .is_some()
+            });
+        }
+        let matters = |it: &LinkedOffsets| it.offsets.iter().any(|(key, ..)| self.matters(key));
+        let groups: Vec<_> = queued
+            .iter()
+            .map(|it| (it.group.clone(), matters(it)))
+            .collect();
+        let mut outcomes = self.host.shards.commit(queued).into_iter();
+        for (group, matters) in groups {
+            match outcomes.next() {
+                Some(LinkedOutcome::Stored) => {}
+                Some(LinkedOutcome::InUse) => self.status.notes.push(Note::new(
+                    "group",
+                    group,
+                    "it has members here or has committed here, and keeps those offsets; to take the source's, stop it and delete it here",
+                )),
+                _ if !matters => {}
+                Some(LinkedOutcome::Failed(reason)) => self.fail(&group, &reason),
+                None => self.fail(&group, "the node is stopping"),
+            }
+        }
+    }
+}
+
+/// If it fails, so do the commits.
+fn create_offsets_topic(host: &Host) {
+    let image = host.state.image();
+    if image.topic(OFFSETS_TOPIC).is_none()
+        && let Some(config) = host.state.config()
+    {
+        let _ = block_on(host.control.submit(Command::CreateTopics {
+            topics: vec![offsets_topic(&config, &image)],
+            validate_only: false,
+        }));
+    }
+}
