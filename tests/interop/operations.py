@@ -86,7 +86,9 @@ def quorum_tool(cluster, kafka):
     assert roles == ["Leader", "Follower", "Follower", "Observer"], text
     follower = min(set(VOTERS) - {int(fields["LeaderId"])})
     address = f"{cluster.subnet}.{follower}:{CONTROLLER}"
-    text = kafka.tool(f"{TOOLS}.MetadataQuorumCommand", "--bootstrap-controller", address, "describe", "--status")
+    text = kafka.tool(
+        f"{TOOLS}.MetadataQuorumCommand", "--bootstrap-controller", address, "describe", "--status"
+    )
     assert f"CurrentVoters:{fields['CurrentVoters']}" in text, text
     print("  kafka-metadata-quorum")
 
