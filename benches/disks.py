@@ -39,9 +39,9 @@ def loop_disk(mount: Path) -> Iterator[Path]:
     attach = ["losetup", "--find", "--show", "--direct-io=on", str(image)]
     device = subprocess.check_output(attach, text=True).strip()
     with contextlib.ExitStack() as undo:
-        undo.callback(subprocess.run, ["losetup", "--detach", device], check=True)
+        undo.callback(subprocess.check_call, ["losetup", "--detach", device])
         subprocess.run(["mount", device, mount], check=True)
-        undo.callback(subprocess.run, ["umount", mount], check=True)
+        undo.callback(subprocess.check_call, ["umount", str(mount)])
         yield mount
 
 
