@@ -227,6 +227,10 @@ pub const GROUP_RECORD_BYTES_MAX: usize = 32 << 20;
 /// read with as many elements at most as a request. Beyond it: GROUP_MAX_SIZE_REACHED.
 pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 
+/// Partitions in all share sessions of a node, which take 20 bytes each. Beyond it a ShareFetch that adds some gets
+/// SHARE_SESSION_LIMIT_REACHED.
+pub(crate) const SHARE_SESSION_PARTITIONS_MAX: usize = 500_000;
+
 /// Memory for the configs of all groups, in bytes: they stay until they are deleted, with or without
 /// their group. Beyond it a change that adds to them gets POLICY_VIOLATION.
 pub(crate) const GROUP_CONFIGS_BYTES_MAX: usize = 64 << 20;

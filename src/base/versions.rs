@@ -13,10 +13,13 @@ use serde::{Deserialize, Serialize};
 /// In version 3, a controller listener says which node it is, quorum messages carry their sender's history, and a follower
 /// that returns compares its log with the leader's. Heartbeats name the replicas that are on a full or forgotten disk.
 /// A core names its pool. Dedicated controllers register, and hear the brokers' defaults.
+/// Leaders store the state of share groups, and append dead letters.
 pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
-/// Level 2 adds links and tiered storage.
+/// Level 2 adds links, tiered storage and share groups.
 pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 2 };
+/// A release below this level would drop the records of share groups when it rewrites `__consumer_offsets`.
+pub(crate) const SHARE_LEVEL: u16 = 2;
 /// The level of metadata that names none.
 pub(crate) const FIRST_METADATA_LEVEL: u16 = 1;
 

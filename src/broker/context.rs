@@ -69,7 +69,7 @@ impl RequestContext {
     pub fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         self.rules.as_ref().is_none_or(|rules| match self.api {
             // Only these repeat their questions at a high rate. A listing would evict their decisions.
-            ApiKey::Produce | ApiKey::Fetch => {
+            ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
                 rules.allows_cached(&self.principal, self.address, operation, resource, name)
             }
             _ => rules.allows(self.caller(), operation, resource, name),

@@ -16,7 +16,7 @@ use super::authorization::members::{refuse_join, refuse_sync};
 use super::authorization::{Call, Rule};
 use super::context::RequestContext;
 use super::throttling::Meter;
-use super::{Broker, features, fetch, members, produce};
+use super::{Broker, features, fetch, members, produce, share};
 use crate::base::limits::NAMED_TIMES_MAX;
 use crate::io::disk::Disk;
 use crate::io::executor::{self, TaskName};
@@ -31,6 +31,7 @@ use crate::observability::request_trace::RequestTrace;
 use crate::protocol::error_codes::ErrorCodes;
 use crate::protocol::fetch::FetchRequest;
 use crate::protocol::frame::{RequestHeader, encode_response};
+use crate::protocol::share::ShareRequest;
 use crate::protocol::{DecodeError, decode, versions};
 use crate::shard::messages::{ShardDisk, SharedFile};
 
@@ -175,6 +176,15 @@ impl BrokerService {
                 produce::handle(&self.0, &context, header, frame, Some(Rc::clone(charge))).await
             }
             ApiKey::Fetch => self.start_fetch(context, header, frame, charge),
+            ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
+                let body = frame.bytes.get(header.body_start..).unwrap_or_default();
+                match ShareRequest::decode(body, api, header.api_version) {
+                    Ok(request) => {
+                        share::fetch::start(&self.0, context, header, request, charge).await
+                    }
+                    Err(error) => close(format!("a malformed {api:?} request: {error}")),
+                }
+            }
             ApiKey::JoinGroup => {
                 self.start_join(&context, connection, header, frame, charge)
                     .await
@@ -293,6 +303,27 @@ async fn answer(
             let asked: api::ConsumerGroupDescribeRequest = request.decode()?;
             check_repetition(&asked.group_ids)?;
             request.encode(&asked.serve(call).await)
+        }
+        ApiKey::ShareGroupHeartbeat => request.serve::<api::ShareGroupHeartbeatRequest>(call).await,
+        ApiKey::ShareGroupDescribe => {
+            let asked: api::ShareGroupDescribeRequest = request.decode()?;
+            check_repetition(&asked.group_ids)?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            let asked: api::DescribeShareGroupOffsetsRequest = request.decode()?;
+            check_repetition(asked.groups.iter().map(|it| &it.group_id))?;
+            request.encode(&asked.serve(call).await)
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            request
+                .serve::<api::AlterShareGroupOffsetsRequest>(call)
+                .await
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            request
+                .serve::<api::DeleteShareGroupOffsetsRequest>(call)
+                .await
         }
         ApiKey::LeaveGroup => request.serve::<api::LeaveGroupRequest>(call).await,
         ApiKey::OffsetCommit => request.serve::<api::OffsetCommitRequest>(call).await,

@@ -11,8 +11,11 @@ use crate::coordinator::GroupError;
 use crate::coordinator::transaction::TransactionError;
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
+use crate::partition::share::sessions::SessionError as ShareSessionError;
+use crate::partition::share::window::AcknowledgeError;
 use crate::protocol::records::RecordsError;
 use crate::protocol::utf8;
+use crate::shard::share::ShareError;
 
 /// Text for a response.
 pub fn text(text: &str) -> StrBytes {
@@ -55,6 +58,32 @@ pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
         CommitError::TimedOut => ResponseError::RequestTimedOut,
         CommitError::IsrTooSmall => ResponseError::NotEnoughReplicasAfterAppend,
         CommitError::Moved => ResponseError::NotLeaderOrFollower,
+    }
+}
+
+pub(crate) fn share_code(error: &ShareError) -> ResponseError {
+    match error {
+        // Members name no leader epoch, so these mean that the leader has just changed.
+        ShareError::Partition(
+            PartitionError::FencedLeaderEpoch { .. }
+            | PartitionError::UnknownLeaderEpoch { .. }
+            | PartitionError::OffsetNotAvailable { .. },
+        ) => ResponseError::NotLeaderOrFollower,
+        ShareError::Partition(error) => partition_code(error),
+        ShareError::Acknowledge(
+            AcknowledgeError::NotAcquired | AcknowledgeError::RenewalDisabled,
+        ) => ResponseError::InvalidRecordState,
+        ShareError::Acknowledge(AcknowledgeError::PastEnd) => ResponseError::InvalidRequest,
+        ShareError::UnknownGroup => ResponseError::GroupIdNotFound,
+        ShareError::TimedOut => ResponseError::RequestTimedOut,
+    }
+}
+
+pub(crate) fn share_session_code(error: ShareSessionError) -> ResponseError {
+    match error {
+        ShareSessionError::NotFound => ResponseError::ShareSessionNotFound,
+        ShareSessionError::InvalidEpoch => ResponseError::InvalidShareSessionEpoch,
+        ShareSessionError::LimitReached => ResponseError::ShareSessionLimitReached,
     }
 }
 

@@ -52,7 +52,10 @@ pub(crate) fn handshake_for(
         let code = ResponseError::RebootstrapRequired.code();
         return Ok(api_versions::encode_response(header, code, &[], None));
     }
-    let levels = image.feature_levels().filter(|(_, level)| *level > 0);
+    let levels = FEATURES
+        .iter()
+        .map(|it| (it.name, image.feature_level(it.name)));
+    let levels = levels.filter(|(_, level)| *level > 0);
     let levels = levels.chain([(METADATA_VERSION.name, METADATA_VERSION.max)]);
     let supported = [FEATURES, &[METADATA_VERSION]].concat();
     let features = Features {

@@ -18,6 +18,7 @@ use super::Broker;
 use super::errors::{ResponseError, group_code, text};
 use crate::cluster::BrokerImage;
 use crate::coordinator::{GroupError, Reply, Request, Text, messages};
+use crate::shard::Shard;
 use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_of_group};
 
 /// What the anonymous principal may do with a group without an authorizer: READ, DELETE, DESCRIBE,
@@ -75,7 +76,7 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
         GROUP => OFFSETS_TOPIC,
         TRANSACTION => TRANSACTIONS_TOPIC,
         _ => {
-            let message = "only groups and transactions have coordinators yet";
+            let message = "only groups and transactions have coordinators";
             return Err((ResponseError::InvalidRequest, message));
         }
     };
@@ -97,24 +98,30 @@ pub async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGro
         filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
     };
     let response = ListGroupsResponse::default();
-    let listed = broker
+    let list = |shard: &Shard| {
+        let groups = shard.coordinators().list()?.into_iter();
+        let groups = groups.map(|it| (it.group, it.kind.name(), it.protocol_type, it.state));
+        let shares = shard.coordinators().list_shares()?.into_iter();
+        let shares = shares.map(|(id, state)| (id, "share", Text::from("share"), state));
+        Ok(groups.chain(shares).collect())
+    };
+    let groups = match broker
         .shard()
-        .list_on_all(|it| it.coordinators().list(), GroupError::NotAvailable);
-    let groups = match listed.await {
+        .list_on_all(list, GroupError::NotAvailable)
+        .await
+    {
         Ok(groups) => groups,
         Err(error) => return response.with_error_code(group_code(error).code()),
     };
-    let listed = groups.into_iter();
-    let listed = listed.filter(|group| {
-        is_wanted(&request.types_filter, group.kind.name())
-            && is_wanted(&request.states_filter, group.state)
+    let listed = groups.into_iter().filter(|(_, kind, _, state)| {
+        is_wanted(&request.types_filter, kind) && is_wanted(&request.states_filter, state)
     });
-    let listed = listed.map(|group: messages::ListedGroup| {
+    let listed = listed.map(|(id, kind, protocol_type, state)| {
         ListedGroup::default()
-            .with_group_id(GroupId(text(&group.group)))
-            .with_protocol_type(text(&group.protocol_type))
-            .with_group_state(StrBytes::from_static_str(group.state))
-            .with_group_type(StrBytes::from_static_str(group.kind.name()))
+            .with_group_id(GroupId(text(&id)))
+            .with_protocol_type(text(&protocol_type))
+            .with_group_state(StrBytes::from_static_str(state))
+            .with_group_type(StrBytes::from_static_str(kind))
     });
     response.with_groups(listed.collect())
 }

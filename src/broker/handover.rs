@@ -28,10 +28,14 @@ impl Broker {
         }
     }
 
-    /// `None` while this core remembers refusals, on which the connection's next requests may depend.
+    /// `None` while this core remembers refusals, on which the connection's next requests may depend, and for a
+    /// connection that has opened a share session.
     pub(super) fn detach_connection(&self, usage: &ConnectionUsage) -> Option<ServiceState> {
         self.early_batches.expire(TimestampMs::now());
-        if !self.early_batches.is_empty() || self.shard.has_lost_quorum() {
+        if !self.early_batches.is_empty()
+            || self.shard.has_lost_quorum()
+            || usage.share_sessions.get().is_some()
+        {
             return None;
         }
         let ids = usage.fetch_sessions.take();

@@ -3,7 +3,7 @@
 //! Reading order: [`dispatch`] (from a frame to a handler), `authorization` (what each API requires), the handlers by API family
 //! ([`produce`], [`fetch`] with its [`fetch_session`]s, [`offsets`], [`producer_ids`], [`markers`]; [`metadata`],
 //! [`topics`], [`replicas`], [`log_dirs`], [`configs`], [`quotas`], [`features`]; for groups [`groups`], [`members`],
-//! [`consumers`], [`committed`], [`transactional_offsets`]; [`transactions`]), and [`errors`] (the one table of
+//! [`consumers`], [`committed`], [`transactional_offsets`], `share`; [`transactions`]), and [`errors`] (the one table of
 //! error codes).
 //!
 //! Deliberately absent: sockets, files, and state beyond what a connection's shard needs.
@@ -37,6 +37,7 @@ mod redirects;
 mod replica_selector;
 pub mod replicas;
 mod security_changes;
+mod share;
 mod throttling;
 mod topic_ids;
 pub mod topics;
@@ -88,6 +89,7 @@ pub struct Broker {
 
 impl Broker {
     pub fn new(shard: Rc<Shard>, control: ControlHandle) -> Self {
+        shard.shares().control.get_or_init(|| control.clone());
         let slots = shard.partitions().config().fetch_session_slots;
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count());
         Self {

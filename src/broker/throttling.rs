@@ -64,7 +64,7 @@ impl Meter {
         };
         let volume = match api {
             ApiKey::Produce => account(QuotaKind::Produce),
-            ApiKey::Fetch => account(QuotaKind::Fetch),
+            ApiKey::Fetch | ApiKey::ShareFetch => account(QuotaKind::Fetch),
             ApiKey::CreateTopics
             | ApiKey::CreatePartitions
             | ApiKey::DeleteTopics
@@ -210,7 +210,7 @@ impl Meter {
     fn finish(&self, mut outcome: BrokerOutcome) -> BrokerOutcome {
         self.record_time();
         if let Outcome::Reply(reply) = &mut outcome {
-            if self.api == ApiKey::Fetch {
+            if matches!(self.api, ApiKey::Fetch | ApiKey::ShareFetch) {
                 self.record_volume(reply.len().saturating_sub(self.fetched_bytes.get()) as f64);
             }
             if let (Some(Extent::Memory(head)), milliseconds @ 1..) =

@@ -16,7 +16,9 @@ use super::image::tiers::{TIER_LEVEL, TierChange};
 use super::image::{Overrides, PartitionChange, PartitionImage, Registration, ReplicaStates};
 use super::records::MetadataRecord;
 use crate::base::versions::FIRST_METADATA_LEVEL;
+use crate::base::versions::SHARE_LEVEL;
 use crate::base::{NodeId, TopicId};
+use crate::protocol::versions::SHARE_VERSION;
 use crate::security::image::SecurityChange;
 use crate::storage::log_manager::PartitionKey;
 
@@ -65,6 +67,11 @@ impl MetadataEntry {
         match self {
             Self::MetadataLevelSet(level) => *level,
             Self::Tier(_) => TIER_LEVEL,
+            Self::Record(MetadataRecord::FeatureLevelSet { name, level: 1.. })
+                if name == SHARE_VERSION.name =>
+            {
+                SHARE_LEVEL
+            }
             #[cfg(test)]
             Self::OfLevel(level) => *level,
             _ => FIRST_METADATA_LEVEL,

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::versions::FIRST_METADATA_LEVEL;
+use crate::base::versions::SHARE_LEVEL;
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
+use crate::protocol::versions::SHARE_VERSION;
 use crate::security::image::SecurityImage;
 use crate::storage::log_manager::PartitionKey;
 
@@ -316,7 +318,14 @@ impl MetadataImage {
 
     /// The level of a feature; 0 where it has none.
     pub fn feature_level(&self, name: &str) -> i16 {
-        self.feature_levels.get(name).copied().unwrap_or(0)
+        // Offered without being stored, so that a cluster without share groups can return to the former release.
+        let is_offered = || name == SHARE_VERSION.name && self.supports_metadata_level(SHARE_LEVEL);
+        let stored = self.feature_levels.get(name).copied();
+        stored.unwrap_or_else(|| if is_offered() { SHARE_VERSION.max } else { 0 })
+    }
+
+    pub(crate) fn has_stored_feature(&self, name: &str) -> bool {
+        self.feature_levels.contains_key(name)
     }
 
     /// The image after the records, or the first one that does not fit.

@@ -75,7 +75,7 @@ fn own_value(overrides: &Entries, name: &str) -> Option<Value> {
     setting(name)?.parse(text).ok()
 }
 
-fn effective(broker: &BrokerSettings, overrides: &Entries, name: &str) -> Option<Value> {
+pub(super) fn effective(broker: &BrokerSettings, overrides: &Entries, name: &str) -> Option<Value> {
     own_value(overrides, name)
         .or_else(|| broker.value(&format!("group.{name}")))
         .or_else(|| setting(name)?.default_value())
@@ -144,7 +144,7 @@ fn is_offset_reset(text: &str) -> bool {
 }
 
 /// Java's `Duration.parse`. Unlike ISO 8601 it has no unit above days, and each part may have a sign.
-fn duration_ns(text: &str) -> Option<i128> {
+pub(super) fn duration_ns(text: &str) -> Option<i128> {
     const SECOND_NS: i128 = 1_000_000_000;
     let sign = |text: &str| if text.starts_with('-') { -1 } else { 1 };
     let parts = text

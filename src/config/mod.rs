@@ -45,6 +45,7 @@ pub(crate) mod replicas;
 pub(crate) mod secrets;
 pub(crate) mod security;
 mod security_rules;
+pub(crate) mod share;
 pub mod table;
 pub(crate) mod tier;
 pub mod topic;

@@ -4,6 +4,7 @@ mod committing;
 mod consumers;
 mod migrating;
 mod progress;
+mod shares;
 mod topic_ids;
 mod transactions;
 
@@ -28,6 +29,8 @@ use super::messages::{
 use super::notices::Rebalance;
 use super::offsets::Offsets;
 use super::records::{GroupMetadata, Record};
+use super::share::group::ShareGroup;
+use super::share::records::Encoded;
 use super::{GroupError, Text};
 use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use crate::base::{TimestampMs, TopicId};
@@ -83,6 +86,8 @@ pub struct GroupCoordinator {
     sender_rights: Option<TopicRights>,
     /// Those that the last event began.
     rebalances: Vec<Rebalance>,
+    /// Records of share groups that the host has not taken yet.
+    encoded: Vec<Encoded>,
     /// The monotonic time since the load began.
     age: Duration,
 }
@@ -96,6 +101,8 @@ struct Group {
     state_changed_at: Duration,
     /// Of a group of the newer protocol; the classic one is deserted then.
     consumer: Option<ConsumerGroup>,
+    /// Of a share group, which has nothing else.
+    share: Option<Box<ShareGroup>>,
     charge: Charge,
 }
 
@@ -109,13 +116,14 @@ impl Group {
             classic: ClassicGroup::new(now),
             state_changed_at: Duration::ZERO,
             consumer: None,
+            share: None,
             charge: Charge::new(budget),
         }
     }
 
     /// Neither the log nor any client has anything to do with it.
     fn is_void(&self) -> bool {
-        let is_stored = self.stored.is_some() || self.consumer.is_some();
+        let is_stored = self.stored.is_some() || self.consumer.is_some() || self.share.is_some();
         !is_stored && self.offsets.is_empty() && self.classic.is_deserted()
     }
 
@@ -128,7 +136,8 @@ impl Group {
     }
 
     fn recharge(&mut self, id: &Text) {
-        let members = self.consumer.as_ref().map_or(0, ConsumerGroup::bytes);
+        let members = self.consumer.as_ref().map_or(0, ConsumerGroup::bytes)
+            + self.share.as_deref().map_or(0, ShareGroup::bytes);
         let bytes =
             Self::OVERHEAD_BYTES + id.len() + self.offsets.bytes() + self.classic.bytes() + members;
         self.charge.set(bytes);
@@ -149,6 +158,7 @@ impl GroupCoordinator {
             new_matches: None,
             sender_rights: None,
             rebalances: Vec::new(),
+            encoded: Vec::new(),
             age: Duration::ZERO,
         }
     }
@@ -250,7 +260,9 @@ impl GroupCoordinator {
         let mut decision = Decision::default();
         match event {
             Event::Request { from, request } => {
-                if let Err(error) = check_group_id(&request) {
+                if let Err(error) =
+                    check_group_id(&request).and_then(|()| self.check_group_type(&request))
+                {
                     decision.replies.push((from, request.refuse(error)));
                 } else {
                     self.answer(now, from, request, &mut decision);
@@ -259,7 +271,10 @@ impl GroupCoordinator {
             Event::Timeout(timer) => self.timeout(now, &timer, &mut decision),
             Event::Loaded => self.loaded(now, &mut decision),
             Event::TopicsDeleted(topics) => self.forget_topics(&topics, &mut decision),
-            Event::ExpireOffsets => self.expire(now, &mut decision),
+            Event::ExpireOffsets => {
+                self.forget_deleted_share_topics();
+                self.expire(now, &mut decision);
+            }
         }
         decision
     }
@@ -393,6 +408,9 @@ impl GroupCoordinator {
                 let described = consumer.map(|group| group.describe(&self.settings.consumer));
                 Reply::DescribeConsumers(described.ok_or(GroupError::UnknownGroup))
             }
+            Request::DeleteGroup { group } if self.share_group(&group).is_ok() => {
+                Reply::DeleteGroup(self.delete_share_group(&group))
+            }
             Request::DeleteGroup { group } => Reply::DeleteGroup(self.delete(now, &group, out)),
         };
         out.replies.push((from, reply));
@@ -487,6 +505,11 @@ impl GroupCoordinator {
         | Timer::Join { group }
         | Timer::Sync { group }
         | Timer::Step { group, .. }) = timer;
+        if let Timer::Session { member, .. } = timer
+            && self.share_group(group).is_ok()
+        {
+            return self.expire_share_member(group, member);
+        }
         let is_consumer = |group: &Group| group.consumer.is_some();
         if self.groups.get(group).is_some_and(is_consumer) {
             self.consumer_turn(now, group, out, |group, turn, topics| match timer {
@@ -505,6 +528,7 @@ impl GroupCoordinator {
     }
 
     fn loaded(&mut self, now: TimestampMs, out: &mut Decision) {
+        self.start_share_sessions(out);
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.on_group(&id, |group| {
                 if let Some(stored) = &group.stored {
@@ -526,8 +550,13 @@ impl GroupCoordinator {
 
     // --- views -------------------------------------------------------------------------------
 
+    /// All but the share groups.
     pub fn list(&self) -> impl Iterator<Item = ListedGroup> {
-        self.groups.iter().map(|(id, group)| match &group.consumer {
+        let groups = self
+            .groups
+            .iter()
+            .filter(|(_, group)| group.share.is_none());
+        groups.map(|(id, group)| match &group.consumer {
             Some(consumer) => ListedGroup {
                 group: id.clone(),
                 kind: GroupKind::Consumer,

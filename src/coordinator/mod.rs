@@ -10,7 +10,7 @@
 //!
 //! Reading order: [`messages`] (events and decisions), [`records`] (what is stored, in Kafka's own
 //! formats), [`machine`] (all groups of one partition), [`group`] (the classic protocol),
-//! [`consumer`] (the newer protocol), [`embedded`] (what consumers say inside the
+//! [`consumer`] (the newer protocol), `share` (share groups), [`embedded`] (what consumers say inside the
 //! classic one),
 //! [`offsets`] (committed offsets), [`memory`] (what all of it may take), `notices` (for the event log),
 //! [`transaction`].
@@ -35,6 +35,7 @@ pub mod messages;
 pub(crate) mod notices;
 pub mod offsets;
 pub mod records;
+pub(crate) mod share;
 pub mod transaction;
 
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! What a connection's requests use, as far as a move to another core depends on it.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::any::Any;
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 
 use crate::base::ShardId;
 
@@ -11,6 +12,8 @@ pub(crate) struct ConnectionUsage {
     bytes_by_owner: RefCell<Vec<u64>>,
     /// The ids of the fetch sessions that the connection has used on this core.
     pub fetch_sessions: RefCell<Vec<i32>>,
+    /// Set once the connection has opened a share session. Dropping it ends those sessions.
+    pub share_sessions: OnceCell<Box<dyn Any>>,
 }
 
 impl ConnectionUsage {

@@ -198,6 +198,7 @@ impl Lifecycle {
             deleted_topics: Arc::clone(&self.deleted_topics),
             log_dirs: Arc::clone(log_dirs),
             tier: self.state.tier_link(),
+            share_sessions: Arc::default(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         Shards::spawn_with_listeners(setup, Some(link), move |shard| {

@@ -20,6 +20,7 @@ pub mod registry;
 pub(crate) mod request_log;
 pub(crate) mod request_trace;
 pub mod shard_metrics;
+pub(crate) mod share;
 pub(crate) mod snapshot;
 pub(crate) mod tier;
 pub(crate) mod traffic;

@@ -46,6 +46,13 @@ pub struct ShardMetrics {
     pub(super) successful_authentications: Count,
     pub(super) failed_authentications: Count,
     pub(super) throttled_requests: Count,
+    pub(super) share_delivered: Count,
+    pub(super) share_redelivered: Count,
+    pub(super) share_accepted: Count,
+    pub(super) share_released: Count,
+    pub(super) share_rejected: Count,
+    pub(super) share_expired: Count,
+    pub(super) share_exhausted: Count,
     pub(super) appended_batches: Count,
     pub(super) appended_records: Count,
     pub(super) appended_bytes: Count,
@@ -106,6 +113,13 @@ impl ShardMetrics {
             successful_authentications: Count::default(),
             failed_authentications: Count::default(),
             throttled_requests: Count::default(),
+            share_delivered: Count::default(),
+            share_redelivered: Count::default(),
+            share_accepted: Count::default(),
+            share_released: Count::default(),
+            share_rejected: Count::default(),
+            share_expired: Count::default(),
+            share_exhausted: Count::default(),
             appended_batches: Count::default(),
             appended_records: Count::default(),
             appended_bytes: Count::default(),
@@ -223,6 +237,16 @@ impl ShardMetrics {
 
     pub(crate) fn count_throttled_request(&self) {
         self.throttled_requests.add(1);
+    }
+
+    pub(crate) fn count_share_records(&self, counts: &super::share::Counts) {
+        self.share_delivered.add(counts.delivered);
+        self.share_redelivered.add(counts.redelivered);
+        self.share_accepted.add(counts.accepted);
+        self.share_released.add(counts.released);
+        self.share_rejected.add(counts.rejected);
+        self.share_expired.add(counts.expired);
+        self.share_exhausted.add(counts.exhausted);
     }
 
     pub fn connection_closed(&self) {

@@ -16,7 +16,7 @@
 //!
 //! Reading order: [`Kind`] (what sets groups and transactions apart), `environment` (the clock, tasks and logs, which
 //! a shard or the cluster simulation provides), [`outbox`] (what gathers), [`log`] (reads the log at the start, and
-//! keeps it short), [`groups`] with the [`ends`] of their transactions, [`transactions`] with their `markers` and
+//! keeps it short), [`groups`] with the [`ends`] of their transactions and with `shares`, [`transactions`] with their `markers` and
 //! `verification`, `events` (for the event log).
 
 mod ends;
@@ -26,6 +26,7 @@ pub mod groups;
 mod log;
 pub(crate) mod markers;
 mod outbox;
+mod shares;
 pub mod transactions;
 pub(crate) mod verification;
 
@@ -97,6 +98,14 @@ pub trait Kind: Sized + 'static {
             Self::replay(machine, &record);
         }
         Ok(())
+    }
+    /// Keys and values of records that the machine has decided and replayed, and that [`Kind::Record`] cannot express.
+    fn take_encoded(_: &mut Self::Machine) -> Vec<(Bytes, Option<Bytes>)> {
+        Vec::new()
+    }
+    /// Those among the records that stand for `id`: see [`Kind::records_after`].
+    fn encoded_of(_: &Self::Machine, _id: &Text) -> Vec<(Bytes, Option<Bytes>)> {
+        Vec::new()
     }
     /// Before each event: the monotonic time since the load began.
     fn set_age(_: &mut Self::Machine, _: Duration) {}
@@ -196,6 +205,8 @@ pub struct Hosted<K: Kind> {
     pub(crate) machine: RefCell<K::Machine>,
     outbox: RefCell<Outbox<K>>,
     is_writing: Cell<bool>,
+    /// The next write does not wait for its turn.
+    is_urgent: Cell<bool>,
     is_tick_set: Cell<bool>,
     length: log::Length,
 }
@@ -381,6 +392,7 @@ impl<K: Kind> Coordinators<K> {
             machine: RefCell::new(self.0.kind.new_machine(self.0.image.borrow().as_ref())),
             outbox: RefCell::default(),
             is_writing: Cell::new(false),
+            is_urgent: Cell::new(false),
             is_tick_set: Cell::new(false),
             length: log::Length::default(),
         });
@@ -479,6 +491,9 @@ impl<K: Kind> Coordinators<K> {
             K::replay(&mut machine, record);
             outbox.push(&machine, record, now);
         }
+        for encoded in K::take_encoded(&mut machine) {
+            outbox.push_encoded(encoded, None, now);
+        }
         let is_settled = outbox.batches.is_empty() && !hosted.is_writing.get();
         let mut ready = Vec::new();
         for output in decided.outputs {
@@ -527,7 +542,10 @@ impl<K: Kind> Coordinators<K> {
                 hosted.is_writing.set(false);
                 return;
             }
-            self.0.turns.next(self.environment()).await;
+            // Marks alone need no flush, so they have nothing to share.
+            if !hosted.is_urgent.take() && !hosted.outbox.borrow().has_only_marks() {
+                self.0.turns.next(self.environment()).await;
+            }
             if hosted.outbox.borrow().is_empty() {
                 continue; // all who waited were let go meanwhile
             }

@@ -34,6 +34,7 @@ pub mod replayed;
 pub mod replica;
 pub(crate) mod replication;
 mod samples;
+pub(crate) mod share;
 #[cfg(test)]
 mod simulation;
 pub mod state;

@@ -248,6 +248,11 @@ impl<D: Disk> Partition<D> {
         (state.is_leader() && is_known).then(|| state.high_watermark())
     }
 
+    /// The offset below which a consumer may read.
+    pub(crate) fn visible_end(&self, isolation: Isolation) -> Offset {
+        self.state.borrow().visible_end(isolation)
+    }
+
     /// Takes changed settings of the topic.
     pub fn set_config(&self, config: TopicConfig) {
         let former = self.log.config();

@@ -46,6 +46,7 @@ error_codes! {
     AlterConfigsResponse { responses { error_code } }
     AlterPartitionReassignmentsResponse { error_code, responses { partitions { error_code } } }
     AlterReplicaLogDirsResponse { results { partitions { error_code } } }
+    AlterShareGroupOffsetsResponse { error_code, responses { partitions { error_code } } }
     AlterUserScramCredentialsResponse { results { error_code } }
     ConsumerGroupDescribeResponse { groups { error_code } }
     ConsumerGroupHeartbeatResponse { error_code }
@@ -56,6 +57,7 @@ error_codes! {
     DeleteAclsResponse { filter_results { error_code, matching_acls { error_code } } }
     DeleteGroupsResponse { results { error_code } }
     DeleteRecordsResponse { topics { partitions { error_code } } }
+    DeleteShareGroupOffsetsResponse { error_code, responses { error_code } }
     DeleteTopicsResponse { responses { error_code } }
     DescribeAclsResponse { error_code }
     DescribeClientQuotasResponse { error_code }
@@ -66,6 +68,7 @@ error_codes! {
     DescribeLogDirsResponse { error_code, results { error_code } }
     DescribeProducersResponse { topics { partitions { error_code } } }
     DescribeQuorumResponse { error_code, topics { partitions { error_code } } }
+    DescribeShareGroupOffsetsResponse { groups { error_code, topics { partitions { error_code } } } }
     DescribeTopicPartitionsResponse { topics { error_code, partitions { error_code } } }
     DescribeTransactionsResponse { transaction_states { error_code } }
     DescribeUserScramCredentialsResponse { error_code, results { error_code } }
@@ -96,6 +99,8 @@ error_codes! {
     RenewDelegationTokenResponse { error_code }
     SaslAuthenticateResponse { error_code }
     SaslHandshakeResponse { error_code }
+    ShareGroupDescribeResponse { groups { error_code } }
+    ShareGroupHeartbeatResponse { error_code }
     SyncGroupResponse { error_code }
     TxnOffsetCommitResponse { topics { partitions { error_code } } }
     UnregisterBrokerResponse { error_code }

@@ -563,6 +563,37 @@ const SCHEMAS: &[Schema] = &[
         fields: &[all(TEXT), all(INT32), all(UUID)],
     },
     Schema {
+        key: ApiKey::ShareGroupHeartbeat,
+        flexible_from: 0,
+        fields: &[all(TEXT), all(TEXT), all(INT32), all(TEXT), all(TEXTS)],
+    },
+    Schema {
+        key: ApiKey::ShareGroupDescribe,
+        flexible_from: 0,
+        fields: &[all(TEXTS), all(INT8)],
+    },
+    Schema {
+        key: ApiKey::DescribeShareGroupOffsets,
+        flexible_from: 0,
+        fields: &[all(Shape::Array(&[all(TEXT), all(PARTITIONS)]))],
+    },
+    Schema {
+        key: ApiKey::AlterShareGroupOffsets,
+        flexible_from: 0,
+        fields: &[
+            all(TEXT),
+            all(Shape::Array(&[
+                all(TEXT),
+                all(Shape::Array(&[all(INT32), all(INT64)])),
+            ])),
+        ],
+    },
+    Schema {
+        key: ApiKey::DeleteShareGroupOffsets,
+        flexible_from: 0,
+        fields: &[all(TEXT), all(Shape::Array(&[all(TEXT)]))],
+    },
+    Schema {
         key: ApiKey::UpdateFeatures,
         flexible_from: 0,
         fields: &[

@@ -47,6 +47,11 @@ impl LeaderHints {
             return buffer.put_no_tags(flexible);
         }
         let mut field = BytesMut::new();
+        self.put_endpoint_array(&mut field);
+        put_only_tag(buffer, NODE_ENDPOINTS_TAG, &field);
+    }
+
+    pub(super) fn put_endpoint_array(&self, field: &mut BytesMut) {
         field.put_count(self.endpoints.len(), true);
         for (node, endpoint) in &self.endpoints {
             field.put_i32(node.0);
@@ -55,7 +60,6 @@ impl LeaderHints {
             field.put_nullable_string(endpoint.rack.as_deref(), true);
             field.put_no_tags(true);
         }
-        put_only_tag(buffer, NODE_ENDPOINTS_TAG, &field);
     }
 }
 

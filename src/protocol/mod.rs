@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`versions`] (which APIs, which versions), [`wire`] (primitive types), [`frame`]
 //! (request and response headers), [`guard`] (counts checked before anything is allocated), the
-//! codecs of the hot messages ([`api_versions`], [`produce`], [`fetch`]), and record batches:
+//! codecs of the hot messages ([`api_versions`], [`produce`], [`fetch`], `share`), and record batches:
 //! [`batch`] (the header), [`compression`], [`records`] (what the broker checks inside a batch),
 //! [`contents`] (what readers of records want), [`marker`] (the ends of transactions), [`compaction`],
 //! [`builder`].
@@ -31,6 +31,7 @@ pub mod marker;
 pub(crate) mod pattern;
 pub mod produce;
 pub mod records;
+pub(crate) mod share;
 pub(crate) mod throttle;
 pub(crate) mod transcode;
 pub(crate) mod utf8;

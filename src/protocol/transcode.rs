@@ -78,6 +78,30 @@ const NEWER: &[(ApiKey, i16, Response)] = &[
         ]),
     ),
     (ApiKey::AddRaftVoter, 1, Response::Unchanged),
+    (
+        ApiKey::DescribeShareGroupOffsets,
+        1,
+        Response::Changed(&[
+            all(INT32),
+            all(Shape::Array(&[
+                all(TEXT),
+                all(Shape::Array(&[
+                    all(TEXT),
+                    all(UUID),
+                    all(Shape::Array(&[
+                        all(INT32),
+                        all(INT64),
+                        all(INT32),
+                        from(1, INT64),
+                        all(INT16),
+                        all(TEXT),
+                    ])),
+                ])),
+                all(INT16),
+                all(TEXT),
+            ])),
+        ]),
+    ),
 ];
 
 fn find(api_key: i16, version: i16) -> Option<&'static Response> {

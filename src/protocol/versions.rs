@@ -94,8 +94,15 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::ConsumerGroupDescribe, 0, 1),
     range(ApiKey::ListConfigResources, 0, 1),
     range(ApiKey::DescribeTopicPartitions, 0, 0),
+    range(ApiKey::ShareGroupHeartbeat, 1, 1),
+    range(ApiKey::ShareGroupDescribe, 1, 1),
+    range(ApiKey::ShareFetch, 1, 2),
+    range(ApiKey::ShareAcknowledge, 1, 2),
     range(ApiKey::AddRaftVoter, 0, 1),
     range(ApiKey::RemoveRaftVoter, 0, 0),
+    range(ApiKey::DescribeShareGroupOffsets, 0, 1),
+    range(ApiKey::AlterShareGroupOffsets, 0, 0),
+    range(ApiKey::DeleteShareGroupOffsets, 0, 0),
 ];
 
 /// A feature of the whole cluster (KIP-584): levels from 0, which is "off", to `max`. A cluster begins
@@ -112,11 +119,19 @@ pub const FEATURES: &[FeatureRange] = &[
         name: "group.version",
         max: 1,
     },
+    SHARE_VERSION,
     FeatureRange {
         name: "transaction.version",
         max: 2,
     },
 ];
+
+/// Level 1 has share groups, and level 2 their dead-letter topics. It is stored with the first share group, because it
+/// raises the metadata level: see `MetadataImage::feature_level`.
+pub(crate) const SHARE_VERSION: FeatureRange = FeatureRange {
+    name: "share.version",
+    max: 2,
+};
 
 /// Kafka 4.4-IV2, from which tools take a cluster's version. It is reported, not stored, and has this level only:
 /// Ringmain's own formats have their levels in `base::versions`.

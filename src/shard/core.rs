@@ -19,6 +19,7 @@ use super::messages::PartitionKey;
 use super::openings::Openings;
 use super::partitions::{Found, Partitions};
 use super::replication::Peers;
+use super::share::Shares;
 use super::tiering::{ShardHost, TierLink};
 use crate::base::ShardId;
 use crate::cluster::MetadataImage;
@@ -47,6 +48,7 @@ pub struct Shard {
     coordinators: GroupCoordinators,
     transactions: TransactionCoordinators,
     openings: Openings,
+    shares: Shares,
     append_queues: AppendQueues,
     jobs: Jobs,
     acceptors: Acceptors,
@@ -94,6 +96,7 @@ impl Shard {
             coordinators,
             transactions,
             openings: Openings::default(),
+            shares: Shares::default(),
             append_queues: AppendQueues::new(budgets.queued_batches),
             jobs: Jobs::default(),
             acceptors: Acceptors::default(),
@@ -157,6 +160,14 @@ impl Shard {
     /// `None` on a node without an object store.
     pub(super) fn tiering(&self) -> Option<&Rc<Tiering<ShardHost>>> {
         self.tiering.get()
+    }
+
+    pub(crate) fn shares(&self) -> &Shares {
+        &self.shares
+    }
+
+    pub(super) fn coordinator_budget(&self) -> &Rc<MemoryBudget> {
+        &self.coordinator_budget
     }
 
     pub(super) fn openings(&self) -> &Openings {
@@ -300,7 +311,7 @@ impl Shard {
     }
 
     /// The partition of the offsets topic that a group belongs to.
-    fn partition_of(&self, group: &str) -> Option<PartitionKey> {
+    pub(super) fn partition_of(&self, group: &str) -> Option<PartitionKey> {
         self.image().topic(OFFSETS_TOPIC).map(|topic| PartitionKey {
             topic_id: topic.id,
             partition: partition_of_group(group, topic.partitions.len()),

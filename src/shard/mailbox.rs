@@ -113,6 +113,8 @@ pub struct Router {
     pub(super) calls: Calls,
     parked: RefCell<HashMap<WatchId, Rc<Gate>>>,
     next_watch: Cell<u64>,
+    /// Those of `parked` that are no fetches.
+    listener_count: Cell<usize>,
     /// Who waits for a coordinator. It may take a whole rebalance, which no call may last.
     expecting: RefCell<HashMap<u64, OneshotSender<Reply>>>,
     next_caller: Cell<u64>,
@@ -128,6 +130,7 @@ impl Router {
             routes: Rc::new(Routes::new(shard_count)),
             parked: RefCell::default(),
             next_watch: Cell::new(0),
+            listener_count: Cell::new(0),
             expecting: RefCell::default(),
             next_caller: Cell::new(0),
         }
@@ -202,7 +205,18 @@ impl Router {
     }
 
     pub fn parked_count(&self) -> usize {
-        self.parked.borrow().len()
+        self.parked.borrow().len() - self.listener_count.get()
+    }
+
+    /// [`Self::park`] for a task that is no fetch.
+    pub(super) fn listen(&self) -> (WatchId, Rc<Gate>) {
+        self.listener_count.update(|it| it + 1);
+        self.park()
+    }
+
+    pub(super) fn stop_listening(&self, watch: WatchId) {
+        self.listener_count.update(|it| it - 1);
+        self.unpark(watch);
     }
 
     pub fn wake(&self, watch: WatchId) {

@@ -10,7 +10,7 @@
 //! [`compaction`], `events` (for the event log), `layout` (core pools), [`connections`], [`runtime`] (all shards of the process), [`sweep`] (the data directory
 //! before the start). In a cluster also: `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
-//! Consumers are served by `reads`; `snapshots` and `watermarks` feed the metrics.
+//! Consumers are served by `reads` and share groups by `share`; `snapshots` and `watermarks` feed the metrics.
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
@@ -41,12 +41,13 @@ pub mod removal;
 mod replication;
 pub mod routes;
 pub mod runtime;
+pub(crate) mod share;
 mod snapshots;
 mod startup;
 pub mod sweep;
 pub(crate) mod tiering;
 mod verification;
-mod watermarks;
+pub(crate) mod watermarks;
 
 /// The predecessor of the typed calls.
 pub mod scatter {

@@ -107,6 +107,7 @@ impl Shard {
         if &*departed.topic.name == TRANSACTIONS_TOPIC {
             self.pass_on_marker_serial(to).await;
         }
+        self.pass_on_shares(departed.key, to).await;
         let adopt = |done| Request::Adopt {
             departed: Box::new(departed),
             done,

@@ -620,7 +620,7 @@ impl CommitListener {
     }
 }
 
-fn wake(router: &Router, watcher: Watcher) {
+pub(super) fn wake(router: &Router, watcher: Watcher) {
     if watcher.shard == router.shard() {
         router.wake(watcher.id);
     } else {

@@ -223,7 +223,7 @@ async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress
         loop {
             let group = hosted.machine.borrow().progress_after(last.as_ref());
             let Some(group) = group else { break };
-            for (topic, offsets) in group.offsets {
+            for (topic, offsets) in group.offsets.into_iter().filter(|_| !group.is_share) {
                 let topic = image.topic(&topic).filter(|it| is_tiered(&it.overrides));
                 progress.offsets.extend(topic.map(|it| SavedOffsets {
                     group: group.group.to_string(),

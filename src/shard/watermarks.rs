@@ -48,7 +48,7 @@ impl PartitionCall for ReadWatermarks {
 }
 
 /// Asks all leaders at once. Partitions whose leader does not answer in time are left out.
-pub(super) async fn ask_leaders(
+pub(crate) async fn ask_leaders(
     shard: &Rc<Shard>,
     by_leader: BTreeMap<NodeId, Vec<PartitionKey>>,
 ) -> Vec<(PartitionKey, ReadableRange)> {

@@ -4,8 +4,8 @@
 //! refuses the request as a whole, or takes out the denied items, has the handler serve the rest and adds the refusals.
 //! Denial comes before any lookup by name, so it does not reveal whether a resource exists.
 //!
-//! The four requests that may outlive their dispatch have functions instead: Produce and Fetch in [`records`], JoinGroup
-//! and SyncGroup in [`members`].
+//! The requests that may outlive their dispatch have functions instead: Produce and Fetch in [`records`], JoinGroup
+//! and SyncGroup in [`members`], ShareFetch and ShareAcknowledge in `broker::share::fetch`.
 
 mod cluster;
 mod configs;
@@ -16,6 +16,7 @@ mod metadata;
 mod offsets;
 pub(super) mod records;
 mod security;
+mod shares;
 mod topics;
 mod transactions;
 

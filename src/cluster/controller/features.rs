@@ -6,7 +6,7 @@ use super::super::image::MetadataImage;
 use super::super::records::MetadataRecord;
 use super::error::{ControllerError, ControllerErrorKind};
 use super::{Decision, Reply};
-use crate::protocol::versions::FeatureRange;
+use crate::protocol::versions::{FeatureRange, SHARE_VERSION};
 
 /// Which way a level may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub(super) fn first_levels(
     image: &MetadataImage,
     features: &[FeatureRange],
 ) -> impl Iterator<Item = MetadataRecord> {
-    let is_decided = |name: &str| image.feature_levels().any(|(known, _)| known == name);
-    let undecided = features.iter().filter(move |it| !is_decided(it.name));
+    let undecided =
+        (features.iter()).filter(|it| **it != SHARE_VERSION && !image.has_stored_feature(it.name));
     undecided.map(|feature| MetadataRecord::FeatureLevelSet {
         name: feature.name.to_owned(),
         level: feature.max,
@@ -50,7 +50,7 @@ pub(super) fn update(
             let message = format!("Feature {name} cannot have level {level}: {reason}.");
             ControllerErrorKind::InvalidUpdateVersion.with(message)
         })?;
-        if level != present {
+        if level != present || (level > 0 && !image.has_stored_feature(&name)) {
             records.push(MetadataRecord::FeatureLevelSet { name, level });
         }
     }

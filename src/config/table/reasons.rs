@@ -45,7 +45,9 @@ pub(super) const QUORUM: &str =
 pub(super) const QUORUM_SIZES: &str = "the quorum's messages have fixed size limits";
 pub(super) const REGISTRATION: &str = "a node waits for its quorum without a time limit";
 pub(super) const SCOPES: &str = "ACLs do not use a token's scope";
-pub(super) const SHARE: &str = "share groups are not supported yet";
+pub(super) const SHARE_ASSIGNOR: &str =
+    "share groups have one assignor, which runs with the next heartbeat";
+pub(super) const SHARE_STATE: &str = "share groups keep their state in `__consumer_offsets`";
 pub(super) const STREAMS: &str = "streams groups are not supported yet";
 pub(super) const TELEMETRY: &str = "client telemetry is not supported yet";
 pub(super) const THREADS: &str = "one executor per core does all work, see `ringmain.cores`";

@@ -20,7 +20,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The Zstandard level used when the broker compresses."],
     ["delete.retention.ms", Long, "86400000", AtLeast(0), Medium, ClusterWide, Effective,
       "How long a compacted topic keeps tombstones, in milliseconds."],
-    ["errors.deadletterqueue.group.enable", Boolean, "false", Any, Medium, ClusterWide, Inert(SHARE),
+    ["errors.deadletterqueue.group.enable", Boolean, "false", Any, Medium, ClusterWide, Effective,
       "Whether share groups may use the topic as their dead-letter topic."],
     ["file.delete.delay.ms", Long, "60000", AtLeast(0), Medium, ClusterWide, Effective,
       "Delay before the files of a deleted segment or topic are removed, in milliseconds. \

@@ -9,6 +9,8 @@ use crate::coordinator::Text;
 pub(crate) struct GroupProgress {
     pub group: Text,
     pub members: usize,
+    /// Its offsets count the finished records, and are no positions to resume from.
+    pub is_share: bool,
     /// The committed offsets, by topic name.
     pub offsets: Vec<(Text, Vec<(PartitionIndex, Offset)>)>,
 }
@@ -33,11 +35,23 @@ impl GroupCoordinator {
                 _ => offsets.push((topic.clone(), vec![entry])),
             }
         }
+        for (key, position) in group.share.iter().flat_map(|it| it.positions()) {
+            let Some(topic) = self.topics.name_of(key.topic_id) else {
+                continue;
+            };
+            let entry = (key.partition, position.progress);
+            match offsets.last_mut() {
+                Some((last, partitions)) if *last == topic => partitions.push(entry),
+                _ => offsets.push((topic, vec![entry])),
+            }
+        }
         Some(GroupProgress {
             group: id.clone(),
-            members: match &group.consumer {
-                Some(consumer) => consumer.member_count(),
-                None => group.classic.members().len(),
+            is_share: group.share.is_some(),
+            members: match (&group.consumer, &group.share) {
+                (Some(consumer), _) => consumer.member_count(),
+                (_, Some(share)) => share.members().len(),
+                _ => group.classic.members().len(),
             },
             offsets,
         })

@@ -12,6 +12,7 @@ use crate::base::{ProducerSession, TopicId};
 use crate::coordinator::Text;
 use crate::coordinator::messages::Decision;
 use crate::coordinator::records::{Record, RecordError};
+use crate::coordinator::share::records::ShareRecord;
 
 impl GroupCoordinator {
     /// Key and value of a record that has been replayed. An offset has the id that it is known with.
@@ -40,6 +41,8 @@ impl GroupCoordinator {
     ) -> Result<(), RecordError> {
         if let Some((record, topic_id)) = Record::decode_with_topic_id(key, value, transaction)? {
             self.replay_with(&record, topic_id);
+        } else if let Some((group, record)) = ShareRecord::decode(key, value)? {
+            self.replay_share(&group, record);
         }
         Ok(())
     }

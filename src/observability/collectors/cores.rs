@@ -59,6 +59,41 @@ const COUNTERS: [(&str, &str, Read); 29] = [
         |m| m.throttled_requests.get(),
     ),
     (
+        "share_delivered_records",
+        "Records delivered to members of share groups, redeliveries included",
+        |m| m.share_delivered.get(),
+    ),
+    (
+        "share_redelivered_records",
+        "Records delivered to a share group for the second time or later",
+        |m| m.share_redelivered.get(),
+    ),
+    (
+        "share_accepted_records",
+        "Records that members of share groups have accepted",
+        |m| m.share_accepted.get(),
+    ),
+    (
+        "share_released_records",
+        "Records that members of share groups have released, or left when their session ended",
+        |m| m.share_released.get(),
+    ),
+    (
+        "share_rejected_records",
+        "Records that members of share groups have rejected",
+        |m| m.share_rejected.get(),
+    ),
+    (
+        "share_expired_records",
+        "Records of share groups whose lock has expired",
+        |m| m.share_expired.get(),
+    ),
+    (
+        "share_exhausted_records",
+        "Records of share groups that have reached the delivery limit",
+        |m| m.share_exhausted.get(),
+    ),
+    (
         "appended_batches",
         "Record batches accepted from producers",
         |m| m.appended_batches.get(),

@@ -152,6 +152,18 @@ impl Kind for Groups {
         loaded.map_err(|error| error.to_string())
     }
 
+    fn take_encoded(machine: &mut GroupCoordinator) -> Vec<(Bytes, Option<Bytes>)> {
+        machine.take_encoded()
+    }
+
+    fn encoded_of(machine: &GroupCoordinator, id: &Text) -> Vec<(Bytes, Option<Bytes>)> {
+        let records = machine
+            .share_group(id)
+            .into_iter()
+            .flat_map(|it| it.records());
+        records.map(|it| it.encode(id)).collect()
+    }
+
     fn transaction(record: &Record) -> Option<ProducerSession> {
         record.transaction()
     }
@@ -393,7 +405,7 @@ impl Coordinators<Groups> {
     }
 }
 
-fn decided(decision: Decision) -> Decided<Groups> {
+pub(super) fn decided(decision: Decision) -> Decided<Groups> {
     let timers = decision.timers.into_iter();
     let timers = timers.map(|it| (it.timer, it.after_ms.map(Duration::from_millis)));
     Decided {

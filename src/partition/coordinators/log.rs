@@ -164,6 +164,9 @@ fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>, now: Timesta
         for record in &records {
             bytes += outbox.push(&machine, record, now);
         }
+        for encoded in K::encoded_of(&machine, &id) {
+            bytes += outbox.push_encoded(encoded, None, now);
+        }
         *last = Some(id);
     }
     false

@@ -1,5 +1,7 @@
 //! What coordinators have decided and the log does not have yet, and what waits for that.
 
+use bytes::Bytes;
+
 use super::Kind;
 use crate::base::{Offset, ProducerSession, TimestampMs};
 use crate::io::local::{OneshotReceiver, OneshotSender, oneshot};
@@ -35,7 +37,19 @@ impl<K: Kind> Default for Outbox<K> {
 impl<K: Kind> Outbox<K> {
     /// Takes a record that the machine has replayed, and returns its bytes.
     pub fn push(&mut self, machine: &K::Machine, record: &K::Record, now: TimestampMs) -> usize {
-        let transaction = K::transaction(record);
+        self.push_encoded(
+            K::encode_replayed(machine, record),
+            K::transaction(record),
+            now,
+        )
+    }
+
+    pub fn push_encoded(
+        &mut self,
+        (key, value): (Bytes, Option<Bytes>),
+        transaction: Option<ProducerSession>,
+        now: TimestampMs,
+    ) -> usize {
         let has_room = |batch: &BatchBuilder| batch.size_bytes() < BATCH_BYTES;
         if self.transaction != transaction || !self.batches.last().is_some_and(has_room) {
             let batch = BatchBuilder::new(now);
@@ -48,7 +62,6 @@ impl<K: Kind> Outbox<K> {
             });
             self.transaction = transaction;
         }
-        let (key, value) = K::encode_replayed(machine, record);
         if let Some(batch) = self.batches.last_mut() {
             batch.push(now, Some(&key), value.as_deref(), &[]);
         }
@@ -63,9 +76,10 @@ impl<K: Kind> Outbox<K> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.batches.is_empty()
-            && self.outputs.is_empty()
-            && self.marks.is_empty()
-            && self.end == Offset::ZERO
+        self.has_only_marks() && self.marks.is_empty()
+    }
+
+    pub fn has_only_marks(&self) -> bool {
+        self.batches.is_empty() && self.outputs.is_empty() && self.end == Offset::ZERO
     }
 }

@@ -292,7 +292,13 @@ fn samples() -> Vec<(ApiKey, i16, Bytes)> {
 
 #[test]
 fn every_api_that_the_crate_decodes_has_a_schema() {
-    let ours = [ApiKey::Produce, ApiKey::Fetch, ApiKey::ApiVersions];
+    let ours = [
+        ApiKey::Produce,
+        ApiKey::Fetch,
+        ApiKey::ApiVersions,
+        ApiKey::ShareFetch,
+        ApiKey::ShareAcknowledge,
+    ];
     for api in APIS.iter().filter(|api| !ours.contains(&api.key)) {
         assert!(
             SCHEMAS.iter().any(|schema| schema.key == api.key),

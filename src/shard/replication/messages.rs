@@ -4,11 +4,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession};
+use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::transaction::TransactionError;
 use crate::partition::replication::{
     FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
 };
 use crate::shard::messages::PartitionKey;
+use crate::shard::share::Appended;
 
 /// A frame without batches that is larger ends its connection.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -59,6 +61,10 @@ pub(crate) enum PeerRequest {
     Markers(Vec<StampedMarker>),
     Verify(Verify),
     Watermarks(Vec<PartitionKey>),
+    /// With the share group's id.
+    ShareState(String, PartitionKey, StateRequest),
+    /// One batch.
+    DeadLetters(PartitionKey, Vec<u8>),
 }
 
 impl PeerRequest {
@@ -67,6 +73,7 @@ impl PeerRequest {
         match self {
             Self::Markers(_) | Self::Verify(_) => 1,
             Self::Watermarks(_) => 2,
+            Self::ShareState(..) | Self::DeadLetters(..) => 3,
         }
     }
 }
@@ -79,6 +86,8 @@ pub(crate) enum PeerResponse {
     Busy,
     /// `None` for a partition that the node does not lead.
     Watermarks(Vec<Option<ReadableRange>>),
+    ShareState(StateResponse),
+    DeadLetters(Appended),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

@@ -102,7 +102,7 @@ impl Client {
         })
         .await;
         if !matches!(error, PeerError::Closed) && shard.peers().request_failures.allows() {
-            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions or lag; retrying");
+            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions, share groups or lag; retrying");
         }
         self.close();
     }
@@ -165,7 +165,8 @@ async fn receive_requests(
     responses: flume::Sender<(u64, PeerResponse)>,
 ) -> Result<Infallible, PeerError> {
     let mut reader = PeerReader::new(transport, MESSAGE_BYTES_MAX);
-    let [markers, verifications, watermarks] = [(); 3].map(|()| Semaphore::new(IN_PROGRESS_MAX));
+    let [markers, verifications, watermarks, states, letters] =
+        [(); 5].map(|()| Semaphore::new(IN_PROGRESS_MAX));
     loop {
         executor::yield_if_needed().await;
         let ((id, request), _) = reader.next::<(u64, PeerRequest)>().await?;
@@ -173,6 +174,8 @@ async fn receive_requests(
             PeerRequest::Markers(_) => &markers,
             PeerRequest::Verify(_) => &verifications,
             PeerRequest::Watermarks(_) => &watermarks,
+            PeerRequest::ShareState(..) => &states,
+            PeerRequest::DeadLetters(..) => &letters,
         };
         let Some(permit) = permits.try_acquire(1) else {
             responses
@@ -204,6 +207,22 @@ async fn start(
         PeerRequest::Watermarks(keys) => {
             let ranges = shard.fan_out(ReadWatermarks, keys).await;
             Box::pin(async { PeerResponse::Watermarks(ranges.await) })
+        }
+        PeerRequest::ShareState(group, key, request) => {
+            let shard = Rc::clone(shard);
+            Box::pin(async move {
+                PeerResponse::ShareState(
+                    shard
+                        .access_local_share_state(&group.into(), key, request)
+                        .await,
+                )
+            })
+        }
+        PeerRequest::DeadLetters(key, batch) => {
+            let shard = Rc::clone(shard);
+            Box::pin(async move {
+                PeerResponse::DeadLetters(shard.append_dead_letters(key, &batch).await)
+            })
         }
         PeerRequest::Verify(request) => {
             let shard = Rc::clone(shard);

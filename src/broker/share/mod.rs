@@ -1,0 +1,64 @@
+//! Share groups (KIP-932): [`members`] and [`offsets`] ask the group's coordinator, and [`fetch`] the partitions' leaders.
+
+pub(super) mod fetch;
+pub(super) mod members;
+pub(super) mod offsets;
+
+use super::Broker;
+use super::errors::{ResponseError, group_code};
+use crate::cluster::{FeatureChange, FeatureUpdate};
+use crate::coordinator::GroupError;
+use crate::protocol::versions::SHARE_VERSION;
+
+/// Kafka's limit, in UTF-16 units.
+const MEMBER_ID_UNITS_MAX: usize = 36;
+
+/// An error code and its message.
+pub(super) type Refusal = (ResponseError, String);
+
+pub(super) fn check_served(broker: &Broker) -> Result<(), Refusal> {
+    let message = "Share groups are off: share.version is 0, or a node runs an earlier release.";
+    match broker.image().feature_level(SHARE_VERSION.name) {
+        0 => Err((ResponseError::UnsupportedVersion, message.to_owned())),
+        _ => Ok(()),
+    }
+}
+
+/// Stores `share.version` before the first share group is, so that no earlier release can join and drop its records.
+async fn store_feature(broker: &Broker) -> Result<(), Refusal> {
+    if broker.image().has_stored_feature(SHARE_VERSION.name) {
+        return Ok(());
+    }
+    let update = FeatureUpdate {
+        level: SHARE_VERSION.max,
+        change: FeatureChange::Upgrade,
+    };
+    let stored = broker
+        .control
+        .update_features([(SHARE_VERSION.name.to_owned(), update)].into(), false);
+    stored
+        .await
+        .map_err(|error| (ResponseError::CoordinatorNotAvailable, error.message))
+}
+
+fn check_member_id(id: &str) -> Result<(), Refusal> {
+    match id.encode_utf16().count() {
+        1..=MEMBER_ID_UNITS_MAX => Ok(()),
+        _ => Err(invalid("Invalid member id in the request.")),
+    }
+}
+
+fn invalid(message: &str) -> Refusal {
+    (ResponseError::InvalidRequest, message.to_owned())
+}
+
+fn refusal(error: GroupError) -> Refusal {
+    let message = match error {
+        GroupError::UnknownGroup => {
+            "There is no share group with this id. A group of another type may have it.".to_owned()
+        }
+        GroupError::GroupFull => "The share group has group.share.max.size members.".to_owned(),
+        _ => error.to_string(),
+    };
+    (group_code(error), message)
+}

@@ -1,0 +1,117 @@
+//! The settings of a share group: its own configs over the broker's.
+
+use std::time::Duration;
+
+use super::group_overrides::{duration_ns, effective};
+use super::layers::{BrokerSettings, Entries, Reader};
+
+/// `share.auto.offset.reset`
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OffsetReset {
+    Earliest,
+    Latest,
+    ByDurationMs(i64),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ShareConfig {
+    pub session_timeout_ms: u32,
+    pub heartbeat_interval_ms: i32,
+    pub members_max: usize,
+    pub sessions_max: usize,
+    pub lock_ms: i32,
+    pub deliveries_max: i16,
+    pub locks_max: i64,
+    pub allows_renewal: bool,
+    pub reads_committed: bool,
+    pub offset_reset: OffsetReset,
+    pub write_timeout: Duration,
+    pub dead_letters: Option<DeadLetterConfig>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DeadLetterConfig {
+    pub topic: String,
+    pub copies_records: bool,
+    pub required_prefix: String,
+    pub creates_topic: bool,
+}
+
+impl ShareConfig {
+    pub fn new(settings: &BrokerSettings, overrides: &Entries) -> Self {
+        let broker = Reader(|name: &str| settings.value(name));
+        let group = Reader(|name: &str| effective(settings, overrides, name));
+        let reset = group.text("share.auto.offset.reset").unwrap_or_default();
+        let age_ns = reset.strip_prefix("by_duration:");
+        let age_ns = age_ns.and_then(|it| duration_ns(&it.to_ascii_uppercase()));
+        let topic = group.text("errors.deadletterqueue.topic.name");
+        let dead_letters = |topic| DeadLetterConfig {
+            topic,
+            copies_records: group.boolean("errors.deadletterqueue.copy.record.enable"),
+            required_prefix: (broker.text("errors.deadletterqueue.topic.name.prefix"))
+                .unwrap_or_default(),
+            creates_topic: broker.boolean("errors.deadletterqueue.auto.create.topics.enable"),
+        };
+        let deliveries_max = group.integer("share.delivery.count.limit");
+        Self {
+            session_timeout_ms: group.unsigned("share.session.timeout.ms"),
+            heartbeat_interval_ms: group.unsigned("share.heartbeat.interval.ms"),
+            members_max: broker.unsigned("group.share.max.size"),
+            sessions_max: broker.unsigned("group.share.max.share.sessions"),
+            lock_ms: group.unsigned("share.record.lock.duration.ms"),
+            deliveries_max: deliveries_max.try_into().unwrap_or(i16::MAX),
+            locks_max: group.integer("share.partition.max.record.locks"),
+            allows_renewal: group.boolean("share.renew.acknowledge.enable"),
+            reads_committed: (group.text("share.isolation.level"))
+                .is_some_and(|it| it == "read_committed"),
+            offset_reset: match age_ns {
+                Some(ns) => {
+                    OffsetReset::ByDurationMs((ns / 1_000_000).try_into().unwrap_or(i64::MAX))
+                }
+                None if reset == "earliest" => OffsetReset::Earliest,
+                None => OffsetReset::Latest,
+            },
+            write_timeout: Duration::from_millis(
+                broker.unsigned("share.coordinator.write.timeout.ms"),
+            ),
+            dead_letters: topic.filter(|it| !it.is_empty()).map(dead_letters),
+        }
+    }
+}
+
+#[cfg(test)]
+impl ShareConfig {
+    pub fn with(overrides: &[(&str, &str)]) -> Self {
+        let overrides = overrides
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()));
+        Self::new(
+            &BrokerSettings::from_static(Entries::new()),
+            &overrides.collect(),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_has_kafkas_defaults_under_its_own_configs() {
+        let config = ShareConfig::with(&[]);
+        assert_eq!(
+            (config.lock_ms, config.deliveries_max, config.locks_max),
+            (30_000, 5, 2_000)
+        );
+        assert_eq!(
+            (config.offset_reset, config.dead_letters),
+            (OffsetReset::Latest, None)
+        );
+        let config = ShareConfig::with(&[
+            ("share.auto.offset.reset", "by_duration:PT2m"),
+            ("errors.deadletterqueue.topic.name", "dlq.jobs"),
+        ]);
+        assert_eq!(config.offset_reset, OffsetReset::ByDurationMs(120_000));
+        assert_eq!(config.dead_letters.unwrap().required_prefix, "dlq.");
+    }
+}

@@ -1,0 +1,236 @@
+//! The share groups among a partition's groups. [`super::Record`] and [`super::Request`] are closed, so their requests
+//! are methods, and their records are replayed at once and wait, encoded, in [`GroupCoordinator::take_encoded`].
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::{Group, GroupCoordinator};
+use crate::base::limits::GROUP_TEXT_BYTES_MAX;
+use crate::base::{Offset, TimestampMs, TopicId};
+use crate::coordinator::messages::{Decision, Request, Timer, TimerChange};
+use crate::coordinator::share::group::{ENTRY_BYTES, ShareGroup};
+use crate::coordinator::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome};
+use crate::coordinator::share::records::{Encoded, ShareRecord};
+use crate::coordinator::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
+use crate::coordinator::{GroupError, Text};
+use crate::storage::log_manager::PartitionKey;
+
+fn session_timer(group: &Text, member: &Text, after_ms: Option<u32>) -> TimerChange {
+    TimerChange {
+        timer: Timer::Session {
+            group: group.clone(),
+            member: member.clone(),
+        },
+        after_ms: after_ms.map(u64::from),
+    }
+}
+
+impl GroupCoordinator {
+    pub(crate) fn share_group(&self, id: &str) -> Outcome<&ShareGroup> {
+        let group = self.groups.get(id).and_then(|it| it.share.as_deref());
+        group.ok_or(GroupError::UnknownGroup)
+    }
+
+    pub(crate) fn share_groups(&self) -> impl Iterator<Item = (&Text, &ShareGroup)> {
+        (self.groups.iter()).filter_map(|(id, group)| Some((id, group.share.as_deref()?)))
+    }
+
+    /// The records of share groups that were decided since the last call.
+    pub(crate) fn take_encoded(&mut self) -> Vec<Encoded> {
+        std::mem::take(&mut self.encoded)
+    }
+
+    pub(crate) fn has_encoded(&self) -> bool {
+        !self.encoded.is_empty()
+    }
+
+    pub(super) fn replay_share(&mut self, id: &Text, record: ShareRecord) {
+        let new = || Group::new(&self.budget, TimestampMs::NONE);
+        self.groups.entry(id.clone()).or_insert_with(new);
+        self.on_group(id, |group| {
+            group.share.get_or_insert_default().replay(record);
+            group.share.take_if(|it| !it.exists());
+        });
+    }
+
+    fn store_share(&mut self, id: &Text, records: impl IntoIterator<Item = ShareRecord>) {
+        for record in records {
+            self.encoded.push(record.encode(id));
+            self.replay_share(id, record);
+        }
+    }
+
+    /// Passes if the id is free, and a share group may take it.
+    fn check_new_share_group(&self, id: &Text) -> Outcome<()> {
+        if id.trim().is_empty() || id.len() > GROUP_TEXT_BYTES_MAX {
+            Err(GroupError::InvalidGroupId)
+        } else if self.groups.contains_key(id) {
+            Err(GroupError::UnknownGroup)
+        } else if !self.budget.has_room(Group::OVERHEAD_BYTES + id.len()) {
+            Err(GroupError::NotAvailable)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn share_heartbeat(
+        &mut self,
+        id: &Text,
+        request: &Heartbeat,
+        out: &mut Decision,
+    ) -> Outcome<Beat> {
+        let mut texts = request
+            .topics
+            .iter()
+            .flatten()
+            .chain(&request.rack)
+            .chain([&request.client_id]);
+        if texts.any(|it| it.len() > GROUP_TEXT_BYTES_MAX) {
+            return Err(GroupError::TooLong);
+        }
+        let (topics, budget) = (Arc::clone(&self.topics), Rc::clone(&self.budget));
+        let beat = |group: &mut ShareGroup| {
+            group.heartbeat(request, &*topics, |bytes| budget.has_room(bytes))
+        };
+        let (beat, records) = match self
+            .groups
+            .get_mut(id)
+            .and_then(|it| it.share.as_deref_mut())
+        {
+            Some(group) => beat(group)?,
+            None if request.epoch != JOINS => return Err(GroupError::UnknownGroup),
+            None => {
+                self.check_new_share_group(id)?;
+                let mut share = Box::<ShareGroup>::default();
+                let decided = beat(&mut share)?;
+                let group = Group {
+                    share: Some(share),
+                    ..Group::new(&budget, TimestampMs::NONE)
+                };
+                self.groups.insert(id.clone(), group);
+                decided
+            }
+        };
+        self.store_share(id, records);
+        let timeout_ms = (beat.epoch != LEAVES).then_some(request.session_timeout_ms);
+        out.timers
+            .push(session_timer(id, &request.member, timeout_ms));
+        Ok(beat)
+    }
+
+    pub(crate) fn access_share_state(
+        &mut self,
+        id: &Text,
+        key: PartitionKey,
+        request: StateRequest,
+    ) -> StateResponse {
+        let Ok(group) = self.share_group(id) else {
+            return StateResponse::UnknownGroup;
+        };
+        // The leader's metadata may be ahead of this node's.
+        let may_add =
+            || self.topics.name_of(key.topic_id).is_some() && self.budget.has_room(ENTRY_BYTES);
+        if request.write.is_none() && !group.has_partition(key) && !may_add() {
+            return StateResponse::Unavailable;
+        }
+        let (response, record) = group.access(key, request);
+        self.store_share(id, record);
+        response
+    }
+
+    /// Creates the group if necessary. A negative offset leaves the start to `share.auto.offset.reset`.
+    pub(crate) fn reset_share_offsets(
+        &mut self,
+        id: &Text,
+        starts: &[(PartitionKey, Offset)],
+    ) -> Outcome<()> {
+        let group = self.share_group(id).ok();
+        group.map_or_else(|| self.check_new_share_group(id), ShareGroup::check_empty)?;
+        let new = starts
+            .iter()
+            .filter(|(key, _)| !group.is_some_and(|it| it.has_partition(*key)));
+        if !self.budget.has_room(new.count() * ENTRY_BYTES) {
+            return Err(GroupError::NotAvailable);
+        }
+        let created = group.is_none().then_some(ShareRecord::Group(Some(0)));
+        let reset = starts.iter().map(|&(key, start)| {
+            let snapshot = (start >= Offset::ZERO).then(|| Snapshot::at(start));
+            ShareRecord::Partition(
+                key,
+                Some(StoredPartition {
+                    snapshot,
+                    ..StoredPartition::default()
+                }),
+            )
+        });
+        self.store_share(id, created.into_iter().chain(reset));
+        Ok(())
+    }
+
+    /// Returns the topics of which the group had offsets.
+    pub(crate) fn delete_share_offsets(
+        &mut self,
+        id: &Text,
+        topics: &BTreeSet<TopicId>,
+    ) -> Outcome<BTreeSet<TopicId>> {
+        let group = self.share_group(id)?;
+        group.check_empty()?;
+        let known = group.positions().map(|(key, _)| key.topic_id);
+        let deleted = known.filter(|it| topics.contains(it)).collect();
+        let records = group.forget(|key| topics.contains(&key.topic_id));
+        self.store_share(id, records);
+        Ok(deleted)
+    }
+
+    pub(super) fn delete_share_group(&mut self, id: &Text) -> Outcome<()> {
+        let group = self.share_group(id)?;
+        group.check_empty()?;
+        let records = group.forget(|_| true);
+        self.store_share(id, records.into_iter().chain([ShareRecord::Group(None)]));
+        Ok(())
+    }
+
+    /// The error for a request of the other group types that names a share group. The rest find no members or offsets.
+    pub(super) fn check_group_type(&self, request: &Request) -> Outcome<()> {
+        let error = match request {
+            Request::Join(_) => GroupError::InconsistentProtocol,
+            Request::ConsumerHeartbeat(_)
+            | Request::CommitOffsets(_)
+            | Request::DeleteOffsets { .. }
+            | Request::Describe { .. } => GroupError::UnknownGroup,
+            _ => return Ok(()),
+        };
+        self.share_group(request.group())
+            .map_or(Ok(()), |_| Err(error))
+    }
+
+    pub(super) fn expire_share_member(&mut self, id: &Text, member: &Text) {
+        if let Ok(group) = self.share_group(id)
+            && group.members().contains_key(member)
+        {
+            let records = group.remove(member);
+            self.store_share(id, records);
+        }
+    }
+
+    pub(super) fn start_share_sessions(&self, out: &mut Decision) {
+        for (id, group) in self.share_groups() {
+            let members = group.members().iter();
+            (out.timers).extend(
+                members.map(|(member, it)| session_timer(id, member, Some(it.session_timeout_ms))),
+            );
+        }
+    }
+
+    /// State is keyed by topic id, so that of a deleted topic only takes memory until this runs.
+    pub(super) fn forget_deleted_share_topics(&mut self) {
+        let is_gone = |key: PartitionKey| self.topics.name_of(key.topic_id).is_none();
+        let gone = self
+            .share_groups()
+            .map(|(id, group)| (id.clone(), group.forget(is_gone)));
+        for (id, records) in gone.collect::<Vec<_>>() {
+            self.store_share(&id, records);
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! One share group. Its methods decide records, and [`ShareGroup::replay`] applies them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::assignor::{Assignment, assign};
+use super::messages::{Beat, Description, Heartbeat, JOINS, LEAVES, Outcome, Position};
+use super::records::{Member, ShareRecord};
+use super::state::{StateRequest, StateResponse, StoredPartition, StoredRun};
+use crate::coordinator::consumer::{Topic, Topics};
+use crate::coordinator::{GroupError, Text};
+use crate::storage::log_manager::PartitionKey;
+
+/// What an entry of a map is charged beside its contents.
+pub(crate) const ENTRY_BYTES: usize = 200;
+
+#[derive(Debug, Default)]
+pub(crate) struct ShareGroup {
+    /// `None` until the group's own record is replayed, which compaction may have put behind the others.
+    epoch: Option<i32>,
+    members: BTreeMap<Text, Member>,
+    partitions: BTreeMap<PartitionKey, StoredPartition>,
+    /// Not stored: after a load, the first heartbeat computes it from what the members have.
+    target: Target,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Target {
+    epoch: i32,
+    topics_version: Option<i64>,
+    topics: BTreeMap<String, Topic>,
+    assignments: BTreeMap<Text, Assignment>,
+}
+
+fn member_bytes(member: &Member) -> usize {
+    let texts = [&member.client_id, &member.client_host].into_iter();
+    let texts = texts.chain(&member.rack).chain(&member.topics);
+    // The target has another copy of the assignment and of the topics' names.
+    2 * (ENTRY_BYTES
+        + texts
+            .map(|it| size_of::<String>() + it.len())
+            .sum::<usize>()
+        + size_of_val(&member.assigned[..]))
+}
+
+fn partition_bytes(stored: &StoredPartition) -> usize {
+    ENTRY_BYTES
+        + stored
+            .snapshot
+            .as_ref()
+            .map_or(0, |it| it.runs.len() * size_of::<StoredRun>())
+}
+
+/// Sets or removes an entry, and keeps `bytes` up to date.
+fn replace<K: Ord, V>(
+    map: &mut BTreeMap<K, V>,
+    key: K,
+    value: Option<V>,
+    bytes: &mut usize,
+    size: fn(&V) -> usize,
+) {
+    *bytes += value.as_ref().map_or(0, size);
+    let former = match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+    *bytes -= former.as_ref().map_or(0, size);
+}
+
+impl ShareGroup {
+    pub fn replay(&mut self, record: ShareRecord) {
+        let bytes = &mut self.bytes;
+        match record {
+            ShareRecord::Group(epoch) => self.epoch = epoch,
+            ShareRecord::Member(id, member) => {
+                replace(&mut self.members, id, member, bytes, member_bytes)
+            }
+            ShareRecord::Partition(key, stored) => {
+                replace(&mut self.partitions, key, stored, bytes, partition_bytes)
+            }
+        }
+    }
+
+    /// The records that stand for the group.
+    pub fn records(&self) -> impl Iterator<Item = ShareRecord> {
+        let members = self.members.iter();
+        let members = members.map(|(id, it)| ShareRecord::Member(id.clone(), Some(it.clone())));
+        let partitions = self.partitions.iter();
+        let partitions = partitions.map(|(key, it)| ShareRecord::Partition(*key, Some(it.clone())));
+        let own = self.epoch.map(|epoch| ShareRecord::Group(Some(epoch)));
+        own.into_iter().chain(members).chain(partitions)
+    }
+
+    pub fn exists(&self) -> bool {
+        self.epoch.is_some() || !self.members.is_empty() || !self.partitions.is_empty()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn members(&self) -> &BTreeMap<Text, Member> {
+        &self.members
+    }
+
+    pub fn state(&self) -> &'static str {
+        if self.members.is_empty() {
+            "Empty"
+        } else {
+            "Stable"
+        }
+    }
+
+    pub fn describe(&self) -> Description {
+        let epoch = self.epoch.unwrap_or(0);
+        Description {
+            state: self.state(),
+            epoch,
+            assignment_epoch: epoch,
+            members: self.members.clone().into_iter().collect(),
+        }
+    }
+
+    /// Of the partitions that have a start offset.
+    pub fn positions(&self) -> impl Iterator<Item = (PartitionKey, Position)> {
+        self.partitions.iter().filter_map(|(key, stored)| {
+            let snapshot = stored.snapshot.as_ref()?;
+            Some((
+                *key,
+                Position {
+                    start: snapshot.start,
+                    progress: snapshot.progress(),
+                },
+            ))
+        })
+    }
+
+    pub fn has_partition(&self, key: PartitionKey) -> bool {
+        self.partitions.contains_key(&key)
+    }
+
+    /// Forgets the state of some partitions.
+    pub fn forget(&self, is_gone: impl Fn(PartitionKey) -> bool) -> Vec<ShareRecord> {
+        let gone = self.partitions.keys().filter(|key| is_gone(**key));
+        gone.map(|key| ShareRecord::Partition(*key, None)).collect()
+    }
+
+    pub fn check_empty(&self) -> Outcome<()> {
+        self.members
+            .is_empty()
+            .then_some(())
+            .ok_or(GroupError::NotEmpty)
+    }
+
+    fn next_epoch(&self) -> i32 {
+        self.epoch.unwrap_or(0).checked_add(1).unwrap_or(1)
+    }
+
+    pub fn remove(&self, member: &Text) -> Vec<ShareRecord> {
+        vec![
+            ShareRecord::Member(member.clone(), None),
+            ShareRecord::Group(Some(self.next_epoch())),
+        ]
+    }
+
+    /// `has_room` says whether the group may grow by so many bytes.
+    pub fn heartbeat(
+        &mut self,
+        request: &Heartbeat,
+        topics: &dyn Topics,
+        has_room: impl Fn(usize) -> bool,
+    ) -> Outcome<(Beat, Vec<ShareRecord>)> {
+        let (id, known) = (&request.member, self.members.get(&request.member));
+        match (request.epoch, known) {
+            (JOINS, None) if self.members.len() >= request.members_max => {
+                return Err(GroupError::GroupFull);
+            }
+            (JOINS, _) => {}
+            (_, None) => return Err(GroupError::UnknownMember),
+            (LEAVES, _) => {
+                return Ok((
+                    Beat {
+                        epoch: LEAVES,
+                        assignment: None,
+                    },
+                    self.remove(id),
+                ));
+            }
+            (epoch, Some(it)) if epoch == it.epoch || epoch == it.previous_epoch => {}
+            _ => return Err(GroupError::FencedMemberEpoch),
+        }
+        let mut member = known.cloned().unwrap_or_default();
+        member.session_timeout_ms = request.session_timeout_ms;
+        member.client_id.clone_from(&request.client_id);
+        member.client_host.clone_from(&request.client_host);
+        member.rack = request.rack.clone().or(member.rack);
+        member.topics = request.topics.clone().unwrap_or(member.topics);
+        if !has_room(member_bytes(&member).saturating_sub(known.map_or(0, member_bytes))) {
+            return Err(GroupError::NotAvailable);
+        }
+        let has_new_topics = known.is_none_or(|it| it.topics != member.topics);
+        let mut records = Vec::new();
+        if self.retarget(id, &member, has_new_topics, topics) {
+            records.push(ShareRecord::Group(Some(self.target.epoch)));
+        }
+        if member.epoch != self.target.epoch {
+            // The epoch that the member is known to have, however many responses get lost.
+            (member.previous_epoch, member.epoch) = (request.epoch, self.target.epoch);
+        }
+        let target = self.target.assignments.get(id).cloned().unwrap_or_default();
+        let is_news =
+            target != member.assigned || request.topics.is_some() || request.epoch != member.epoch;
+        member.assigned = target;
+        let beat = Beat {
+            epoch: member.epoch,
+            assignment: is_news.then(|| member.assigned.iter().copied().collect()),
+        };
+        if self.members.get(id) != Some(&member) {
+            records.push(ShareRecord::Member(id.clone(), Some(member)));
+        }
+        Ok((beat, records))
+    }
+
+    /// Assigns again if members or topics have changed, with `member` in the place of what is stored of it.
+    fn retarget(
+        &mut self,
+        id: &Text,
+        member: &Member,
+        has_new_topics: bool,
+        topics: &dyn Topics,
+    ) -> bool {
+        let is_current = !has_new_topics && self.epoch == Some(self.target.epoch);
+        let version = Some(topics.version());
+        if std::mem::replace(&mut self.target.topics_version, version) == version && is_current {
+            return false;
+        }
+        let mut members: BTreeMap<&Text, &Member> = self.members.iter().collect();
+        members.insert(id, member);
+        let names: BTreeSet<&String> = members.values().flat_map(|it| &it.topics).collect();
+        let found = names
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), topics.find(name)?)));
+        let found: BTreeMap<String, Topic> = found.collect();
+        if is_current && found == self.target.topics {
+            return false;
+        }
+        let former = members.iter().map(|(id, it)| {
+            let assigned = self.target.assignments.get(*id).unwrap_or(&it.assigned);
+            (&it.topics[..], &assigned[..])
+        });
+        let assigned = assign(&found, &former.collect::<Vec<_>>());
+        let has_changed = has_new_topics || self.epoch.is_none() || is_current;
+        self.target = Target {
+            // A member that left has raised the epoch already. After a load, members may have it with another target.
+            epoch: match has_changed || self.target.epoch == 0 {
+                true => self.next_epoch(),
+                false => self.epoch.unwrap_or(1),
+            },
+            topics_version: version,
+            topics: found,
+            assignments: members.into_keys().cloned().zip(assigned).collect(),
+        };
+        true
+    }
+
+    /// Every success has a record, whose commit proves that this node still coordinates the group.
+    pub fn access(
+        &self,
+        key: PartitionKey,
+        request: StateRequest,
+    ) -> (StateResponse, Option<ShareRecord>) {
+        let (stored, fence) = (self.partitions.get(&key), Some(request.fence));
+        let (response, next) = match (request.write, stored) {
+            (None, Some(stored)) if stored.fence > fence => return (StateResponse::Fenced, None),
+            (None, Some(stored)) if stored.fence == fence => {
+                (StateResponse::Loaded(stored.clone()), stored.clone())
+            }
+            (None, _) => {
+                let former = stored.cloned().unwrap_or_default();
+                let next = StoredPartition {
+                    fence,
+                    serial: 0,
+                    snapshot: former.snapshot.clone(),
+                };
+                (StateResponse::Loaded(former), next)
+            }
+            (Some((serial, snapshot)), Some(stored)) if stored.fence == fence => {
+                // A write that was overtaken is contained in the later one.
+                let next = match serial > stored.serial {
+                    true => StoredPartition {
+                        fence,
+                        serial,
+                        snapshot: Some(snapshot),
+                    },
+                    false => stored.clone(),
+                };
+                (StateResponse::Written, next)
+            }
+            (Some(_), _) => return (StateResponse::Fenced, None),
+        };
+        (response, Some(ShareRecord::Partition(key, Some(next))))
+    }
+}

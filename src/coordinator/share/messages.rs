@@ -1,0 +1,48 @@
+//! What clients ask of a share group's coordinator.
+
+use super::records::Member;
+use crate::base::Offset;
+use crate::coordinator::consumer::Partitions;
+use crate::coordinator::{GroupError, Text};
+
+/// The member epochs that join and leave.
+pub(crate) const JOINS: i32 = 0;
+pub(crate) const LEAVES: i32 = -1;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Heartbeat {
+    pub member: Text,
+    pub epoch: i32,
+    pub client_id: String,
+    pub client_host: String,
+    /// `None` if unchanged, as `topics` is.
+    pub rack: Option<String>,
+    /// Sorted and distinct.
+    pub topics: Option<Vec<String>>,
+    pub session_timeout_ms: u32,
+    pub members_max: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Beat {
+    pub epoch: i32,
+    /// `None` if the member has it.
+    pub assignment: Option<Partitions>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Description {
+    pub state: &'static str,
+    pub epoch: i32,
+    pub assignment_epoch: i32,
+    pub members: Vec<(Text, Member)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub start: Offset,
+    /// See [`super::state::Snapshot::progress`].
+    pub progress: Offset,
+}
+
+pub(crate) type Outcome<T> = Result<T, GroupError>;

@@ -1,0 +1,116 @@
+//! Share groups in `__consumer_offsets`. The formats are Ringmain's own, under key types that Kafka does not use.
+//!
+//! ```text
+//!   key                                            value (null: the key is forgotten)
+//!   i16 20000, group                               i16 0, group epoch
+//!   i16 20001, group, member                       i16 0, Member
+//!   i16 20002, group, topic id, i32 partition      i16 0, StoredPartition
+//! ```
+//! Behind its version, a value is in postcard's encoding.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::state::StoredPartition;
+use crate::base::{PartitionIndex, TopicId};
+use crate::coordinator::Text;
+use crate::coordinator::records::RecordError;
+use crate::protocol::wire::{Reader, WireError, Writer};
+use crate::storage::log_manager::PartitionKey;
+
+const GROUP_KEY: i16 = 20_000;
+const MEMBER_KEY: i16 = 20_001;
+const PARTITION_KEY: i16 = 20_002;
+const VALUE_VERSION: i16 = 0;
+
+/// Key and value.
+pub(crate) type Encoded = (Bytes, Option<Bytes>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ShareRecord {
+    Group(Option<i32>),
+    Member(Text, Option<Member>),
+    Partition(PartitionKey, Option<StoredPartition>),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub epoch: i32,
+    /// Still accepted, because a response may be lost.
+    pub previous_epoch: i32,
+    pub session_timeout_ms: u32,
+    pub client_id: String,
+    pub client_host: String,
+    pub rack: Option<String>,
+    /// Sorted and distinct, as `assigned` is.
+    pub topics: Vec<String>,
+    pub assigned: Vec<(TopicId, PartitionIndex)>,
+}
+
+impl ShareRecord {
+    pub fn encode(&self, group: &str) -> Encoded {
+        let key_of = |kind| {
+            let mut key = BytesMut::new();
+            key.put_i16(kind);
+            key.put_string(group, false);
+            key
+        };
+        match self {
+            Self::Group(epoch) => (key_of(GROUP_KEY).freeze(), epoch.as_ref().map(encode_value)),
+            Self::Member(id, member) => {
+                let mut key = key_of(MEMBER_KEY);
+                key.put_string(id, false);
+                (key.freeze(), member.as_ref().map(encode_value))
+            }
+            Self::Partition(partition, stored) => {
+                let mut key = key_of(PARTITION_KEY);
+                key.put_slice(partition.topic_id.0.as_bytes());
+                key.put_i32(partition.partition);
+                (key.freeze(), stored.as_ref().map(encode_value))
+            }
+        }
+    }
+
+    /// With its group. `None` for a record of another kind.
+    pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Text, Self)>, RecordError> {
+        let mut key = Reader::new(key);
+        let kind = key.read_i16()?;
+        if !(GROUP_KEY..=PARTITION_KEY).contains(&kind) {
+            return Ok(None);
+        }
+        let group = key.read_string(false)?.into();
+        let record = match kind {
+            GROUP_KEY => Self::Group(decode_value(value)?),
+            MEMBER_KEY => Self::Member(key.read_string(false)?.into(), decode_value(value)?),
+            _ => {
+                let partition = PartitionKey {
+                    topic_id: TopicId(key.read_uuid()?),
+                    partition: key.read_i32()?,
+                };
+                Self::Partition(partition, decode_value(value)?)
+            }
+        };
+        Ok(Some((group, record)))
+    }
+}
+
+fn encode_value<T: Serialize>(value: &T) -> Bytes {
+    let bytes = postcard::to_extend(value, VALUE_VERSION.to_be_bytes().to_vec());
+    bytes.expect("postcard encodes these types").into()
+}
+
+fn decode_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, RecordError> {
+    let Some(value) = value else { return Ok(None) };
+    let version = Reader::new(value).read_i16()?;
+    if version != VALUE_VERSION {
+        return Err(RecordError::Version(version));
+    }
+    let truncated = WireError::Truncated {
+        at: value.len(),
+        wanted: 1,
+    };
+    Ok(Some(
+        postcard::from_bytes(&value[2..]).map_err(|_| truncated)?,
+    ))
+}

@@ -1,0 +1,305 @@
+use std::rc::Rc;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::messages::{Beat, Heartbeat, Outcome};
+use super::records::{Encoded, Member, ShareRecord};
+use super::state::{
+    Cause, Fence, Snapshot, StateRequest, StateResponse, StoredPartition, StoredRun, StoredState,
+};
+use crate::base::{LeaderEpoch, Offset, ShardId, TimestampMs, TopicId};
+use crate::coordinator::consumer::{Topic, Topics};
+use crate::coordinator::messages::{CommitRequest, Membership};
+use crate::coordinator::{
+    Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
+    MemoryBudget, Reply, Request, Text, Timer,
+};
+use crate::storage::log_manager::PartitionKey;
+
+const KEY: PartitionKey = PartitionKey {
+    topic_id: TopicId(Uuid::from_u128(1)),
+    partition: 0,
+};
+
+/// The topic `t`, with so many partitions.
+struct OneTopic(i32);
+
+impl Topics for OneTopic {
+    fn version(&self) -> i64 {
+        self.0.into()
+    }
+
+    fn find(&self, name: &str) -> Option<Topic> {
+        (name == "t").then_some(Topic {
+            id: KEY.topic_id,
+            partition_count: self.0,
+        })
+    }
+
+    fn names(&self) -> Box<dyn Iterator<Item = &Text> + '_> {
+        Box::new(std::iter::empty())
+    }
+
+    fn name_of(&self, id: TopicId) -> Option<Text> {
+        (id == KEY.topic_id).then(|| "t".into())
+    }
+}
+
+struct Fixture {
+    machine: GroupCoordinator,
+    budget: Rc<MemoryBudget>,
+    group: Text,
+    log: Vec<Encoded>,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let consumer = ConsumerSettings {
+            session_timeout_ms: 1,
+            heartbeat_interval_ms: 1,
+            members_max: 1,
+            upgrades: true,
+            downgrades: true,
+            assignors: Vec::new(),
+        };
+        let settings = GroupSettings {
+            initial_rebalance_delay_ms: 0,
+            members_max: 1,
+            session_timeout_ms_min: 1,
+            session_timeout_ms_max: 1,
+            offset_metadata_units_max: 1,
+            offsets_retention_ms: 1,
+            consumer,
+        };
+        let budget = MemoryBudget::new(1 << 20);
+        let mut machine = GroupCoordinator::new(Rc::new(settings), Rc::clone(&budget));
+        machine.set_topics(Arc::new(OneTopic(2)));
+        Self {
+            machine,
+            budget,
+            group: "g".into(),
+            log: Vec::new(),
+        }
+    }
+
+    fn beat(&mut self, member: &str, epoch: i32) -> Outcome<Beat> {
+        let request = Heartbeat {
+            member: member.into(),
+            epoch,
+            client_id: String::new(),
+            client_host: String::new(),
+            rack: None,
+            topics: (epoch == 0).then(|| vec!["t".to_owned()]),
+            session_timeout_ms: 45_000,
+            members_max: 2,
+        };
+        self.machine
+            .share_heartbeat(&self.group, &request, &mut Decision::default())
+    }
+
+    /// The member's epoch, and the number of its partitions if it is told them.
+    fn told(&mut self, member: &str, epoch: i32) -> (i32, Option<usize>) {
+        let beat = self.beat(member, epoch).unwrap();
+        (beat.epoch, beat.assignment.map(|it| it.len()))
+    }
+
+    fn access(&mut self, leader_epoch: i32, write: Option<(u64, i64)>) -> StateResponse {
+        let request = StateRequest {
+            fence: Fence {
+                leader_epoch: LeaderEpoch(leader_epoch),
+                broker_epoch: 0,
+                load: 0,
+            },
+            write: write.map(|(serial, start)| (serial, Snapshot::at(Offset(start)))),
+        };
+        self.machine.access_share_state(&self.group, KEY, request)
+    }
+
+    fn start(&self) -> Option<i64> {
+        let mut positions = self.machine.share_group("g").unwrap().positions();
+        positions.next().map(|(_, it)| it.start.0)
+    }
+
+    fn ask(&mut self, request: Request) -> Reply {
+        let from = Caller {
+            shard: ShardId(0),
+            id: 0,
+        };
+        self.machine
+            .handle(TimestampMs(0), Event::Request { from, request })
+            .replies
+            .remove(0)
+            .1
+    }
+
+    /// Replays the log into a new machine, which must know the same.
+    fn fail_over(&mut self) -> Decision {
+        self.log.extend(self.machine.take_encoded());
+        let mut next = Self::new();
+        for (key, value) in &self.log {
+            next.machine.load(key, value.as_deref(), None).unwrap();
+        }
+        let known = |it: &Self| -> Vec<_> {
+            it.machine
+                .share_groups()
+                .flat_map(|(_, it)| it.records())
+                .collect()
+        };
+        assert_eq!(
+            (known(&next), next.budget.used_bytes()),
+            (known(self), self.budget.used_bytes())
+        );
+        (self.machine, self.budget) = (next.machine, next.budget);
+        self.machine.handle(TimestampMs(0), Event::Loaded)
+    }
+}
+
+#[test]
+fn members_follow_joins_growth_expiry_and_a_failover() {
+    let mut it = Fixture::new();
+    assert_eq!(it.beat("a", 1), Err(GroupError::UnknownGroup));
+    assert_eq!(it.told("a", 0), (1, Some(2)));
+    assert_eq!(it.told("a", 1), (1, None));
+    assert_eq!(it.told("b", 0), (2, Some(1)));
+    assert_eq!(it.beat("c", 0), Err(GroupError::GroupFull));
+    assert_eq!(it.beat("c", 1), Err(GroupError::UnknownMember));
+    assert_eq!(it.beat("a", 7), Err(GroupError::FencedMemberEpoch));
+    // The second time, as after a lost response.
+    assert_eq!([it.told("a", 1), it.told("a", 1)], [(2, Some(1)); 2]);
+    assert_eq!(it.fail_over().timers.len(), 2);
+    assert_eq!(it.told("a", 2), (3, Some(1)));
+    it.machine.set_topics(Arc::new(OneTopic(4)));
+    assert_eq!(it.told("a", 3), (4, Some(2)));
+    let timer = Timer::Session {
+        group: "g".into(),
+        member: "b".into(),
+    };
+    it.machine.handle(TimestampMs(0), Event::Timeout(timer));
+    assert_eq!(it.told("a", 4), (5, Some(4)));
+    it.fail_over();
+}
+
+#[test]
+fn only_the_last_load_writes_until_a_reset() {
+    let mut it = Fixture::new();
+    assert_eq!(it.access(1, None), StateResponse::UnknownGroup);
+    it.told("a", 0);
+    assert_eq!(
+        it.access(1, None),
+        StateResponse::Loaded(StoredPartition::default())
+    );
+    assert_eq!(
+        [it.access(1, Some((2, 20))), it.access(1, Some((1, 10)))],
+        [const { StateResponse::Written }; 2]
+    );
+    assert!(matches!(it.access(2, None), StateResponse::Loaded(_)));
+    it.fail_over();
+    assert_eq!(
+        [it.access(1, Some((3, 30))), it.access(1, None)],
+        [const { StateResponse::Fenced }; 2]
+    );
+    assert_eq!(it.start(), Some(20));
+    let reset = |it: &mut Fixture| {
+        it.machine
+            .reset_share_offsets(&it.group, &[(KEY, Offset(5))])
+    };
+    assert_eq!(reset(&mut it), Err(GroupError::NotEmpty));
+    it.told("a", -1);
+    assert_eq!(reset(&mut it), Ok(()));
+    assert_eq!(
+        (it.access(2, Some((9, 90))), it.start()),
+        (StateResponse::Fenced, Some(5))
+    );
+    assert_eq!(
+        it.ask(Request::DeleteGroup { group: "g".into() }),
+        Reply::DeleteGroup(Ok(()))
+    );
+    it.fail_over();
+    assert_eq!((it.machine.group_count(), it.budget.used_bytes()), (0, 0));
+}
+
+#[test]
+fn a_group_id_has_one_type() {
+    let mut it = Fixture::new();
+    it.told("a", 0);
+    let membership = Membership {
+        group: "g".into(),
+        generation: -1,
+        member: "".into(),
+        instance: None,
+    };
+    let commit = CommitRequest {
+        membership,
+        retention_ms: None,
+        offsets: Vec::new(),
+        topics_version: 0,
+        transaction: None,
+    };
+    assert_eq!(
+        it.ask(Request::CommitOffsets(commit)),
+        Reply::CommitOffsets(Err(GroupError::UnknownGroup))
+    );
+    it.machine
+        .handle(TimestampMs(i64::MAX), Event::ExpireOffsets);
+    assert_eq!(
+        (it.machine.list().count(), it.machine.share_groups().count()),
+        (0, 1)
+    );
+}
+
+/// These bytes are on users' disks.
+#[test]
+fn the_stored_form_does_not_change() {
+    let member = Member {
+        epoch: 2,
+        previous_epoch: 1,
+        session_timeout_ms: 300,
+        client_id: "c".to_owned(),
+        client_host: "h".to_owned(),
+        rack: None,
+        topics: vec!["t".to_owned()],
+        assigned: Vec::new(),
+    };
+    let run = StoredRun {
+        length: 3,
+        state: StoredState::Archiving(Cause::DeliveryLimit),
+        delivery_count: 5,
+    };
+    let stored = StoredPartition {
+        fence: Some(Fence {
+            leader_epoch: LeaderEpoch(1),
+            broker_epoch: 2,
+            load: 3,
+        }),
+        serial: 4,
+        snapshot: Some(Snapshot {
+            start: Offset(5),
+            runs: vec![run],
+        }),
+    };
+    let partition_key = [&b"\x4e\x22\0\x01g"[..], &1_u128.to_be_bytes(), &[0; 4]].concat();
+    let rows: [(ShareRecord, &[u8], &[u8]); 3] = [
+        (ShareRecord::Group(Some(3)), b"\x4e\x20\0\x01g", &[0, 0, 6]),
+        (
+            ShareRecord::Member("m".into(), Some(member)),
+            b"\x4e\x21\0\x01g\0\x01m",
+            b"\0\0\x04\x02\xac\x02\x01c\x01h\0\x01\x01t\0",
+        ),
+        (
+            ShareRecord::Partition(KEY, Some(stored)),
+            &partition_key,
+            &[0, 0, 1, 2, 4, 3, 4, 1, 10, 1, 3, 2, 1, 10],
+        ),
+    ];
+    for (record, key, value) in rows {
+        assert_eq!(
+            record.encode("g"),
+            (key.to_vec().into(), Some(value.to_vec().into()))
+        );
+        assert_eq!(
+            ShareRecord::decode(key, Some(value)),
+            Ok(Some(("g".into(), record)))
+        );
+    }
+}

@@ -1,0 +1,74 @@
+//! How requests reach share groups, which live among the other groups.
+
+use std::rc::Rc;
+
+use super::groups::{GroupCoordinators, decided};
+use super::{Condition, Hosted};
+use crate::coordinator::share::messages::Outcome;
+use crate::coordinator::{Decision, GroupCoordinator, GroupError, Text};
+use crate::partition::coordinators::groups::Groups;
+use crate::storage::log_manager::PartitionKey;
+
+impl GroupCoordinators {
+    /// Has the machine decide at once. The future resolves when that and all earlier decisions are committed. The write
+    /// does not linger, since members fetch their next records only after it.
+    pub(crate) fn decide_share<T, F>(
+        &self,
+        key: PartitionKey,
+        decide: F,
+    ) -> impl Future<Output = Outcome<T>> + use<T, F>
+    where
+        F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
+    {
+        let started = self.share_host(key).map(|hosted| {
+            let mut outcome = Err(GroupError::NotAvailable);
+            self.decide(&hosted, |machine, _| {
+                let mut decision = Decision::default();
+                outcome = decide(machine, &mut decision);
+                hosted.is_urgent.update(|it| it || machine.has_encoded());
+                decided(decision)
+            });
+            // The write may have failed already, and taken the coordinator with it.
+            let is_pending = hosted.is_active() && hosted.is_writing.get();
+            let committed = is_pending.then(|| self.expect_commit(&hosted));
+            match hosted.is_active() {
+                true => (outcome, committed),
+                false => (Err(GroupError::NotCoordinator), None),
+            }
+        });
+        async move {
+            let (outcome, committed) = started?;
+            if let Some(committed) = committed {
+                committed.await.map_err(|_| GroupError::NotCoordinator)?;
+            }
+            outcome
+        }
+    }
+
+    fn share_host(&self, key: PartitionKey) -> Outcome<Rc<Hosted<Groups>>> {
+        let hosted = self.hosted(key).ok_or(GroupError::NotCoordinator)?;
+        match hosted.condition.get() {
+            Condition::Gone => Err(GroupError::NotCoordinator),
+            Condition::Loading => Err(GroupError::Loading),
+            Condition::Active if self.refuses_appends(key) => Err(GroupError::NotAvailable),
+            Condition::Active => Ok(hosted),
+        }
+    }
+
+    /// The ids and states of this shard's share groups.
+    pub(crate) fn list_shares(&self) -> Outcome<Vec<(Text, &'static str)>> {
+        if self.is_loading() {
+            return Err(GroupError::Loading);
+        }
+        let mut listed = Vec::new();
+        for hosted in self.active() {
+            let machine = hosted.machine.borrow();
+            listed.extend(
+                machine
+                    .share_groups()
+                    .map(|(id, it)| (id.clone(), it.state())),
+            );
+        }
+        Ok(listed)
+    }
+}

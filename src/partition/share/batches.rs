@@ -1,0 +1,73 @@
+//! The batches of a read, by their headers. ShareFetch has no list of aborted transactions, so the broker filters.
+
+use bytes::Bytes;
+
+use super::window::Span;
+use crate::protocol::batch::{BatchError, BatchHeader};
+use crate::protocol::share::AcquiredRange;
+use crate::storage::AbortedTransaction;
+
+pub(crate) struct Batches {
+    bytes: Bytes,
+    pub spans: Vec<Span>,
+    /// Where each batch ends in `bytes`.
+    ends: Vec<usize>,
+}
+
+impl Batches {
+    /// `bytes` are whole batches.
+    pub fn parse(bytes: Bytes, aborted: &[AbortedTransaction]) -> Result<Self, BatchError> {
+        let (mut spans, mut ends, mut at) = (Vec::new(), Vec::new(), 0);
+        while at < bytes.len() {
+            let header = BatchHeader::parse(&bytes[at..])?;
+            at += header.total_bytes;
+            if at > bytes.len() {
+                break;
+            }
+            let is_aborted = header.attributes.is_transactional()
+                && aborted.iter().any(|it| {
+                    it.producer_id == header.producer_id
+                        && (it.first_offset..=it.last_offset).contains(&header.base_offset)
+                });
+            spans.push(Span {
+                offsets: header.base_offset..header.next_offset(),
+                is_deliverable: !is_aborted
+                    && !header.attributes.is_control()
+                    && header.record_count > 0,
+            });
+            ends.push(at);
+        }
+        Ok(Self { bytes, spans, ends })
+    }
+
+    /// On average, for the size of the next read.
+    pub fn bytes_per_offset(&self) -> Option<usize> {
+        let offsets = self
+            .spans
+            .iter()
+            .map(|it| it.offsets.end.0.abs_diff(it.offsets.start.0));
+        self.bytes.len().checked_div(offsets.sum::<u64>() as usize)
+    }
+
+    /// The batches that have acquired records.
+    pub fn select(&self, acquired: &[AcquiredRange]) -> Vec<Bytes> {
+        let (mut parts, mut start) = (Vec::<std::ops::Range<usize>>::new(), 0);
+        for (span, &end) in self.spans.iter().zip(&self.ends) {
+            let next = acquired.get(acquired.partition_point(|it| it.last < span.offsets.start));
+            if next.is_some_and(|it| it.first < span.offsets.end) {
+                match parts.last_mut() {
+                    Some(last) if last.end == start => last.end = end,
+                    _ => parts.push(start..end),
+                }
+            }
+            start = end;
+        }
+        // A response is charged its length, so a small part must not keep the whole read in memory.
+        let is_most = 2 * parts.iter().map(|it| it.len()).sum::<usize>() >= self.bytes.len();
+        let part = |range| match is_most {
+            true => self.bytes.slice(range),
+            false => Bytes::copy_from_slice(&self.bytes[range]),
+        };
+        parts.into_iter().map(part).collect()
+    }
+}

@@ -1,0 +1,119 @@
+//! The records of a dead-letter topic (KIP-1191), with Kafka's headers and messages.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, Bytes};
+
+use super::window::Archiving;
+use crate::base::{Offset, PartitionIndex, TimestampMs};
+use crate::cluster::MetadataImage;
+use crate::config::share::DeadLetterConfig;
+use crate::coordinator::Text;
+use crate::coordinator::share::state::Cause;
+use crate::protocol::batch::Compression;
+use crate::protocol::builder::BatchBuilder;
+use crate::protocol::contents::BatchContents;
+
+/// The topic config that lets share groups write to a topic. They do so without their members' ACLs.
+pub(crate) const ENABLE: &str = "errors.deadletterqueue.group.enable";
+
+/// A letter's framing and headers, without the names of its topic and group, in bytes.
+const LETTER_BYTES: usize = 300;
+
+/// Passes if the topic may be written to, or may be created.
+pub(crate) fn check_topic(
+    config: &DeadLetterConfig,
+    image: &MetadataImage,
+) -> Result<(), &'static str> {
+    let is_enabled = |value: &String| value.trim().eq_ignore_ascii_case("true");
+    match image.topic(&config.topic) {
+        _ if config.topic.starts_with("__") => Err("its name starts with __"),
+        _ if !config.topic.starts_with(&config.required_prefix) => {
+            Err("its name lacks errors.deadletterqueue.topic.name.prefix")
+        }
+        Some(topic) if !topic.overrides.get(ENABLE).is_some_and(is_enabled) => {
+            Err("it does not have errors.deadletterqueue.group.enable=true")
+        }
+        None if !config.creates_topic => {
+            Err("it does not exist, and errors.deadletterqueue.auto.create.topics.enable is false")
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(crate) struct Letters {
+    pub group: Text,
+    pub topic: Text,
+    pub partition: PartitionIndex,
+    /// Ascending.
+    pub ranges: Vec<Archiving>,
+    /// The batches from the first offset on, if keys and values are to be copied.
+    pub originals: Bytes,
+}
+
+impl Letters {
+    /// A batch of the first letters, and the offset behind the last one. A record that is unreadable, or too large for
+    /// `bytes_max`, gets a letter of headers only.
+    pub fn build(mut self, bytes_max: usize, now: TimestampMs) -> (Bytes, Offset) {
+        let offsets = self.ranges.iter().flat_map(|range| {
+            (range.offsets.start.0..range.offsets.end.0).map(move |it| (Offset(it), range))
+        });
+        let mut offsets = offsets.peekable();
+        let overhead = LETTER_BYTES + self.group.len() + self.topic.len();
+        let mut batch = BatchBuilder::new(now);
+        let mut end = Offset::ZERO;
+        loop {
+            // One batch of originals at a time, since each may be large once it is decompressed.
+            let contents = BatchContents::read(&self.originals).ok();
+            let records = contents
+                .iter()
+                .flat_map(|it| it.records().map_while(Result::ok));
+            let records: BTreeMap<_, _> =
+                records.map(|it| (it.offset, (it.key, it.value))).collect();
+            let known_end = match &contents {
+                Some(contents) => contents.header.next_offset(),
+                // The next call reads on from here.
+                None if batch.record_count() > 0 => break,
+                None => Offset(i64::MAX),
+            };
+            while let Some((offset, range)) = offsets.next_if(|(offset, _)| *offset < known_end) {
+                let (mut key, mut value) = records.get(&offset).copied().unwrap_or_default();
+                let bytes = overhead + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
+                if batch.size_bytes() + bytes > bytes_max {
+                    if batch.record_count() > 0 {
+                        return (batch.build(Compression::None), end);
+                    }
+                    (key, value) = (None, None);
+                }
+                let message = match range.cause {
+                    Cause::Rejected => "Offset rejected by client.",
+                    Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
+                };
+                let numbers = [self.partition.into(), offset.0, range.delivery_count.into()]
+                    .map(|it: i64| it.to_string());
+                let headers = [
+                    ("__dlq.errors.topic", &*self.topic),
+                    ("__dlq.errors.partition", &*numbers[0]),
+                    ("__dlq.errors.offset", &*numbers[1]),
+                    ("__dlq.errors.group", &*self.group),
+                    ("__dlq.errors.delivery.count", &*numbers[2]),
+                    ("__dlq.errors.message", message),
+                ];
+                batch.push(
+                    now,
+                    key,
+                    value,
+                    &headers.map(|(name, it)| (name, Some(it.as_bytes()))),
+                );
+                end = offset.next();
+            }
+            match &contents {
+                Some(contents) if offsets.peek().is_some() => {
+                    self.originals.advance(contents.header.total_bytes)
+                }
+                _ => break,
+            }
+        }
+        (batch.build(Compression::None), end)
+    }
+}

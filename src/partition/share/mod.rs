@@ -1,0 +1,26 @@
+//! A share-partition: what one share group has been given of one partition (KIP-932). It lives with the leader.
+//!
+//! ```text
+//!               acquire               accept; reject or delivery limit
+//!   Available ----------> Acquired ------------------------------------> Finished
+//!       ^                   |   `--> Archiving (dead-letter topic) ----------^
+//!       `-------------------'
+//!        release, lock expiry, closed session
+//! ```
+//! Reading order: [`window`] (the records' states), [`batches`] (what a read has found), [`lease`] (keeps the window
+//! stored at the group's coordinator), [`sessions`], [`dead_letters`].
+//!
+//! **Invariant:** a record has at most one holder, and a finished record is never acquired again.
+//!
+//! **Invariant:** the start offset passes only finished or deleted records, and a full window never blocks redelivery.
+//!
+//! Deliberately absent: clocks and I/O, which are in `shard::share`.
+
+pub(crate) mod batches;
+pub(crate) mod dead_letters;
+pub(crate) mod lease;
+pub(crate) mod sessions;
+pub(crate) mod window;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,126 @@
+//! The share sessions of one node. Unlike a fetch session, one may be used from several connections, and so from
+//! several cores. It ends with the connection that opened it.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::window::Holder;
+use crate::base::limits::SHARE_SESSION_PARTITIONS_MAX;
+use crate::coordinator::Text;
+use crate::protocol::share::{CLOSES_SESSION, OPENS_SESSION};
+use crate::storage::log_manager::PartitionKey;
+
+#[derive(Debug, Default)]
+pub(crate) struct Sessions {
+    by_member: HashMap<(Text, Text), Session>,
+    partition_count: usize,
+    last_id: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Session {
+    pub holder: Holder,
+    /// That of the next request.
+    pub epoch: i32,
+    /// Sorted.
+    pub partitions: Arc<[PartitionKey]>,
+    /// When a partition was last added. The group may have been reset before that.
+    pub grown_at: Duration,
+    connection: u64,
+}
+
+pub(crate) struct SessionRequest<'a> {
+    pub group: &'a Text,
+    pub member: &'a Text,
+    pub epoch: i32,
+    /// Matters only if the request opens a session.
+    pub connection: u64,
+    pub added: &'a [PartitionKey],
+    pub forgotten: &'a [PartitionKey],
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SessionError {
+    #[error("The share session was not found.")]
+    NotFound,
+    #[error("The share session epoch is invalid.")]
+    InvalidEpoch,
+    #[error(
+        "The broker has group.share.max.share.sessions sessions, or too many partitions in them."
+    )]
+    LimitReached,
+}
+
+impl Sessions {
+    /// A number that this process has not used yet, and that is greater than those.
+    pub fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Opens, continues or closes a session, and returns it. After an error nothing has changed.
+    pub fn handle(
+        &mut self,
+        request: &SessionRequest<'_>,
+        sessions_max: usize,
+        now: Duration,
+    ) -> Result<Session, SessionError> {
+        let key = (request.group.clone(), request.member.clone());
+        let known = self.by_member.get(&key).cloned();
+        let former_count = known.as_ref().map_or(0, |it| it.partitions.len());
+        let mut session = match (request.epoch, known) {
+            (OPENS_SESSION, None) if self.by_member.len() >= sessions_max => {
+                return Err(SessionError::LimitReached);
+            }
+            // A member that replaces its session keeps its locks.
+            (OPENS_SESSION, known) => Session {
+                holder: known.map_or_else(|| Holder(self.next_id()), |it| it.holder),
+                epoch: OPENS_SESSION,
+                partitions: Arc::default(),
+                grown_at: now,
+                connection: request.connection,
+            },
+            (_, None) => return Err(SessionError::NotFound),
+            (CLOSES_SESSION, Some(session)) => {
+                self.by_member.remove(&key);
+                self.partition_count -= former_count;
+                return Ok(session);
+            }
+            (epoch, Some(session)) if epoch == session.epoch => session,
+            _ => return Err(SessionError::InvalidEpoch),
+        };
+        let grows = (request.added.iter()).any(|it| session.partitions.binary_search(it).is_err());
+        if grows || !request.forgotten.is_empty() {
+            let mut all: BTreeSet<_> = session.partitions.iter().chain(request.added).collect();
+            for key in request.forgotten {
+                all.remove(key);
+            }
+            session.partitions = all.into_iter().copied().collect();
+        }
+        let partition_count = self.partition_count - former_count + session.partitions.len();
+        if partition_count > SHARE_SESSION_PARTITIONS_MAX {
+            return Err(SessionError::LimitReached);
+        }
+        self.partition_count = partition_count;
+        session.grown_at = if grows { now } else { session.grown_at };
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        self.by_member.insert(key, session.clone());
+        Ok(session)
+    }
+
+    /// Ends the sessions that a connection has opened, and returns them with their groups.
+    pub fn disconnect(&mut self, connection: u64) -> Vec<(Text, Session)> {
+        let ended = self
+            .by_member
+            .extract_if(|_, it| it.connection == connection);
+        let ended: Vec<_> = ended
+            .map(|((group, _), session)| (group, session))
+            .collect();
+        self.partition_count -= ended
+            .iter()
+            .map(|(_, it)| it.partitions.len())
+            .sum::<usize>();
+        ended
+    }
+}

@@ -1,0 +1,171 @@
+//! Leases, sessions, batches and dead letters.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use crate::coordinator::Text;
+use crate::coordinator::share::state::{Cause, Fence, Snapshot, StoredPartition};
+use crate::partition::share::batches::Batches;
+use crate::partition::share::dead_letters::Letters;
+use crate::partition::share::lease::{LEASE, Leased};
+use crate::partition::share::sessions::{SessionError, SessionRequest, Sessions};
+use crate::partition::share::window::Archiving;
+use crate::protocol::batch::{self, Attributes, Compression};
+use crate::protocol::builder::BatchBuilder;
+use crate::protocol::contents::BatchContents;
+use crate::protocol::share::AcquiredRange;
+use crate::storage::AbortedTransaction;
+use crate::storage::log_manager::PartitionKey;
+
+const FENCE: Fence = Fence {
+    leader_epoch: LeaderEpoch(1),
+    broker_epoch: 1,
+    load: 1,
+};
+const NOW: Duration = Duration::from_secs(100);
+
+fn loaded(fence: Option<Fence>) -> Leased {
+    let stored = StoredPartition {
+        fence,
+        serial: 0,
+        snapshot: Some(Snapshot::at(Offset::ZERO)),
+    };
+    Leased::new(FENCE, &stored, Offset::ZERO, Offset(9), NOW)
+}
+
+#[test]
+fn a_leader_delivers_after_its_predecessors_lease_and_within_its_own() {
+    let mut leased = loaded(Some(FENCE));
+    let later = NOW + 2 * LEASE;
+    assert!(!leased.may_deliver(NOW, later));
+    let (write, _) = leased.begin_write(NOW).unwrap();
+    leased.end_write(write);
+    assert!(!leased.may_deliver(NOW, NOW + LEASE));
+    assert!(leased.may_deliver(NOW + LEASE, later) && leased.is_clean());
+    assert!(!leased.may_deliver(later, later) && !leased.is_clean());
+}
+
+/// KAFKA-18084 and KAFKA-19476.
+#[test]
+fn a_change_during_a_write_or_a_move_is_confirmed_only_by_a_later_write() {
+    let mut leased = loaded(None);
+    let (first, _) = leased.begin_write(NOW).unwrap();
+    let serial = leased.request_write();
+    leased.end_write(first);
+    assert!(!leased.is_committed(serial));
+    let mut moved = leased.hand_over();
+    let next_serial = |it: &mut Leased| it.begin_write(NOW).unwrap().1.write.unwrap().0;
+    let retries = [(); 3].map(|()| next_serial(&mut leased));
+    assert!(retries[0] >= serial && retries.is_sorted() && retries[2] < next_serial(&mut moved));
+}
+
+#[test]
+fn a_session_follows_its_epochs_and_ends_with_its_last_connection() {
+    let (mut sessions, group) = (Sessions::default(), Text::from("g"));
+    let key = [PartitionKey {
+        topic_id: TopicId::ZERO,
+        partition: 0,
+    }];
+    let ask = |sessions: &mut Sessions, member: &str, epoch, connection| {
+        let request = SessionRequest {
+            group: &group,
+            member: &member.into(),
+            epoch,
+            connection,
+            added: &key,
+            forgotten: &[],
+        };
+        sessions.handle(&request, 1, NOW).map(|it| it.holder)
+    };
+    assert_eq!(ask(&mut sessions, "a", 1, 1), Err(SessionError::NotFound));
+    let holder = ask(&mut sessions, "a", 0, 1).unwrap();
+    assert_eq!(
+        ask(&mut sessions, "a", 2, 1),
+        Err(SessionError::InvalidEpoch)
+    );
+    assert_eq!(
+        ask(&mut sessions, "b", 0, 1),
+        Err(SessionError::LimitReached)
+    );
+    assert_eq!(ask(&mut sessions, "a", 1, 9), Ok(holder));
+    assert_eq!(ask(&mut sessions, "a", 0, 2), Ok(holder));
+    assert!(sessions.disconnect(1).is_empty());
+    assert_eq!(sessions.disconnect(2)[0].1.partitions[..], key);
+    assert_ne!(ask(&mut sessions, "a", 0, 3), Ok(holder));
+}
+
+/// Two records of a transaction.
+fn batch_at(offset: i64, producer: i64, value: &[u8]) -> Vec<u8> {
+    let builder =
+        BatchBuilder::new(TimestampMs(0)).producer(ProducerId(producer), ProducerEpoch(0), 0);
+    let mut builder = builder.attributes(Attributes::TRANSACTIONAL);
+    (0..2).for_each(|_| builder.push(TimestampMs(0), Some(b"k"), Some(value), &[]));
+    let mut bytes = builder.build(Compression::None).to_vec();
+    batch::assign(&mut bytes, Offset(offset), LeaderEpoch(0));
+    bytes
+}
+
+#[test]
+fn aborted_batches_are_neither_deliverable_nor_sent() {
+    let log = [
+        batch_at(0, 1, b"a"),
+        batch_at(2, 2, b"b"),
+        batch_at(5, 1, b"c"),
+    ];
+    let aborted = AbortedTransaction {
+        producer_id: ProducerId(1),
+        first_offset: Offset(0),
+        last_offset: Offset(4),
+        last_stable_offset: Offset(2),
+    };
+    let batches = Batches::parse(log.concat().into(), &[aborted]).unwrap();
+    assert!(
+        batches
+            .spans
+            .iter()
+            .map(|it| it.is_deliverable)
+            .eq([false, true, true])
+    );
+    let acquired = AcquiredRange {
+        first: Offset(3),
+        last: Offset(3),
+        delivery_count: 1,
+    };
+    assert_eq!(batches.select(&[acquired]).concat(), log[1]);
+}
+
+#[test]
+fn dead_letters_have_kafkas_headers_and_a_copy_if_it_fits() {
+    let originals = Bytes::from([batch_at(0, 1, b"small"), batch_at(2, 1, &[0; 2000])].concat());
+    let letters = |first| {
+        let range = Archiving {
+            offsets: Offset(first)..Offset(3),
+            cause: Cause::Rejected,
+            delivery_count: 2,
+        };
+        let letters = Letters {
+            group: "g".into(),
+            topic: "t".into(),
+            partition: 4,
+            ranges: vec![range],
+            originals: originals.clone(),
+        };
+        let (batch, end) = letters.build(1000, TimestampMs(0));
+        (BatchContents::read(&batch).unwrap(), end.0)
+    };
+    let (batch, end) = letters(1);
+    let letter = batch.records().next().unwrap().unwrap();
+    assert_eq!((letter.value, end), (Some(&b"small"[..]), 2));
+    let values = letter
+        .headers
+        .iter()
+        .map(|(_, it)| str::from_utf8(it.unwrap()).unwrap());
+    assert!(values.eq(["t", "4", "1", "g", "2", "Offset rejected by client."]));
+    let (batch, end) = letters(2);
+    assert_eq!(
+        (batch.records().next().unwrap().unwrap().value, end),
+        (None, 3)
+    );
+}

@@ -1,0 +1,69 @@
+//! Requests to the coordinator of a share group: from clients on its node, and from leaders on any node.
+
+use std::rc::Rc;
+
+use crate::coordinator::share::messages::Outcome;
+use crate::coordinator::share::state::{StateRequest, StateResponse};
+use crate::coordinator::{Decision, GroupCoordinator, GroupError, Text};
+use crate::shard::calls::{Lane, Pending};
+use crate::shard::core::Shard;
+use crate::shard::messages::PartitionKey;
+use crate::shard::replication::messages::{PeerRequest, PeerResponse};
+
+impl Shard {
+    /// Runs `decide` on the group's coordinator, if that is on this node. Resolves when its records are committed.
+    pub(crate) async fn coordinate_share<T: Send + 'static>(
+        &self,
+        group: &Text,
+        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,
+    ) -> Outcome<T> {
+        let key = self.partition_of(group).ok_or(GroupError::NotCoordinator)?;
+        let group = group.clone();
+        let start = move |shard: &Rc<Self>| -> Pending<Outcome<T>> {
+            Box::pin(
+                shard
+                    .coordinators()
+                    .decide_share(key, move |machine, out| decide(machine, &group, out)),
+            )
+        };
+        let callee = self.callee(self.owner_of(key), Lane::Commit).await;
+        callee.call(start, || Err(GroupError::NotCoordinator)).await
+    }
+
+    pub(super) async fn access_share_state(
+        self: &Rc<Self>,
+        group: &Text,
+        key: PartitionKey,
+        request: StateRequest,
+    ) -> StateResponse {
+        let Some(home) = self.partition_of(group) else {
+            return StateResponse::UnknownGroup;
+        };
+        let coordinator = self.image().partition(home).map(|(_, it)| it.leader);
+        let Some(node) = coordinator.filter(|it| *it != self.partitions().config().node_id) else {
+            return self.access_local_share_state(group, key, request).await;
+        };
+        match self
+            .request_peer(
+                node,
+                PeerRequest::ShareState(group.to_string(), key, request),
+            )
+            .await
+        {
+            Some(PeerResponse::ShareState(response)) => response,
+            _ => StateResponse::Unavailable,
+        }
+    }
+
+    pub(in crate::shard) async fn access_local_share_state(
+        &self,
+        group: &Text,
+        key: PartitionKey,
+        request: StateRequest,
+    ) -> StateResponse {
+        let response = self.coordinate_share(group, move |machine, id, _| {
+            Ok(machine.access_share_state(id, key, request))
+        });
+        response.await.unwrap_or(StateResponse::Unavailable)
+    }
+}

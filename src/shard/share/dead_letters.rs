@@ -1,0 +1,221 @@
+//! Appends a share-partition's archiving records to the group's dead-letter topic, on any node.
+//!
+//! They are committed as archiving first, so a new leader repeats an append that may have succeeded.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::ShareError;
+use super::hosting::Hosted;
+use crate::base::{Offset, TimestampMs};
+use crate::cluster::{Command, NewTopic};
+use crate::config::TopicConfig;
+use crate::config::share::DeadLetterConfig;
+use crate::io::executor;
+use crate::observability::rate_limit::RateLimit;
+use crate::partition::PartitionError;
+use crate::partition::replica::commit::CommitError;
+use crate::partition::share::dead_letters::{ENABLE, Letters, check_topic};
+use crate::partition::share::window::Archiving;
+use crate::partition::state::Isolation;
+use crate::shard::commits::{Produce, deadline_after};
+use crate::shard::core::Shard;
+use crate::shard::messages::{PartitionKey, ProduceItem};
+use crate::shard::replication::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const APPEND_TIMEOUT_MS: i32 = 5_000;
+/// A batch of letters has to fit a message between nodes.
+const BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 1024;
+const READ_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Appended {
+    Committed,
+    Retry(String),
+    /// The topic will never take these letters.
+    Refused(String),
+}
+
+impl Hosted {
+    pub async fn keep_archiving(&self, shard: &Rc<Shard>) -> ShareError {
+        let log_limit = RateLimit::<1, 10>::default();
+        loop {
+            let committed = self.committed.notified();
+            let due = self.with(shard, |it| {
+                let ranges: Vec<Archiving> = it.window.archiving().collect();
+                let offsets = ranges.first()?.offsets.start..ranges.last()?.offsets.end;
+                Some((ranges, offsets, it.serial()))
+            });
+            let Some((ranges, offsets, serial)) = due.flatten() else {
+                committed.await;
+                continue;
+            };
+            if let Err(error) = self.wait_committed(serial).await {
+                return error;
+            }
+            let (appended, end) = match &shard.share_config(&self.group).dead_letters {
+                Some(config) => {
+                    self.send_letters(shard, config, ranges.clone(), offsets.start)
+                        .await
+                }
+                None => (Appended::Committed, None),
+            };
+            let (group, partition) = (&*self.group, self.key.partition);
+            match appended {
+                Appended::Retry(reason) => {
+                    if log_limit.allows() {
+                        warn!(
+                            group,
+                            partition, reason, "cannot write to the dead-letter topic; retrying"
+                        );
+                    }
+                    executor::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                Appended::Refused(reason) if log_limit.allows() => {
+                    warn!(
+                        group,
+                        partition,
+                        reason,
+                        "cannot use the dead-letter topic; records are archived without a dead letter"
+                    );
+                }
+                Appended::Refused(_) | Appended::Committed => {}
+            }
+            let end = end.unwrap_or(offsets.end);
+            self.with(shard, |it| {
+                // Records between them may have become archiving meanwhile.
+                for range in ranges {
+                    it.window
+                        .finish_archiving(range.offsets.start..range.offsets.end.min(end));
+                }
+                it.request_write();
+            });
+            self.wake_next(shard);
+        }
+    }
+
+    /// Sends one batch. Returns the offset behind its last record, if it has come so far.
+    async fn send_letters(
+        &self,
+        shard: &Rc<Shard>,
+        config: &DeadLetterConfig,
+        ranges: Vec<Archiving>,
+        first: Offset,
+    ) -> (Appended, Option<Offset>) {
+        let image = shard.image();
+        let retry = |reason: &str| (Appended::Retry(format!("{}: {reason}", config.topic)), None);
+        if let Err(reason) = check_topic(config, &image) {
+            return (
+                Appended::Refused(format!("{}: {reason}", config.topic)),
+                None,
+            );
+        }
+        let Some(topic) = image.topic(&config.topic) else {
+            return (create_topic(shard, &config.topic).await, None);
+        };
+        let originals = match config.copies_records {
+            false => Bytes::new(),
+            true => match self
+                .read(shard, first, Isolation::HighWatermark, READ_BYTES_MAX, true)
+                .await
+            {
+                Ok(read) if read.bytes.is_empty() && read.has_more => {
+                    return retry("waiting for the object store");
+                }
+                Ok(read) => read.bytes,
+                Err(PartitionError::OffsetOutOfRange { .. } | PartitionError::Storage(_)) => {
+                    Bytes::new()
+                }
+                Err(error) => return retry(&error.to_string()),
+            },
+        };
+        let letters = Letters {
+            group: self.group.clone(),
+            topic: shard.partitions().topic_name(self.key).unwrap_or_default(),
+            partition: self.key.partition,
+            ranges,
+            originals,
+        };
+        let broker = shard.partitions().config();
+        let bytes_max =
+            TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides).max_message_bytes;
+        let build = move || {
+            letters.build(
+                (bytes_max as usize).min(BATCH_BYTES_MAX),
+                TimestampMs::now(),
+            )
+        };
+        let (batch, end) = executor::run_blocking(build).await;
+        let index = self.key.partition % topic.partitions.len().max(1) as i32;
+        let appended = match topic.partition(index).map(|it| it.leader) {
+            Some(leader) if leader != broker.node_id => {
+                let request = PeerRequest::DeadLetters(topic.key(index), batch.into());
+                match shard.request_peer(leader, request).await {
+                    Some(PeerResponse::DeadLetters(appended)) => appended,
+                    _ => return retry("its leader is not available"),
+                }
+            }
+            _ => shard.append_dead_letters(topic.key(index), &batch).await,
+        };
+        (appended, Some(end))
+    }
+}
+
+/// The letters are sent with the next attempt.
+async fn create_topic(shard: &Shard, name: &str) -> Appended {
+    let topic = NewTopic {
+        configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],
+        ..NewTopic::with_defaults(name)
+    };
+    let command = Command::CreateTopics {
+        topics: vec![topic],
+        validate_only: false,
+    };
+    let failure = match shard.shares().control.get() {
+        Some(control) => match control.submit(command).await {
+            Ok(crate::cluster::Reply::TopicsCreated(results)) => {
+                results.into_iter().find_map(|it| it.result.err())
+            }
+            answer => answer.err(),
+        },
+        None => None,
+    };
+    Appended::Retry(format!(
+        "{name}: {}",
+        failure.map_or("it is being created".to_owned(), |it| it.message)
+    ))
+}
+
+impl Shard {
+    /// On the node that leads the dead-letter topic's partition.
+    pub(in crate::shard) async fn append_dead_letters(
+        &self,
+        key: PartitionKey,
+        batch: &[u8],
+    ) -> Appended {
+        let call = Produce {
+            transactional_id: None,
+            deadline: deadline_after(APPEND_TIMEOUT_MS),
+            refused: Vec::new(),
+        };
+        let item = ProduceItem {
+            key,
+            records: batch.into(),
+            produce_version: 13,
+            requires_all: true,
+        };
+        match self.call_one(call, item).await.result {
+            Ok(_) => Appended::Committed,
+            Err(CommitError::Partition(
+                error @ (PartitionError::Records(_) | PartitionError::LargerThanSegment { .. }),
+            )) => Appended::Refused(error.to_string()),
+            Err(error) => Appended::Retry(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,380 @@
+//! One share-partition and its task, which loads and stores it, expires its locks and wakes its members.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+
+use super::ShareError;
+use crate::base::time::monotonic_now;
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use crate::config::share::{OffsetReset, ShareConfig};
+use crate::coordinator::Text;
+use crate::coordinator::memory::Charge;
+use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
+use crate::io::executor;
+use crate::io::local::{Gate, Notify, Semaphore};
+use crate::partition::replica::remote_reads::OffsetRequest;
+use crate::partition::share::lease::Leased;
+use crate::partition::share::window::AcknowledgeError;
+use crate::partition::state::Isolation;
+use crate::partition::{Partition, PartitionError};
+use crate::shard::core::Shard;
+use crate::shard::messages::{PartitionKey, ShardDisk, Watcher};
+use crate::shard::partitions::wake;
+
+/// What a share-partition and its task are charged to the coordinators' budget, beside their runs.
+pub(super) const HOSTED_BYTES: usize = 4 << 10;
+/// Before a request to the coordinator is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How often leadership and the log start are looked at without a request.
+const TICK: Duration = Duration::from_secs(1);
+/// One that no member has asked for so long is unloaded.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+
+pub(super) type Replica = Rc<Partition<ShardDisk>>;
+
+pub(super) struct Hosted {
+    pub group: Text,
+    pub key: PartitionKey,
+    pub leader_epoch: LeaderEpoch,
+    /// `None` until it is loaded.
+    pub state: RefCell<Option<Leased>>,
+    /// Why it has ended.
+    pub end: RefCell<Option<ShareError>>,
+    /// Its state is on another core now. It only finishes the write that acknowledgements here wait for.
+    has_departed: Cell<bool>,
+    /// Held from a read to its acquisition, so that members do not read the same records.
+    pub reading: Semaphore,
+    pub bytes_per_record: Cell<usize>,
+    pub used_at: Cell<Duration>,
+    /// Members that found nothing, the longest waiting first.
+    pub waiting: RefCell<VecDeque<Watcher>>,
+    /// A write was committed, or it has ended.
+    pub committed: Notify,
+    write_requested: Notify,
+    /// Opens on a commit to the partition, once [`Self::watch`] has asked for that.
+    gate: Rc<Gate>,
+    watcher: Watcher,
+    charge: RefCell<Charge>,
+}
+
+pub(super) fn isolation(config: &ShareConfig) -> Isolation {
+    match config.reads_committed {
+        true => Isolation::Committed,
+        false => Isolation::HighWatermark,
+    }
+}
+
+impl Hosted {
+    /// `state` is that of another core; without one it is loaded.
+    pub fn start(
+        shard: &Rc<Shard>,
+        (group, key): (Text, PartitionKey),
+        leader_epoch: LeaderEpoch,
+        state: Option<Leased>,
+    ) -> Rc<Self> {
+        let (id, gate) = shard.router().listen();
+        let mut charge = Charge::new(shard.coordinator_budget());
+        charge.set(HOSTED_BYTES);
+        let this = Rc::new(Self {
+            group: group.clone(),
+            key,
+            leader_epoch,
+            state: RefCell::new(state),
+            end: RefCell::default(),
+            has_departed: Cell::new(false),
+            reading: Semaphore::new(1),
+            bytes_per_record: Cell::new(128),
+            used_at: Cell::new(monotonic_now()),
+            waiting: RefCell::default(),
+            committed: Notify::new(),
+            write_requested: Notify::new(),
+            gate,
+            watcher: Watcher {
+                shard: shard.id(),
+                id,
+            },
+            charge: RefCell::new(charge),
+        });
+        shard
+            .shares()
+            .hosted
+            .borrow_mut()
+            .insert((group, key), Rc::clone(&this));
+        executor::spawn_local(Rc::clone(&this).run(Rc::clone(shard))).detach();
+        this
+    }
+
+    /// The partition, as long as this core leads it in this share-partition's epoch.
+    pub fn replica(&self, shard: &Shard) -> Result<Replica, PartitionError> {
+        let replica = shard.writable(self.key, false)?;
+        let is_current = replica.leader_epoch() == self.leader_epoch && !self.has_departed.get();
+        is_current
+            .then_some(replica)
+            .ok_or(PartitionError::NotLeader)
+    }
+
+    /// Works on the loaded state, and starts what that has made due. `None` before the load and after the end.
+    pub fn with<T>(&self, shard: &Shard, work: impl FnOnce(&mut Leased) -> T) -> Option<T> {
+        if self.has_departed.get() || self.end.borrow().is_some() {
+            return None;
+        }
+        let mut state = self.state.borrow_mut();
+        let leased = state.as_mut()?;
+        let outcome = work(leased);
+        let (counts, is_clean) = (leased.window.take_counts(), leased.is_clean());
+        self.charge
+            .borrow_mut()
+            .set(HOSTED_BYTES + leased.window.bytes());
+        drop(state);
+        shard.metrics().count_share_records(&counts);
+        if !is_clean {
+            self.write_requested.notify_all();
+        }
+        Some(outcome)
+    }
+
+    /// Releases expired locks and passes deleted records.
+    pub fn expire(&self, shard: &Shard, replica: &Replica, config: &ShareConfig) {
+        self.with(shard, |it| {
+            if it
+                .window
+                .expire(monotonic_now(), replica.earliest_offset(), config)
+            {
+                it.request_write();
+            }
+        });
+    }
+
+    /// Has the next commit to the partition wake a member.
+    pub fn watch(&self, shard: &Shard) {
+        shard
+            .partitions()
+            .watch(self.watcher, [self.key].into_iter());
+    }
+
+    /// Wakes one member if there are records for it. When it leaves, it wakes the next.
+    pub fn wake_next(&self, shard: &Shard) {
+        if self.waiting.borrow().is_empty() {
+            return;
+        }
+        self.watch(shard);
+        let config = shard.share_config(&self.group);
+        let next = self
+            .state
+            .borrow()
+            .as_ref()
+            .and_then(|it| it.window.next_offset(&config));
+        let replica = shard.partitions().get(self.key).ok();
+        if next
+            .zip(replica)
+            .is_some_and(|(next, it)| next < it.visible_end(isolation(&config)))
+        {
+            let first = self.waiting.borrow_mut().pop_front();
+            first.into_iter().for_each(|it| wake(shard.router(), it));
+        }
+    }
+
+    fn wake_all(&self, shard: &Shard) {
+        self.waiting
+            .take()
+            .into_iter()
+            .for_each(|it| wake(shard.router(), it));
+    }
+
+    pub fn depart(&self, shard: &Shard) -> Option<(Text, LeaderEpoch, Leased)> {
+        let state = self.with(shard, |it| it.hand_over());
+        self.has_departed.set(true);
+        self.write_requested.notify_all();
+        self.wake_all(shard);
+        Some((self.group.clone(), self.leader_epoch, state?))
+    }
+
+    async fn run(self: Rc<Self>, shard: Rc<Shard>) {
+        let store = async {
+            if let Err(error) = self.load(&shard).await {
+                return error;
+            }
+            self.wake_all(&shard);
+            self.gate.open();
+            or(self.keep_stored(&shard), self.keep_archiving(&shard)).await
+        };
+        let error = or(store, self.keep_up(&shard)).await;
+        let is_refusal = self.state.borrow().is_none();
+        *self.end.borrow_mut() = Some(error);
+        shard.partitions().unwatch(self.watcher, &[self.key]);
+        shard.router().stop_listening(self.watcher.id);
+        self.committed.notify_all();
+        self.wake_all(&shard);
+        if is_refusal {
+            // The members that were woken find the reason here, and do not load it again at once.
+            executor::sleep(RETRY_PAUSE).await;
+        }
+        let (id, mut hosted) = (
+            (self.group.clone(), self.key),
+            shard.shares().hosted.borrow_mut(),
+        );
+        if hosted.get(&id).is_some_and(|it| Rc::ptr_eq(it, &self)) {
+            hosted.remove(&id);
+        }
+    }
+
+    async fn load(&self, shard: &Rc<Shard>) -> Result<(), ShareError> {
+        if self.state.borrow().is_some() {
+            return Ok(());
+        }
+        let fence = Fence {
+            leader_epoch: self.leader_epoch,
+            broker_epoch: shard
+                .partitions()
+                .own_id()
+                .map_or(0, |it| it.broker_epoch.0),
+            load: shard.share_sessions().next_id(),
+        };
+        // Before the load, so that `latest` misses nothing that is produced meanwhile.
+        let config = shard.share_config(&self.group);
+        let latest = self
+            .replica(shard)?
+            .confirmed_high_watermark()
+            .and(self.replica(shard).ok());
+        let latest = latest.map(|it| it.visible_end(isolation(&config)));
+        let stored = loop {
+            let request = StateRequest { fence, write: None };
+            match shard
+                .access_share_state(&self.group, self.key, request)
+                .await
+            {
+                StateResponse::Loaded(stored) => break stored,
+                StateResponse::Fenced => return Err(PartitionError::NotLeader.into()),
+                StateResponse::UnknownGroup => return Err(ShareError::UnknownGroup),
+                StateResponse::Written | StateResponse::Unavailable => {
+                    executor::sleep(RETRY_PAUSE).await
+                }
+            }
+        };
+        let first_start = loop {
+            let found = match &stored.snapshot {
+                Some(snapshot) => Some(snapshot.start),
+                None => self.first_start(shard, &config, latest).await?,
+            };
+            match found {
+                Some(offset) => break offset,
+                None => executor::sleep(RETRY_PAUSE).await,
+            }
+        };
+        let log_end = self.replica(shard)?.log_end();
+        *self.state.borrow_mut() = Some(Leased::new(
+            fence,
+            &stored,
+            first_start,
+            log_end,
+            monotonic_now(),
+        ));
+        Ok(())
+    }
+
+    /// By `share.auto.offset.reset`. `None` while a new leader's high watermark, or the object store, is behind.
+    async fn first_start(
+        &self,
+        shard: &Shard,
+        config: &ShareConfig,
+        latest: Option<Offset>,
+    ) -> Result<Option<Offset>, PartitionError> {
+        /// The first version of ListOffsets that waits for the object store.
+        const VERSION: i16 = 10;
+        let replica = self.replica(shard)?;
+        let known_end = replica
+            .confirmed_high_watermark()
+            .map(|_| replica.visible_end(isolation(config)));
+        let age_ms = match config.offset_reset {
+            OffsetReset::Earliest => return Ok(Some(replica.earliest_offset())),
+            OffsetReset::Latest => return Ok(latest.or(known_end)),
+            OffsetReset::ByDurationMs(age_ms) => age_ms,
+        };
+        let request = OffsetRequest {
+            timestamp: TimestampMs::now().0.saturating_sub(age_ms).max(0),
+            version: VERSION,
+            leader_epoch: self.leader_epoch,
+            isolation: isolation(config),
+        };
+        let (tiering, deadline) = (shard.tiering().map(Rc::as_ref), monotonic_now() + 10 * TICK);
+        match replica.search_tiers(tiering, request, deadline).await {
+            Ok(Some(found)) if found.offset >= Offset::ZERO => Ok(Some(found.offset)),
+            Ok(Some(_)) => Ok(known_end),
+            Ok(None) | Err(PartitionError::OffsetNotAvailable { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// One write at a time; what changes meanwhile goes into the next.
+    async fn keep_stored(&self, shard: &Rc<Shard>) -> ShareError {
+        loop {
+            let requested = self.write_requested.notified();
+            let due = self
+                .state
+                .borrow_mut()
+                .as_mut()
+                .and_then(|it| it.begin_write(monotonic_now()));
+            let Some((write, request)) = due else {
+                if self.has_departed.get() {
+                    return PartitionError::NotLeader.into();
+                }
+                requested.await;
+                continue;
+            };
+            match shard
+                .access_share_state(&self.group, self.key, request)
+                .await
+            {
+                StateResponse::Written => {
+                    self.state
+                        .borrow_mut()
+                        .iter_mut()
+                        .for_each(|it| it.end_write(write));
+                    self.committed.notify_all();
+                    self.wake_next(shard);
+                }
+                StateResponse::Fenced | StateResponse::UnknownGroup => {
+                    return AcknowledgeError::NotAcquired.into();
+                }
+                StateResponse::Loaded(_) | StateResponse::Unavailable => {
+                    executor::sleep(RETRY_PAUSE).await
+                }
+            }
+        }
+    }
+
+    /// Ends with the leadership, or when nobody uses the share-partition.
+    async fn keep_up(&self, shard: &Shard) -> ShareError {
+        loop {
+            self.gate.close();
+            let now = monotonic_now();
+            match self.replica(shard) {
+                Ok(replica) => self.expire(shard, &replica, &shard.share_config(&self.group)),
+                Err(_) if self.has_departed.get() || shard.partitions().is_moving(self.key) => {}
+                Err(error) => return error.into(),
+            }
+            self.wake_next(shard);
+            let (expiry, usable_at) = match &*self.state.borrow() {
+                Some(it) => (it.window.next_expiry(), Some(it.usable_at())),
+                None => (None, None),
+            };
+            let is_in_use =
+                !self.has_departed.get() && (expiry.is_some() || !self.waiting.borrow().is_empty());
+            if !is_in_use && now > self.used_at.get() + IDLE_MAX {
+                return PartitionError::NotLeader.into();
+            }
+            let due = [expiry, usable_at]
+                .into_iter()
+                .flatten()
+                .filter(|it| *it >= now)
+                .min();
+            let pause = due.map_or(TICK, |due| (due - now + Duration::from_millis(1)).min(TICK));
+            // Either way there is something to look at.
+            let _ = executor::timeout(pause, self.gate.pass()).await;
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Ties the node's share sessions to the connections that opened them.
+
+use std::rc::{Rc, Weak};
+use std::sync::MutexGuard;
+
+use super::calls::Release;
+use crate::base::sync::lock;
+use crate::coordinator::Text;
+use crate::io::executor;
+use crate::net::usage::ConnectionUsage;
+use crate::partition::share::sessions::{Session, Sessions};
+use crate::shard::core::Shard;
+
+/// Is dropped with its connection, and ends its sessions then.
+struct Connection {
+    id: u64,
+    shard: Weak<Shard>,
+}
+
+impl Shard {
+    /// Must not be held across a wait.
+    pub(crate) fn share_sessions(&self) -> MutexGuard<'_, Sessions> {
+        lock(self.shares().sessions.get_or_init(Default::default))
+    }
+
+    /// The id of a connection that opens a share session.
+    pub(crate) fn share_connection(&self, usage: &ConnectionUsage) -> u64 {
+        let new = || {
+            Box::new(Connection {
+                id: self.share_sessions().next_id(),
+                shard: self.weak(),
+            }) as _
+        };
+        let connection = usage
+            .share_sessions
+            .get_or_init(new)
+            .downcast_ref::<Connection>();
+        connection.map_or(0, |it| it.id)
+    }
+
+    /// Resolves when later calls find the session's records available.
+    pub(crate) async fn release_share_session(&self, group: Text, session: &Session) {
+        let release = Release(group, session.holder);
+        drop(self.fan_out(release, session.partitions.to_vec()).await);
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let Some(shard) = self.shard.upgrade() else {
+            return;
+        };
+        let ended = shard.share_sessions().disconnect(self.id);
+        // As a job, because the executor itself may be ending. Its locks end with it then.
+        let _ = shard.run_on(shard.id(), move |shard| {
+            let shard = Rc::clone(shard);
+            executor::spawn_local(async move {
+                for (group, session) in ended {
+                    shard.release_share_session(group, &session).await;
+                }
+            })
+            .detach();
+        });
+    }
+}
