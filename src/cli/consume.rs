@@ -3,6 +3,7 @@
 mod format;
 mod group;
 mod printing;
+mod share;
 
 use clap::Args;
 
@@ -34,6 +35,7 @@ Examples:
   ringmain consume orders refunds --format '{topic} {value}'
   ringmain consume orders --json | jq .value
   ringmain consume orders --group billing          # resume from the group's committed offsets
+  ringmain consume jobs --share-group workers -f   # one of many workers of a queue
 
 WHERE is start, end, an offset, -10 (10 records before the end), or a time: -1h, -90s, 10:30,
 2026-12-01, 2026-12-01T10:00 (local time), 2026-12-01T10:00:00Z, or @ followed by Unix time in
@@ -44,6 +46,9 @@ TEMPLATE can contain {topic} {partition} {offset} {timestamp} (milliseconds) {ti
 
 With --group, offsets of printed records are committed at least every five seconds and on exit.
 --from applies only to partitions without a committed offset.
+
+With --share-group, each record goes to one member. A new share group starts at the end of the topic,
+unless --from or its share.auto.offset.reset says otherwise.
 
 In JSON, data that is not valid UTF-8 is printed as {\"base64\":\"...\"}. `ringmain produce --json`
 accepts the same format.")]
@@ -69,6 +74,9 @@ pub struct ConsumeArgs {
     /// Join this consumer group and resume from its committed offsets
     #[arg(long, short, conflicts_with_all = ["partition", "until"])]
     group: Option<String>,
+    /// Join this share group, and accept each record once it is printed
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "until", "read_committed"])]
+    share_group: Option<String>,
     /// Only these partitions of each topic, such as 0 or 0,2-4
     #[arg(long, short, value_name = "LIST", value_parser = parse_partitions)]
     partition: Option<PartitionList>,
@@ -118,6 +126,9 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let mut printing = Printing::new(&names, &args.format(), args.count)?;
     if let Some(group) = &args.group {
         return read_in_group(&args, group, &mut cluster, &names, &mut printing);
+    }
+    if let Some(group) = &args.share_group {
+        return share::read_in_share_group(&args, group, &mut cluster, topics, &mut printing);
     }
     let mut reads = Vec::new();
     for topic in &topics {

@@ -12,10 +12,11 @@ use super::options::{ConnectArgs, PartitionList, distinct, parse_partitions, sel
 use super::output::{Column, Listing, confirm, counted, print_json, print_line, print_lines};
 use super::when::{When, parse_when};
 use crate::client::Cluster;
-use crate::client::groups::{GroupInfo, GroupOffsets};
+use crate::client::groups::description::DescribedGroup;
+use crate::client::groups::share::Positions;
 use crate::client::offset_reset::{self, PlanError, Reset, Target};
 
-/// List, describe, reset and delete consumer groups.
+/// List, describe, reset and delete consumer groups and share groups.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -40,7 +41,7 @@ enum GroupCommand {
     Delete(DeleteArgs),
 }
 
-/// Reset a group's committed offsets. Stop its consumers first.
+/// Reset a group's committed offsets, or a share group's start offsets. Stop its consumers first.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -103,12 +104,13 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
 }
 
 /// A group with its offsets. One that only ever committed has no members, but is there.
-fn find(cluster: &mut Cluster, group: &str) -> Result<(GroupInfo, GroupOffsets), Failure> {
-    let info = cluster.ask_coordinator(group, |coordinator| coordinator.group(group))?;
-    let offsets = cluster.ask_coordinator(group, |coordinator| coordinator.group_offsets(group))?;
+fn find(cluster: &mut Cluster, group: &str) -> Result<(DescribedGroup, Positions), Failure> {
+    let info = cluster.ask_coordinator(group, |coordinator| coordinator.describe_group(group))?;
+    let positions =
+        cluster.ask_coordinator(group, |coordinator| coordinator.group_positions(group))?;
     match info {
-        Some(info) => Ok((info, offsets)),
-        None if !offsets.is_empty() => Ok((GroupInfo::default(), offsets)),
+        Some(info) => Ok((info, positions)),
+        None if !positions.offsets.is_empty() => Ok((DescribedGroup::default(), positions)),
         None => Err(Failure::run(format!(
             "there is no group `{group}`; `ringmain group list` shows what there is"
         ))),
@@ -124,7 +126,9 @@ fn topics_of(places: &[(String, i32)]) -> Vec<String> {
 fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let group = args.group.as_str();
-    let offsets = cluster.ask_coordinator(group, |coordinator| coordinator.group_offsets(group))?;
+    let offsets = cluster
+        .ask_coordinator(group, |coordinator| coordinator.group_positions(group))?
+        .offsets;
     let known: Vec<(String, i32)> = offsets.keys().cloned().collect();
     let topics = match args.topic.is_empty() {
         false => args.topic.clone(),

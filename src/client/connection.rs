@@ -246,13 +246,42 @@ impl Client {
         version: i16,
         request: &impl Encodable,
     ) -> Result<Asked, ClientError> {
+        self.prepare_request()?;
+        let asked = self.send(api, version, request)?;
+        self.last_asked = Some((api, version));
+        Ok(asked)
+    }
+
+    /// [`Self::call`] with a body that `kafka-protocol` cannot encode.
+    pub(super) fn call_encoded(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        body: &[u8],
+    ) -> Result<Bytes, ClientError> {
+        self.prepare_request()?;
+        let put_body = |frame: &mut BytesMut| {
+            frame.put_slice(body);
+            Ok(())
+        };
+        let frame = encode_frame(
+            api,
+            version,
+            self.next_correlation_id,
+            self.client_id(),
+            put_body,
+        )?;
+        let asked = self.send_frame(api, version, &frame)?;
+        self.last_asked = Some((api, version));
+        self.answer(&asked)
+    }
+
+    fn prepare_request(&mut self) -> Result<(), ClientError> {
         self.wait_while_throttled();
         if self.must_reauthenticate() {
             self.reauthenticate()?;
         }
-        let asked = self.send(api, version, request)?;
-        self.last_asked = Some((api, version));
-        Ok(asked)
+        Ok(())
     }
 
     fn send(
@@ -261,11 +290,27 @@ impl Client {
         version: i16,
         request: &impl Encodable,
     ) -> Result<Asked, ClientError> {
+        let frame = encode_request(
+            api,
+            version,
+            self.next_correlation_id,
+            self.client_id(),
+            request,
+        )?;
+        self.send_frame(api, version, &frame)
+    }
+
+    /// The frame has the next correlation id.
+    fn send_frame(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        frame: &[u8],
+    ) -> Result<Asked, ClientError> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = correlation_id.wrapping_add(1);
-        let frame = encode_request(api, version, correlation_id, self.client_id(), request)?;
         self.in_flight += 1;
-        self.write_frame(&frame)?;
+        self.write_frame(frame)?;
         Ok(Asked {
             api,
             version,
@@ -414,6 +459,26 @@ pub fn encode_request(
     client_id: &str,
     request: &impl Encodable,
 ) -> Result<Bytes, ClientError> {
+    // `kafka-protocol` lacks version 1, whose request is that of version 0.
+    let body_version = if api == ApiKey::DescribeShareGroupOffsets {
+        0
+    } else {
+        version
+    };
+    encode_frame(api, version, correlation_id, client_id, |frame| {
+        request
+            .encode(frame, body_version)
+            .map_err(|error| error.to_string())
+    })
+}
+
+fn encode_frame(
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    client_id: &str,
+    put_body: impl FnOnce(&mut BytesMut) -> Result<(), String>,
+) -> Result<Bytes, ClientError> {
     let header = RequestHeader::default()
         .with_request_api_key(api as i16)
         .with_request_api_version(version)
@@ -422,11 +487,9 @@ pub fn encode_request(
     let mut frame = BytesMut::new();
     frame.put_i32(0);
     encode_request_header_into_buffer(&mut frame, &header)
-        .and_then(|()| request.encode(&mut frame, version))
-        .map_err(|error| ClientError::Encode {
-            api,
-            reason: error.to_string(),
-        })?;
+        .map_err(|error| error.to_string())
+        .and_then(|()| put_body(&mut frame))
+        .map_err(|reason| ClientError::Encode { api, reason })?;
     crate::protocol::frame::patch_length(&mut frame, 0);
     Ok(frame.freeze())
 }

@@ -21,6 +21,7 @@ use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
 
 pub(crate) mod description;
+pub(crate) mod share;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupListing {

@@ -3,6 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::groups::share::Positions;
 use super::groups::{GroupOffsets, MemberInfo};
 use super::positions::ranges;
 use super::survey::Survey;
@@ -17,13 +18,33 @@ pub(crate) struct PartitionLag {
     pub committed: Option<i64>,
     /// Start and end offset; none if the partition is offline or deleted.
     pub range: Option<(i64, i64)>,
+    /// What a share group's coordinator has counted.
+    share_lag: Option<i64>,
 }
 
 impl PartitionLag {
     /// Without a committed offset, all records of the partition count as unread.
     pub fn lag(&self) -> Option<i64> {
-        Some(unread(self.range?, self.committed))
+        let range = self.range?;
+        Some(
+            self.share_lag
+                .unwrap_or_else(|| unread(range, self.committed)),
+        )
     }
+}
+
+/// Has the partitions of a share group show the lags of its [`Positions`].
+pub(crate) fn with_share_lags(
+    mut partitions: Vec<PartitionLag>,
+    positions: &Positions,
+) -> Vec<PartitionLag> {
+    for it in &mut partitions {
+        it.share_lag = positions
+            .lags
+            .get(&(it.topic.clone(), it.partition))
+            .copied();
+    }
+    partitions
 }
 
 /// The sum of the lags that are known.
@@ -97,6 +118,11 @@ impl LagReader {
         Ok(self.known_partitions(members, offsets))
     }
 
+    /// Whether the topic was looked up.
+    pub fn knows(&self, topic: &str) -> bool {
+        self.topics.contains_key(topic)
+    }
+
     /// [`Self::partitions`] in the topics that were looked up.
     pub fn known_partitions(
         &self,
@@ -118,6 +144,7 @@ impl LagReader {
                 partition,
                 committed: offsets.get(&(topic.clone(), partition)).copied(),
                 range: ranges.partitions.get(&partition).copied().flatten(),
+                share_lag: None,
             }));
         }
         partitions

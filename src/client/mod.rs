@@ -3,7 +3,7 @@
 //! Reading order: [`error`] (what a person is told), [`connection`] (one connection, versions
 //! agreed), what it can be asked ([`metadata`], [`topics`], [`configs`]), [`cluster`] (all brokers
 //! behind one value), then records: [`producer`] with [`partitioner`] and [`produced`],
-//! [`consumer`] with [`fetched`], and consumer groups: [`groups`] (from outside), [`member`].
+//! [`consumer`] with [`fetched`], and consumer groups: [`groups`] (from outside), [`member`], `share_member`.
 //! [`transactions`] are seen from outside only. `connector` and `stream` add TLS and SASL; `users`,
 //! `acls` and `quotas` administer security. `retry` has the deadline and backoff of every retry loop.
 //!
@@ -46,6 +46,7 @@ pub(crate) mod reassignments;
 pub(crate) mod responses;
 pub(crate) mod retry;
 pub(crate) mod scan;
+pub(crate) mod share_member;
 mod single_record;
 pub(crate) mod stream;
 pub(crate) mod survey;

@@ -93,7 +93,10 @@ pub(crate) fn apply(
         .map(|reset| ((reset.topic.clone(), reset.partition), reset.new_offset))
         .collect_compact();
     cluster.ask_coordinator(group, |coordinator| {
-        coordinator.commit_offsets(group, ("", -1), &new)
+        match coordinator.describe_share_group(group)? {
+            Some(_) => coordinator.reset_share_offsets(group, &new),
+            None => coordinator.commit_offsets(group, ("", -1), &new),
+        }
     })?;
     Ok(new.len())
 }

@@ -1,6 +1,8 @@
 //! ShareFetch and ShareAcknowledge, versions 1 and 2 (KIP-932, KIP-1206, KIP-1222). All are flexible. ShareAcknowledge
 //! is a ShareFetch without the fields that fetch, so both have the same types.
 
+pub(crate) mod member;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 

@@ -14,6 +14,9 @@ use crate::cli::interrupt::{die_of, on_signal};
 use crate::cli::output::{Output, is_watched, tell};
 use crate::client::TopicInfo;
 use crate::client::consumer::{Consumer, Event, FetchedBatch, Next, Stretch};
+use crate::client::fetched::whole_batches;
+use crate::client::share_member::Delivery;
+use crate::protocol::contents::{BatchContents, ContentsError};
 
 /// How long to wait for records before looking around: for Ctrl-C, and for a closed pipe.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
@@ -85,11 +88,7 @@ impl Printing {
 
     /// Prints what comes next; false when all is printed that was asked for.
     pub fn turn(&mut self, consumer: &mut Consumer) -> Result<bool, Failure> {
-        let caught = self.signal.load(Ordering::Relaxed);
-        if caught != 0 {
-            self.output.flush()?;
-            return Err(Failure::Signal(caught));
-        }
+        self.check_signal()?;
         if self.has_enough() {
             return Ok(false);
         }
@@ -111,6 +110,49 @@ impl Printing {
             Next::End => return Ok(false),
         }
         Ok(true)
+    }
+
+    pub fn check_signal(&mut self) -> Result<(), Failure> {
+        let caught = self.signal.load(Ordering::Relaxed);
+        if caught != 0 {
+            self.output.flush()?;
+            return Err(Failure::Signal(caught));
+        }
+        Ok(())
+    }
+
+    /// Prints the acquired records. They are no more than [`Self::left`].
+    pub fn print_delivery(&mut self, delivery: &Delivery) -> Result<(), Failure> {
+        let printer = &self.printers[delivery.topic_index];
+        let unreadable = |error: ContentsError| {
+            Failure::run(format!(
+                "partition {} of `{}` has a batch that cannot be read: {error}",
+                delivery.partition,
+                printer.topic()
+            ))
+        };
+        for batch in whole_batches(delivery.records.clone()) {
+            let batch = BatchContents::read(&batch).map_err(unreadable)?;
+            // Kafka acquires transaction markers too.
+            for record in batch
+                .records()
+                .filter(|_| !batch.header.attributes.is_control())
+            {
+                let record = record.map_err(unreadable)?;
+                if delivery.has(record.offset) {
+                    printer.print(self.output.buffer(), delivery.partition, &record);
+                    self.output.write_if_full()?;
+                    self.printed += 1;
+                    self.left = self.left.saturating_sub(1);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// How many more records are wanted.
+    pub fn left(&self) -> u64 {
+        self.left
     }
 
     /// Whether all records are printed that were asked for by number.

@@ -51,8 +51,18 @@ struct Row<'a> {
 
 pub(super) fn run(args: &DeleteOffsetsArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
-    let (_, offsets) = find(&mut cluster, &args.group)?;
-    let mut rows = select(args, &offsets)?;
+    let (group, positions) = find(&mut cluster, &args.group)?;
+    if group.is_share && args.partition.is_some() {
+        return Err(Failure::usage(
+            "a share group's offsets are deleted by topic; leave out --partition".to_owned(),
+        ));
+    }
+    let delete = if group.is_share {
+        delete_of_share_group
+    } else {
+        delete
+    };
+    let mut rows = select(args, &positions.offsets)?;
     let mut result = Ok(());
     if !args.dry_run {
         let question = || {
@@ -125,6 +135,16 @@ fn delete(cluster: &mut Cluster, group: &str, rows: &mut [Row<'_>]) -> Result<()
         row.deleted = matches!(results.get(&row.partition), Some(Ok(())));
     }
     results.into_values().collect()
+}
+
+fn delete_of_share_group(
+    cluster: &mut Cluster,
+    group: &str,
+    rows: &mut [Row<'_>],
+) -> Result<(), ClientError> {
+    cluster.ask_coordinator(group, |it| it.delete_share_offsets(group, rows[0].topic))?;
+    rows.iter_mut().for_each(|it| it.deleted = true);
+    Ok(())
 }
 
 fn text(rows: &[Row<'_>]) -> String {

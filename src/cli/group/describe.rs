@@ -20,7 +20,8 @@ Examples:
   ringmain group describe billing --json | jq .lag
 
 Lists all partitions of the topics that the group reads. In a partition without a committed offset,
-every record counts as lag.")]
+every record counts as lag. For a share group, OFFSET is the start offset, LAG leaves out the records
+that are acknowledged above it, and CLIENT is one of the members that read the partition.")]
 pub(super) struct DescribeArgs {
     /// Consumer group ID
     group: String,
@@ -34,6 +35,8 @@ pub(super) struct DescribeArgs {
 #[derive(Debug, Serialize)]
 struct DescribedGroup {
     name: String,
+    #[serde(rename = "type")]
+    kind: &'static str,
     state: String,
     assignor: String,
     /// Of a group of KIP-848.
@@ -77,13 +80,15 @@ struct DescribedPartition {
 
 pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
-    let (info, offsets) = find(&mut cluster, &args.group)?;
+    let (group, positions) = find(&mut cluster, &args.group)?;
+    let info = group.info;
     let coordinator = cluster.ask_coordinator(&args.group, |it| Ok(it.address().to_owned()))?;
     let mut owners: BTreeMap<(String, i32), &MemberInfo> = BTreeMap::new();
     for member in &info.members {
         owners.extend(member.partitions.iter().map(|it| (it.clone(), member)));
     }
-    let lags = LagReader::default().partitions(&mut cluster, &info.members, &offsets)?;
+    let lags = LagReader::default().partitions(&mut cluster, &info.members, &positions.offsets)?;
+    let lags = lag::with_share_lags(lags, &positions);
     let partitions = lags
         .iter()
         .map(|it| {
@@ -103,6 +108,11 @@ pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
         .collect();
     let described = DescribedGroup {
         name: args.group.clone(),
+        kind: match (group.is_share, info.epoch) {
+            (true, _) => "share",
+            (_, Some(_)) => "consumer",
+            _ => "classic",
+        },
         members: info.members.len(),
         member_list: info.members.iter().map(described_member).collect(),
         lag: lag::total(&lags),
@@ -144,8 +154,9 @@ impl DescribedGroup {
         } else {
             ""
         };
+        let kind = if self.kind == "share" { "share " } else { "" };
         let mut text = printable(&format!(
-            "group `{}`: {}, {}{epoch}{assignor}, {at_least}{} behind, coordinator {}",
+            "{kind}group `{}`: {}, {}{epoch}{assignor}, {at_least}{} behind, coordinator {}",
             self.name,
             self.state.to_lowercase(),
             counted(self.members as u64, "member"),

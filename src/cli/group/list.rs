@@ -9,7 +9,7 @@ use crate::cli::output::{Column, Listing, print_json, print_line, print_lines, t
 use crate::client::lag::{self, LagReader, PartitionLag};
 use crate::client::{ClientError, Cluster};
 
-/// List consumer groups with their lag.
+/// List consumer groups and share groups with their lag.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -105,7 +105,13 @@ fn partitions_of(
     reader: &mut LagReader,
     group: &str,
 ) -> Result<Vec<PartitionLag>, ClientError> {
-    let (info, offsets) =
-        cluster.ask_coordinator(group, |it| Ok((it.group(group)?, it.group_offsets(group)?)))?;
-    reader.partitions(cluster, &info.unwrap_or_default().members, &offsets)
+    let (info, positions) = cluster.ask_coordinator(group, |it| {
+        Ok((it.group(group)?, it.group_positions(group)?))
+    })?;
+    let partitions = reader.partitions(
+        cluster,
+        &info.unwrap_or_default().members,
+        &positions.offsets,
+    )?;
+    Ok(lag::with_share_lags(partitions, &positions))
 }

@@ -1,6 +1,8 @@
-//! A group's state and members, in the classic protocol and in the consumer protocol (KIP-848).
+//! A group's state and members, in the classic protocol, in the consumer protocol (KIP-848), and of share groups.
 
-use kafka_protocol::messages::{ApiKey, ConsumerGroupDescribeRequest, DescribeGroupsRequest};
+use kafka_protocol::messages::{
+    ApiKey, ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest,
+};
 
 use super::{GroupInfo, MemberInfo, id, read_assignment};
 use crate::client::responses::read_structs;
@@ -15,6 +17,7 @@ pub(crate) struct DescribedGroup {
     pub info: GroupInfo,
     /// Each member's `group.instance.id`, in the order of the members.
     pub instance_ids: Vec<Option<String>>,
+    pub is_share: bool,
 }
 
 /// One group of a response.
@@ -69,8 +72,31 @@ impl Client {
         match result.code {
             // Before version 6 a missing group is a dead one.
             0 if result.group.info.state != "Dead" => Ok(Some(result.group)),
-            0 | GROUP_ID_NOT_FOUND => Ok(None),
+            0 | GROUP_ID_NOT_FOUND => self.describe_share_group(group),
             _ => Err(result.refusal(group)),
+        }
+    }
+
+    pub(crate) fn describe_share_group(
+        &mut self,
+        group: &str,
+    ) -> Result<Option<DescribedGroup>, ClientError> {
+        const API: ApiKey = ApiKey::ShareGroupDescribe;
+        if self.version(API, 1, 1).is_err() || group.is_empty() {
+            return Ok(None);
+        }
+        let body = self.call(
+            API,
+            1,
+            &ShareGroupDescribeRequest::default().with_group_ids(vec![id(group)]),
+        )?;
+        let results = read_share_groups(&body).map_err(|source| self.unreadable(API, source))?;
+        match results.into_iter().next() {
+            Some(result) if result.code == 0 => Ok(Some(result.group)),
+            Some(result) if ![GROUP_ID_NOT_FOUND, UNSUPPORTED_VERSION].contains(&result.code) => {
+                Err(result.refusal(group))
+            }
+            _ => Ok(None),
         }
     }
 }
@@ -146,13 +172,26 @@ pub(crate) fn read_consumer_groups(
     body: &[u8],
     version: i16,
 ) -> Result<Vec<GroupResult>, WireError> {
+    read_assigned_groups(body, Some(version))
+}
+
+/// ShareGroupDescribe 1.
+pub(crate) fn read_share_groups(body: &[u8]) -> Result<Vec<GroupResult>, WireError> {
+    read_assigned_groups(body, None)
+}
+
+/// `version` is that of ConsumerGroupDescribe. ShareGroupDescribe is the same without some fields of a member.
+fn read_assigned_groups(body: &[u8], version: Option<i16>) -> Result<Vec<GroupResult>, WireError> {
     let mut reader = Reader::of_response(body);
     reader.read_i32()?; // throttle time
     read_structs(&mut reader, |reader| {
         let code = reader.read_i16()?;
         let message = reader.read_nullable_string(true)?.map(str::to_owned);
         let id = reader.read_string(true)?.to_owned();
-        let mut group = DescribedGroup::default();
+        let mut group = DescribedGroup {
+            is_share: version.is_none(),
+            ..DescribedGroup::default()
+        };
         group.info.state = reader.read_string(true)?.to_owned();
         group.info.epoch = Some(reader.read_i32()?);
         reader.read_i32()?; // epoch of the assignment
@@ -172,11 +211,14 @@ pub(crate) fn read_consumer_groups(
 
 fn read_consumer_member(
     reader: &mut Reader<'_>,
-    version: i16,
+    version: Option<i16>,
     group: &mut DescribedGroup,
 ) -> Result<(), WireError> {
     let id = reader.read_string(true)?.to_owned();
-    let instance_id = reader.read_nullable_string(true)?.map(str::to_owned);
+    let instance_id = match version {
+        Some(_) => reader.read_nullable_string(true)?.map(str::to_owned),
+        None => None,
+    };
     reader.read_nullable_string(true)?; // rack
     let epoch = reader.read_i32()?;
     let client_id = reader.read_string(true)?.to_owned();
@@ -184,10 +226,14 @@ fn read_consumer_member(
     for _ in 0..reader.read_count(true, 1)? {
         reader.read_string(true)?; // a subscribed topic
     }
-    reader.read_nullable_string(true)?; // subscribed pattern
+    if version.is_some() {
+        reader.read_nullable_string(true)?; // subscribed pattern
+    }
     let partitions = read_topic_partitions(reader)?;
-    read_topic_partitions(reader)?; // target assignment
-    if version >= 1 {
+    if version.is_some() {
+        read_topic_partitions(reader)?; // target assignment
+    }
+    if version >= Some(1) {
         reader.read_i8()?; // kind of member
     }
     group.instance_ids.push(instance_id);

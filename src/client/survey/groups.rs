@@ -6,13 +6,16 @@ use bytes::Bytes;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     ApiKey, ConsumerGroupDescribeRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
-    OffsetFetchRequest,
+    OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use kafka_protocol::protocol::Encodable;
 
 use super::{Gap, Survey};
 use crate::base::compact::{CollectCompact, SortCompact};
-use crate::client::groups::description::{read_classic_groups, read_consumer_groups};
+use crate::client::groups::description::{
+    read_classic_groups, read_consumer_groups, read_share_groups,
+};
+use crate::client::groups::share::{offsets_request, read_share_offsets};
 use crate::client::groups::{GroupListing, GroupOffsets, MemberInfo, read_groups};
 use crate::client::responses::{read_structs, text};
 use crate::protocol::wire::{Reader, WireError};
@@ -27,6 +30,15 @@ pub(crate) struct SurveyedGroup {
     /// Like `offsets`, `None` if the coordinator did not tell.
     pub members: Option<Vec<MemberInfo>>,
     pub offsets: Option<GroupOffsets>,
+    /// Of a share group, by partition.
+    pub share_lags: GroupOffsets,
+}
+
+impl SurveyedGroup {
+    pub fn is_of_type(&self, name: &str) -> bool {
+        let kind = self.listing.kind.as_deref();
+        kind.is_some_and(|it| it.eq_ignore_ascii_case(name))
+    }
 }
 
 impl Survey<'_> {
@@ -51,6 +63,7 @@ impl Survey<'_> {
                         listing,
                         coordinator,
                         offsets: None,
+                        share_lags: GroupOffsets::new(),
                     }));
                 }
                 Err(gap) => {
@@ -67,15 +80,12 @@ impl Survey<'_> {
     }
 
     fn add_members(&mut self, groups: &mut [SurveyedGroup]) {
-        let is_consumer = |it: &SurveyedGroup| {
-            let kind = it.listing.kind.as_deref();
-            kind.is_some_and(|it| it.eq_ignore_ascii_case("consumer"))
-        };
+        let is_consumer = |it: &SurveyedGroup| it.is_of_type("consumer");
         let mut described = self.ask_coordinators(
             (ApiKey::DescribeGroups, 6),
             groups
                 .iter()
-                .filter(|it| it.members.is_none() && !is_consumer(it)),
+                .filter(|it| it.members.is_none() && !is_consumer(it) && !it.is_of_type("share")),
             |ids| DescribeGroupsRequest::default().with_groups(ids),
             |body| read_classic_groups(body, 6),
         );
@@ -87,6 +97,16 @@ impl Survey<'_> {
                     .filter(|it| it.members.is_none() && is_consumer(it)),
                 |ids| ConsumerGroupDescribeRequest::default().with_group_ids(ids),
                 |body| read_consumer_groups(body, 1),
+            ),
+        );
+        described.extend(
+            self.ask_coordinators(
+                (ApiKey::ShareGroupDescribe, 1),
+                groups
+                    .iter()
+                    .filter(|it| it.members.is_none() && it.is_of_type("share")),
+                |ids| ShareGroupDescribeRequest::default().with_group_ids(ids),
+                |body| read_share_groups(body),
             ),
         );
         for result in described.into_iter().filter(|it| it.code == 0) {
@@ -106,10 +126,27 @@ impl Survey<'_> {
             OffsetFetchRequest::default().with_groups(ids.into_iter().map(group).collect())
         };
         let api = (ApiKey::OffsetFetch, 8);
-        let results = self.ask_coordinators(api, groups.iter(), request, |body| read_offsets(body));
+        let results = self.ask_coordinators(
+            api,
+            groups.iter().filter(|it| !it.is_of_type("share")),
+            request,
+            |body| read_offsets(body),
+        );
         for (id, offsets) in results {
             if let Some(group) = find(groups, &id) {
                 group.offsets = offsets;
+            }
+        }
+        let (api, shares) = (
+            (ApiKey::DescribeShareGroupOffsets, 1),
+            groups.iter().filter(|it| it.is_of_type("share")),
+        );
+        let results = self.ask_coordinators(api, shares, offsets_request, |body| {
+            read_share_offsets(body, 1)
+        });
+        for (id, status, positions) in results {
+            if let Some(group) = find(groups, &id).filter(|_| !status.is_error()) {
+                (group.offsets, group.share_lags) = (Some(positions.offsets), positions.lags);
             }
         }
     }
@@ -176,6 +213,8 @@ mod tests {
         #[test]
         fn no_bytes_make_a_reader_panic(body: Vec<u8>, version in 0_i16..=6) {
             let _ = super::read_offsets(&body);
+            let _ = super::read_share_groups(&body);
+            let _ = super::read_share_offsets(&body.clone().into(), version.min(1));
             let _ = super::read_classic_groups(&body, version);
             let _ = super::read_consumer_groups(&body, version.min(1));
         }

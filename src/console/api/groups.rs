@@ -1,4 +1,4 @@
-//! Lists, describes and deletes consumer groups.
+//! Lists, describes and deletes consumer groups and share groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +10,10 @@ use super::paging::{LIMIT_DEFAULT, Page, Window, matcher};
 use super::sorting::{Field, Key, Order};
 use super::{find_topic, internal_topics};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
+use crate::client::groups::MemberInfo;
 use crate::client::groups::description::DescribedGroup;
-use crate::client::groups::{GroupOffsets, MemberInfo};
-use crate::client::lag::{LagReader, topics_of};
+use crate::client::groups::share::Positions;
+use crate::client::lag::{LagReader, topics_of, with_share_lags};
 use crate::client::survey::{Survey, SurveyedGroup};
 use crate::client::{ClientError, Cluster};
 use crate::console::{ApiError, Json, Need, Query, Session};
@@ -61,7 +62,14 @@ impl GroupSummary {
         let members = group.members.as_deref();
         let lag = group
             .offsets
-            .and_then(|it| reader.exact_total(members.unwrap_or_default(), &it));
+            .as_ref()
+            .and_then(|offsets| match group.is_of_type("share") {
+                true => (offsets.keys().filter(|it| reader.knows(&it.0)))
+                    .try_fold(0_i64, |sum, it| {
+                        Some(sum.saturating_add(*group.share_lags.get(it)?))
+                    }),
+                false => reader.exact_total(members.unwrap_or_default(), offsets),
+            });
         Self {
             id: group.listing.name,
             state: group
@@ -258,16 +266,23 @@ fn describe_group(cluster: &mut Cluster, id: String) -> Result<Group, ApiError> 
         Ok((
             client.address().to_owned(),
             described,
-            client.group_offsets(&id)?,
+            client.group_positions(&id)?,
         ))
     })?;
     let mut errors = Vec::new();
-    let (DescribedGroup { info, instance_ids }, is_consumer) = match described {
+    let (
+        DescribedGroup {
+            info,
+            instance_ids,
+            is_share,
+        },
+        is_consumer,
+    ) = match described {
         Some(Some(group)) => {
             let is_consumer = group.info.epoch.is_some();
             (group, is_consumer)
         }
-        Some(None) if committed.is_empty() => return Err(no_group(&id)),
+        Some(None) if committed.offsets.is_empty() => return Err(no_group(&id)),
         Some(None) => (without_members("Empty"), false),
         None => {
             errors.push(
@@ -288,7 +303,11 @@ fn describe_group(cluster: &mut Cluster, id: String) -> Result<Group, ApiError> 
     Ok(Group {
         id,
         state: info.state,
-        protocol: if is_consumer { "consumer" } else { "classic" },
+        protocol: match (is_share || !committed.lags.is_empty(), is_consumer) {
+            (true, _) => "share",
+            (_, true) => "consumer",
+            _ => "classic",
+        },
         coordinator: brokers
             .iter()
             .find(|it| it.address == address)
@@ -313,8 +332,9 @@ fn without_members(state: &str) -> DescribedGroup {
 fn offsets(
     cluster: &mut Cluster,
     members: &[MemberInfo],
-    committed: &GroupOffsets,
+    positions: &Positions,
 ) -> Result<Vec<Offset>, ClientError> {
+    let committed = &positions.offsets;
     let names: Vec<&str> = topics_of(members, committed).into_iter().collect();
     let topics = cluster.metadata(Some(&names))?.topics;
     let reader = LagReader::from_survey(&mut Survey::new(cluster)?, &topics);
@@ -327,7 +347,7 @@ fn offsets(
                 .map(|(topic, index)| ((topic.as_str(), *index), &member.id)),
         );
     }
-    let partitions = reader.known_partitions(members, committed);
+    let partitions = with_share_lags(reader.known_partitions(members, committed), positions);
     let offsets = partitions.iter().map(|it| Offset {
         topic: it.topic.clone(),
         partition: it.partition,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
-use kafka_protocol::ResponseError::UnknownMemberId;
+use kafka_protocol::ResponseError::{NonEmptyGroup, UnknownMemberId};
 use serde::{Deserialize, Serialize};
 
 use super::groups::GroupQuery;
@@ -147,7 +147,11 @@ pub(super) async fn reset(
         let topic = find_topic(cluster, &request.topic)?;
         let partitions = request.partitions(&target, &topic)?;
         let committed = match has_coordinators {
-            true => cluster.ask_coordinator(&group, |it| it.group_offsets(&group))?,
+            true => {
+                cluster
+                    .ask_coordinator(&group, |it| it.group_positions(&group))?
+                    .offsets
+            }
             false => GroupOffsets::new(),
         };
         let resets = offset_reset::plan(cluster, &topic, &partitions, &committed, &target)
@@ -182,7 +186,11 @@ fn execute(cluster: &mut Cluster, group: &str, resets: &[Reset]) -> Result<(), A
     match offset_reset::apply(cluster, group, resets) {
         Ok(_) => Ok(()),
         // A member has joined since.
-        Err(ClientError::Refused { code, .. }) if code == UnknownMemberId.code() => Err(active()),
+        Err(ClientError::Refused { code, .. })
+            if [UnknownMemberId.code(), NonEmptyGroup.code()].contains(&code) =>
+        {
+            Err(active())
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -20,6 +20,7 @@ use crate::cluster::MetadataImage;
 use crate::cluster::reports::BrokerEpoch;
 use crate::config::{BrokerConfig, Overrides};
 use crate::coordinator::messages::CommitRequest;
+use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::transaction::messages::AddPartitions;
 use crate::coordinator::transaction::{self, TransactionError};
 use crate::coordinator::{self as group, Caller, GroupError, MemoryBudget};
@@ -47,6 +48,8 @@ pub enum Call {
     Transaction(transaction::Request),
     /// From a leader, with the coordinator epoch that it knows.
     Verify(LeaderEpoch, AddPartitions),
+    /// Of the one share group, which its first request creates.
+    ShareState(PartitionKey, StateRequest),
 }
 
 #[derive(Debug, Clone)]
@@ -54,6 +57,7 @@ pub enum Reply {
     /// With the coordinator's epoch.
     Group(group::Reply, LeaderEpoch),
     Transaction(transaction::Reply),
+    ShareState(StateResponse),
 }
 
 pub struct Coordinators {
@@ -153,6 +157,20 @@ impl Broker {
         let request = match call {
             Call::Group(request, transaction) => {
                 return self.coordinate_group(request, transaction, is_wanted).await;
+            }
+            Call::ShareState(key, request) => {
+                let home = self.world.key_of(OFFSETS_TOPIC);
+                let response = self
+                    .coordinators
+                    .groups
+                    .decide_share(home, move |machine, _| {
+                        let id = group::Text::from("share");
+                        machine.reset_share_offsets(&id, &[])?;
+                        Ok(machine.access_share_state(&id, key, request))
+                    });
+                return Some(Reply::ShareState(
+                    response.await.unwrap_or(StateResponse::Unavailable),
+                ));
             }
             Call::Transaction(request) => request,
             Call::Verify(epoch, request) => {

@@ -234,7 +234,7 @@ impl World {
             .await?
         {
             CallReply::Group(reply, epoch) => Some((reply, epoch)),
-            CallReply::Transaction(_) => None,
+            CallReply::Transaction(_) | CallReply::ShareState(_) => None,
         }
     }
 }

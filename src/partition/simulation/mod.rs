@@ -7,7 +7,7 @@
 //! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`tiering`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`audit`] | what was written, committed and promised, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`tier_scenarios`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`] | the tests |
 //!
 //! Deliberately absent: `shard`, which is tied to real I/O. Tests with real processes cover it.
 
@@ -42,6 +42,7 @@ mod scenarios;
 mod scheduler;
 mod script;
 mod seeds;
+mod share_scenarios;
 mod tier_scenarios;
 mod tiering;
 mod trace;

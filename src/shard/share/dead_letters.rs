@@ -12,7 +12,8 @@ use tracing::warn;
 use super::ShareError;
 use super::hosting::Hosted;
 use crate::base::{Offset, TimestampMs};
-use crate::cluster::{Command, NewTopic};
+use crate::cluster::controller::NewTopic;
+use crate::cluster::{Command, Reply};
 use crate::config::TopicConfig;
 use crate::config::share::DeadLetterConfig;
 use crate::io::executor;
@@ -179,9 +180,7 @@ async fn create_topic(shard: &Shard, name: &str) -> Appended {
     };
     let failure = match shard.shares().control.get() {
         Some(control) => match control.submit(command).await {
-            Ok(crate::cluster::Reply::TopicsCreated(results)) => {
-                results.into_iter().find_map(|it| it.result.err())
-            }
+            Ok(Reply::TopicsCreated(results)) => results.into_iter().find_map(|it| it.result.err()),
             answer => answer.err(),
         },
         None => None,

@@ -31,6 +31,7 @@ fn check(frame: &[u8]) -> bool {
     match api.key {
         ApiKey::Produce => produce::ProduceRequest::decode(frame.into(), &header).is_ok(),
         ApiKey::Fetch => fetch::FetchRequest::decode(body, version).is_ok(),
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => fuzzing::check_share_request(api.key, version, body),
         ApiKey::ApiVersions => ClientSoftware::decode(body, version)
             .map(|it| it.is_valid())
             .is_ok(),
@@ -83,6 +84,9 @@ fn seeds() -> Vec<Vec<u8>> {
             let body = match api.key {
                 ApiKey::Produce => populated::<messages::ProduceRequest>(version),
                 ApiKey::Fetch => populated::<messages::FetchRequest>(version),
+                // Ids, numbers and flags of zero, and empty arrays.
+                ApiKey::ShareFetch if version >= 2 => [&[0; 28][..], &[1, 1, 0]].concat(),
+                ApiKey::ShareAcknowledge if version >= 2 => [&[0; 7][..], &[1, 0]].concat(),
                 // A name, a version, a cluster and a node.
                 ApiKey::ApiVersions if version >= 5 => b"\x02a\x021\x02c\0\0\0\x01\0".to_vec(),
                 ApiKey::ApiVersions => populated::<messages::ApiVersionsRequest>(version),

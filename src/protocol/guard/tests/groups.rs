@@ -37,6 +37,34 @@ pub fn add_samples(add: Add<'_>) {
         let request = OffsetCommitRequest::default().with_topics(vec![topic]);
         request.encode(body, version).unwrap();
     });
+    add(ApiKey::ShareGroupHeartbeat, &|version, body| {
+        let request =
+            ShareGroupHeartbeatRequest::default().with_subscribed_topic_names(Some(vec![topic()]));
+        request.encode(body, version).unwrap();
+    });
+    add(ApiKey::ShareGroupDescribe, &|version, body| {
+        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group()]);
+        request.encode(body, version).unwrap();
+    });
+    add(ApiKey::DescribeShareGroupOffsets, &|version, body| {
+        use kafka_protocol::messages::describe_share_group_offsets_request::*;
+        let topic = DescribeShareGroupOffsetsRequestTopic::default().with_partitions(vec![1]);
+        let group = DescribeShareGroupOffsetsRequestGroup::default().with_topics(Some(vec![topic]));
+        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
+        request.encode(body, version).unwrap();
+    });
+    add(ApiKey::AlterShareGroupOffsets, &|version, body| {
+        use kafka_protocol::messages::alter_share_group_offsets_request::*;
+        let topic =
+            AlterShareGroupOffsetsRequestTopic::default().with_partitions(vec![Default::default()]);
+        let request = AlterShareGroupOffsetsRequest::default().with_topics(vec![topic]);
+        request.encode(body, version).unwrap();
+    });
+    add(ApiKey::DeleteShareGroupOffsets, &|version, body| {
+        let request =
+            DeleteShareGroupOffsetsRequest::default().with_topics(vec![Default::default()]);
+        request.encode(body, version).unwrap();
+    });
     add(ApiKey::TxnOffsetCommit, &|version, body| {
         let partition =
             TxnOffsetCommitRequestPartition::default().with_committed_metadata(Some(text("m")));
@@ -150,6 +178,17 @@ pub fn decode(key: ApiKey, body: &mut Bytes, version: i16) -> Option<bool> {
         ApiKey::OffsetCommit => OffsetCommitRequest::decode(body, version).is_ok(),
         ApiKey::OffsetFetch => OffsetFetchRequest::decode(body, version).is_ok(),
         ApiKey::FindCoordinator => FindCoordinatorRequest::decode(body, version).is_ok(),
+        ApiKey::ShareGroupHeartbeat => ShareGroupHeartbeatRequest::decode(body, version).is_ok(),
+        ApiKey::ShareGroupDescribe => ShareGroupDescribeRequest::decode(body, version).is_ok(),
+        ApiKey::DescribeShareGroupOffsets => {
+            DescribeShareGroupOffsetsRequest::decode(body, version).is_ok()
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            AlterShareGroupOffsetsRequest::decode(body, version).is_ok()
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            DeleteShareGroupOffsetsRequest::decode(body, version).is_ok()
+        }
         ApiKey::JoinGroup => JoinGroupRequest::decode(body, version).is_ok(),
         ApiKey::Heartbeat => HeartbeatRequest::decode(body, version).is_ok(),
         ApiKey::LeaveGroup => LeaveGroupRequest::decode(body, version).is_ok(),

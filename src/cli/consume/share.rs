@@ -1,0 +1,116 @@
+//! `consume --share-group`: a worker of a queue among others.
+//!
+//! A record is accepted after it was written to standard output: after a failure records may come twice, none is lost.
+
+use super::printing::Printing;
+use super::{ConsumeArgs, stretches_of};
+use crate::cli::Failure;
+use crate::cli::output::tell;
+use crate::client::groups::GroupOffsets;
+use crate::client::retry::Retry;
+use crate::client::share_member::ShareMember;
+use crate::client::{Cluster, TopicInfo};
+
+/// Records that are locked at a time. A slow reader of the output has the lock duration for them.
+const RECORDS_PER_FETCH_MAX: u64 = 500;
+
+pub fn read_in_share_group(
+    args: &ConsumeArgs,
+    group: &str,
+    cluster: &mut Cluster,
+    topics: Vec<TopicInfo>,
+    printing: &mut Printing,
+) -> Result<(), Failure> {
+    if args.from.is_some() {
+        set_missing_offsets(args, group, cluster, &topics)?;
+    }
+    let mut member = ShareMember::new(group, topics);
+    let end = work(args, cluster, &mut member, printing);
+    let left = member.leave(cluster);
+    end?;
+    left?;
+    printing.finish(&format!(
+        "nothing to do for share group `{group}`; --follow waits for records, and `ringmain group reset-offsets` goes back"
+    ))
+}
+
+fn set_missing_offsets(
+    args: &ConsumeArgs,
+    group: &str,
+    cluster: &mut Cluster,
+    topics: &[TopicInfo],
+) -> Result<(), Failure> {
+    let known = cluster
+        .ask_coordinator(group, |it| it.group_positions(group))?
+        .offsets;
+    let mut starts = GroupOffsets::new();
+    for topic in topics {
+        let indexes = topic.partitions.iter().map(|it| it.index);
+        let new: Vec<i32> = indexes
+            .filter(|it| !known.contains_key(&(topic.name.clone(), *it)))
+            .collect();
+        let stretches = stretches_of(args, args.from, cluster, topic, &new)?;
+        starts.extend(
+            stretches
+                .iter()
+                .map(|it| ((topic.name.clone(), it.partition), it.next)),
+        );
+    }
+    if starts.is_empty() {
+        return Ok(());
+    }
+    let Err(error) = cluster.ask_coordinator(group, |it| it.reset_share_offsets(group, &starts))
+    else {
+        return Ok(());
+    };
+    // A worker that was started at the same time may have set them.
+    let known = cluster
+        .ask_coordinator(group, |it| it.group_positions(group))?
+        .offsets;
+    match starts.keys().all(|it| known.contains_key(it)) {
+        true => Ok(()),
+        false => Err(Failure::run(format!(
+            "{error}; --from needs a share group without other members"
+        ))),
+    }
+}
+
+fn work(
+    args: &ConsumeArgs,
+    cluster: &mut Cluster,
+    member: &mut ShareMember,
+    printing: &mut Printing,
+) -> Result<(), Failure> {
+    let patience = if args.follows() {
+        std::time::Duration::MAX
+    } else {
+        args.connect.timeout
+    };
+    let mut retry = Retry::new(patience);
+    while !printing.has_enough() {
+        printing.check_signal()?;
+        printing.flush()?;
+        let records_max = printing.left().min(RECORDS_PER_FETCH_MAX) as i32;
+        let deliveries = match cluster.patiently(|it| member.fetch(it, records_max)) {
+            Ok(Some(deliveries)) => deliveries,
+            Ok(None) if retry.wait() => continue,
+            Ok(None) => return Ok(()),
+            Err(error) if error.is_passing() && retry.wait() => continue,
+            Err(error) => return Err(error.into()),
+        };
+        if deliveries.is_empty() && !args.follows() {
+            return Ok(());
+        }
+        retry = Retry::new(patience);
+        deliveries
+            .iter()
+            .try_for_each(|it| printing.print_delivery(it))?;
+        printing.flush()?;
+        match member.accept(&deliveries) {
+            Err(error) if printing.has_enough() => return Err(error.into()),
+            Err(error) => tell(&format!("{error}; they may be delivered again")),
+            Ok(()) => {}
+        }
+    }
+    Ok(())
+}
