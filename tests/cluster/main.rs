@@ -40,6 +40,7 @@ mod replication;
 mod restores;
 mod scaling;
 mod security;
+mod share_groups;
 mod silent_sockets;
 mod startup;
 mod tiering;

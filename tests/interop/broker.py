@@ -128,6 +128,8 @@ class ApacheKafka:
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,
+            "share.coordinator.state.topic.replication.factor": 1,
+            "share.coordinator.state.topic.min.isr": 1,
             "log.cleaner.dedupe.buffer.size": 4 << 20,
             # The quorum of one elects itself at once.
             "controller.quorum.election.timeout.ms": 100,

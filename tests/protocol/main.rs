@@ -30,6 +30,7 @@ mod quotas;
 mod retention;
 mod sasl;
 mod security_store;
+mod share_groups;
 mod tls;
 mod topic_rules;
 mod transactions;

@@ -31,6 +31,7 @@ mod quorum;
 mod records;
 mod sasl;
 mod security;
+mod shares;
 mod table;
 mod topics;
 mod transactions;
@@ -56,6 +57,7 @@ fn requests_are_answered_as_by_kafka() {
     quorum::ask(&mut table);
     groups::ask(&mut table);
     consumers::ask(&mut table);
+    shares::ask(&mut table);
     transactions::ask(&mut table);
     group_configs::ask(&mut table);
     security::ask(&mut table);

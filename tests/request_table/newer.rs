@@ -7,7 +7,7 @@ use kafka_protocol::protocol::{Message, Request};
 use uuid::Uuid;
 
 use super::support::wire::{decode_response, encode_request};
-use Part::{Added, Array, Fixed, Flag, Int32s, Reason, Text, Topic};
+use Part::{Added, Array, Dropped, Fixed, Flag, Int32s, Reason, Text, Topic};
 
 enum Part {
     Fixed(usize),
@@ -22,9 +22,13 @@ enum Part {
     Flag,
     /// A new error message, which is dropped like all others.
     Reason,
+    /// A new number of a response, which is not compared.
+    Dropped(usize),
 }
 
 const OFFSETS: Part = Array(&[Topic, Array(&[Fixed(16), Text])]);
+/// An array of bytes is laid out like a text.
+const ACKNOWLEDGEMENTS: Part = Array(&[Fixed(16), Array(&[Fixed(4), Array(&[Fixed(16), Text])])]);
 
 /// The request and the response; `None` where nothing has changed.
 fn layouts(key: i16) -> (Option<&'static [Part]>, Option<&'static [Part]>) {
@@ -64,6 +68,38 @@ fn layouts(key: i16) -> (Option<&'static [Part]>, Option<&'static [Part]>) {
             Some(&[Text, Fixed(24), Array(&[Text, Text, Fixed(2)]), Added(&[1])]),
             None,
         ),
+        ApiKey::ShareFetch => (
+            Some(&[
+                Text,
+                Text,
+                Fixed(24),
+                Added(&[0, 0]),
+                ACKNOWLEDGEMENTS,
+                Array(&[Fixed(16), Int32s]),
+            ]),
+            None,
+        ),
+        ApiKey::ShareAcknowledge => (
+            Some(&[Text, Text, Fixed(4), Added(&[0]), ACKNOWLEDGEMENTS]),
+            Some(&[
+                Fixed(6),
+                Text,
+                Dropped(4),
+                Array(&[Fixed(16), Array(&[Fixed(6), Text, Fixed(9)])]),
+                Array(&[Fixed(4), Text, Fixed(4), Text]),
+            ]),
+        ),
+        ApiKey::DescribeShareGroupOffsets => {
+            const TOPICS: Part = Array(&[
+                Text,
+                Fixed(16),
+                Array(&[Fixed(16), Dropped(8), Fixed(2), Text]),
+            ]);
+            (
+                None,
+                Some(&[Fixed(4), Array(&[Text, TOPICS, Fixed(2), Text])]),
+            )
+        }
         other => panic!("no layout of {other:?}"),
     }
 }
@@ -122,6 +158,7 @@ fn copy(
             Topic => topic(from, out),
             Added(bytes) => out.put_slice(bytes),
             Flag => assert_eq!(from.get_u8(), 0, "a new flag"),
+            Dropped(len) => from.advance(*len),
             Reason => {
                 let len = length(from, &mut Vec::new());
                 from.advance(len);

@@ -13,6 +13,7 @@ pub mod certificates;
 pub mod floods;
 pub mod groups;
 pub mod log_dirs;
+pub mod share;
 pub mod skip;
 pub mod transactions;
 pub mod waiting;

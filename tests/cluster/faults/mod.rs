@@ -10,6 +10,7 @@
 
 mod history;
 mod injection;
+mod queue;
 mod readers;
 mod scaling;
 mod upgrade;
@@ -50,6 +51,9 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.session.timeout.ms", "6000"),
     ("group.consumer.min.session.timeout.ms", "6000"),
+    ("group.share.delivery.count.limit", "10"),
+    ("group.share.record.lock.duration.ms", "5000"),
+    ("group.share.min.record.lock.duration.ms", "5000"),
 ];
 
 fn variable(name: &str, default: u64) -> u64 {
@@ -93,8 +97,13 @@ fn clients_lose_nothing_while_nodes_fail() {
     }
     cluster.revive();
     cluster.wait_healthy();
-    let (writers, readers) = start_clients(&cluster, seed);
+    let (mut writers, mut readers) = start_clients(&cluster, seed);
+    let queue = queue::Queue::start(&mut readers);
     inject_faults(&mut cluster, network.as_ref(), &readers.shared, seed);
+    cluster.wait_healthy();
+    writers.stop();
+    wait_for_transactions(&cluster, &readers.shared);
+    queue.check(&readers.shared);
     check_end_state(&mut cluster, writers, readers);
 }
 

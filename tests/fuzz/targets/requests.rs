@@ -31,7 +31,9 @@ fn check(frame: &[u8]) -> bool {
     match api.key {
         ApiKey::Produce => produce::ProduceRequest::decode(frame.into(), &header).is_ok(),
         ApiKey::Fetch => fetch::FetchRequest::decode(body, version).is_ok(),
-        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => fuzzing::check_share_request(api.key, version, body),
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
+            fuzzing::check_share_request(api.key, version, body)
+        }
         ApiKey::ApiVersions => ClientSoftware::decode(body, version)
             .map(|it| it.is_valid())
             .is_ok(),

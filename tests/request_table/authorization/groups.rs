@@ -22,6 +22,9 @@ pub fn ask(table: &mut Table, world: &World) {
     views(table, world);
     members(table, world);
     offsets(table, world);
+    crate::shares::ask_each(table, "closed", &world.groups.closed, &world.topics.open);
+    let group = table.name("open-share");
+    crate::shares::ask_each(table, "a closed topic", &group, &world.topics.closed);
 }
 
 fn coordinators(table: &mut Table, world: &World) {
