@@ -199,6 +199,13 @@ impl fmt::Display for TopicPartition {
     }
 }
 
+/// A partition, by what never changes its meaning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PartitionKey {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

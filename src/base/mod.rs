@@ -11,7 +11,7 @@ pub(crate) mod units;
 pub(crate) mod versions;
 
 pub use ids::{
-    FilePosition, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId,
-    ProducerSession, ShardId, TopicId, TopicPartition,
+    FilePosition, LeaderEpoch, NodeId, Offset, PartitionIndex, PartitionKey, ProducerEpoch,
+    ProducerId, ProducerSession, ShardId, TopicId, TopicPartition,
 };
 pub use time::TimestampMs;

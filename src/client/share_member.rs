@@ -11,11 +11,10 @@ use super::responses::{Status, read_structs, text};
 use super::topics::topic_name;
 use super::{Client, ClientError, Cluster, TopicInfo};
 use crate::base::{Offset, TopicId};
-use crate::coordinator::share::messages::{JOINS, LEAVES};
 use crate::protocol::share::member::VERSION;
 use crate::protocol::share::{
-    self, AcknowledgeType, AcknowledgementBatch, AcquiredRange, CLOSES_SESSION, FetchLimits,
-    ShareRequest, ShareResponse,
+    self, AcknowledgeType, AcknowledgementBatch, AcquiredRange, CLOSES_SESSION, FetchLimits, JOINS,
+    LEAVES, ShareRequest, ShareResponse,
 };
 use crate::protocol::wire::{Reader, WireError};
 

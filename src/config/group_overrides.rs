@@ -103,6 +103,11 @@ fn validate(broker: &BrokerSettings, entries: Entries) -> Result<Altered, AlterE
                     "{name} must be earliest, latest or by_duration:PnDTnHnMn.nS, not {value}"
                 ));
             }
+            Value::Text(value)
+                if name == "errors.deadletterqueue.topic.name" && value.starts_with("__") =>
+            {
+                return invalid(format!("{name}: DLQ topic name must not start with '__'"));
+            }
             _ => {}
         }
         warnings.extend(setting.warning());

@@ -4,12 +4,17 @@
 pub(crate) mod member;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::ResponseError::NotLeaderOrFollower;
 use kafka_protocol::messages::ApiKey;
 
 use super::frame::{RequestHeader, ResponseFrame, patch_length};
 use super::leader_hints::LeaderHints;
 use super::wire::{Reader, WireError, Writer};
 use crate::base::{Offset, PartitionIndex, TopicId};
+
+/// The member epochs that join and leave.
+pub(crate) const JOINS: i32 = 0;
+pub(crate) const LEAVES: i32 = -1;
 
 /// The session epochs that open and close a share session.
 pub(crate) const OPENS_SESSION: i32 = 0;
@@ -219,8 +224,16 @@ impl ShareResponse {
                 }
                 put_status(&mut out, &partition.acknowledge);
                 let leader = self.hints.leaders.get(&place);
-                out.put_i32(leader.map_or(-1, |(node, _)| node.0));
-                out.put_i32(leader.map_or(-1, |(_, epoch)| epoch.0));
+                // Clients look at it only after an error. Kafka leaves it at zero otherwise.
+                let none = if [partition.fetch.code, partition.acknowledge.code]
+                    .contains(&NotLeaderOrFollower.code())
+                {
+                    -1
+                } else {
+                    0
+                };
+                out.put_i32(leader.map_or(none, |(node, _)| node.0));
+                out.put_i32(leader.map_or(none, |(_, epoch)| epoch.0));
                 out.put_no_tags(true);
                 if is_fetch {
                     out.put_count(partition.records.iter().map(Bytes::len).sum(), true);

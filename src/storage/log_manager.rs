@@ -20,7 +20,6 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::backlog::BacklogSetup;
@@ -44,12 +43,7 @@ const MOVES_BITS: u32 = u16::BITS;
 /// Simulations have few.
 const UNHURRIED_LOGS_MAX: usize = if cfg!(test) { 2 } else { 64 };
 
-/// A partition, by what never changes its meaning.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PartitionKey {
-    pub topic_id: TopicId,
-    pub partition: PartitionIndex,
-}
+pub use crate::base::PartitionKey;
 
 /// Without a random seed, so that a simulation repeats. Clients do not choose topic ids.
 type KeyMap<T> = HashMap<PartitionKey, T, BuildHasherDefault<DefaultHasher>>;

@@ -58,14 +58,27 @@ pub(in crate::broker) async fn start(
                 code: error.code(),
                 message: Some(message),
             };
-            return Started::Done(respond(
+            let outcome = respond(
                 &header,
                 &ShareResponse {
                     status,
                     ..ShareResponse::default()
                 },
                 charge,
-            ));
+            );
+            if error != ResponseError::ShareSessionLimitReached {
+                return Started::Done(outcome);
+            }
+            // Clients ask again at once, so Kafka too lets them wait.
+            let wait = request
+                .limits
+                .map_or(Duration::ZERO, wait_of)
+                .min(PENDING_WAIT);
+            charge.trace().allow_wait(wait);
+            return Started::Alone(Box::pin(async move {
+                executor::sleep(wait).await;
+                outcome
+            }));
         }
     };
     let (mut partitions, mut batches) = (Partitions::new(), BTreeMap::<_, Vec<_>>::new());
@@ -252,6 +265,10 @@ fn check_partition(
     })
 }
 
+fn wait_of(limits: FetchLimits) -> Duration {
+    Duration::from_millis(limits.wait_ms_max.try_into().unwrap_or(0))
+}
+
 fn status((error, message): Refusal) -> Status {
     Status {
         code: error.code(),
@@ -291,7 +308,7 @@ struct Fetch<'a> {
 impl Fetch<'_> {
     /// Acquires until there are records or an error, or the time is over.
     async fn run(&self, group: &Text, session: &Session, partitions: &mut Partitions) {
-        let wait = Duration::from_millis(self.limits.wait_ms_max.try_into().unwrap_or(0));
+        let wait = wait_of(self.limits);
         self.charge.trace().allow_wait(wait.max(PENDING_WAIT));
         let mut keys = session.partitions.to_vec();
         keys.retain(|key| {

@@ -80,7 +80,7 @@ fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), Refusal> {
             "RackId can't be empty."
         }
         JOINS if !has_topics => "SubscribedTopicNames must be set in first request.",
-        ..LEAVES => "MemberEpoch is invalid.",
+        epoch if epoch < LEAVES => "MemberEpoch is invalid.",
         _ => return Ok(()),
     }))
 }

@@ -7,14 +7,13 @@ use std::sync::Arc;
 
 use super::{Group, GroupCoordinator};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
-use crate::base::{Offset, TimestampMs, TopicId};
+use crate::base::{Offset, PartitionKey, TimestampMs, TopicId};
 use crate::coordinator::messages::{Decision, Request, Timer, TimerChange};
 use crate::coordinator::share::group::{ENTRY_BYTES, ShareGroup};
 use crate::coordinator::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome};
 use crate::coordinator::share::records::{Encoded, ShareRecord};
 use crate::coordinator::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
 use crate::coordinator::{GroupError, Text};
-use crate::storage::log_manager::PartitionKey;
 
 fn session_timer(group: &Text, member: &Text, after_ms: Option<u32>) -> TimerChange {
     TimerChange {

@@ -6,9 +6,9 @@ use super::assignor::{Assignment, assign};
 use super::messages::{Beat, Description, Heartbeat, JOINS, LEAVES, Outcome, Position};
 use super::records::{Member, ShareRecord};
 use super::state::{StateRequest, StateResponse, StoredPartition, StoredRun};
+use crate::base::PartitionKey;
 use crate::coordinator::consumer::{Topic, Topics};
 use crate::coordinator::{GroupError, Text};
-use crate::storage::log_manager::PartitionKey;
 
 /// What an entry of a map is charged beside its contents.
 pub(crate) const ENTRY_BYTES: usize = 200;

@@ -4,10 +4,7 @@ use super::records::Member;
 use crate::base::Offset;
 use crate::coordinator::consumer::Partitions;
 use crate::coordinator::{GroupError, Text};
-
-/// The member epochs that join and leave.
-pub(crate) const JOINS: i32 = 0;
-pub(crate) const LEAVES: i32 = -1;
+pub(crate) use crate::protocol::share::{JOINS, LEAVES};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Heartbeat {

@@ -13,11 +13,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::state::StoredPartition;
-use crate::base::{PartitionIndex, TopicId};
+use crate::base::{PartitionIndex, PartitionKey, TopicId};
 use crate::coordinator::Text;
 use crate::coordinator::records::RecordError;
 use crate::protocol::wire::{Reader, WireError, Writer};
-use crate::storage::log_manager::PartitionKey;
 
 const GROUP_KEY: i16 = 20_000;
 const MEMBER_KEY: i16 = 20_001;

@@ -8,14 +8,13 @@ use super::records::{Encoded, Member, ShareRecord};
 use super::state::{
     Cause, Fence, Snapshot, StateRequest, StateResponse, StoredPartition, StoredRun, StoredState,
 };
-use crate::base::{LeaderEpoch, Offset, ShardId, TimestampMs, TopicId};
+use crate::base::{LeaderEpoch, Offset, PartitionKey, ShardId, TimestampMs, TopicId};
 use crate::coordinator::consumer::{Topic, Topics};
 use crate::coordinator::messages::{CommitRequest, Membership};
 use crate::coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Reply, Request, Text, Timer,
 };
-use crate::storage::log_manager::PartitionKey;
 
 const KEY: PartitionKey = PartitionKey {
     topic_id: TopicId(Uuid::from_u128(1)),

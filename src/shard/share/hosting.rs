@@ -68,6 +68,12 @@ pub(super) fn isolation(config: &ShareConfig) -> Isolation {
     }
 }
 
+/// `None` while a new leader is not sure of its high watermark.
+fn known_end(replica: &Replica, config: &ShareConfig) -> Option<Offset> {
+    replica.confirmed_high_watermark()?;
+    Some(replica.visible_end(isolation(config)))
+}
+
 impl Hosted {
     /// `state` is that of another core; without one it is loaded.
     pub fn start(
@@ -236,11 +242,7 @@ impl Hosted {
         };
         // Before the load, so that `latest` misses nothing that is produced meanwhile.
         let config = shard.share_config(&self.group);
-        let latest = self
-            .replica(shard)?
-            .confirmed_high_watermark()
-            .and(self.replica(shard).ok());
-        let latest = latest.map(|it| it.visible_end(isolation(&config)));
+        let latest = known_end(&self.replica(shard)?, &config);
         let stored = loop {
             let request = StateRequest { fence, write: None };
             match shard
@@ -286,9 +288,7 @@ impl Hosted {
         /// The first version of ListOffsets that waits for the object store.
         const VERSION: i16 = 10;
         let replica = self.replica(shard)?;
-        let known_end = replica
-            .confirmed_high_watermark()
-            .map(|_| replica.visible_end(isolation(config)));
+        let known_end = known_end(&replica, config);
         let age_ms = match config.offset_reset {
             OffsetReset::Earliest => return Ok(Some(replica.earliest_offset())),
             OffsetReset::Latest => return Ok(latest.or(known_end)),
