@@ -155,6 +155,21 @@ groups:
         annotations:
           summary: "Requests of {{ $labels.instance }} to the object store keep failing"
           description: "The node's log names the cause. `ringmain tier verify` finds missing and damaged objects."
+      - alert: RingmainLinkHalted
+        expr: sum by (job, link) (ringmain_link_stopped_partitions + ringmain_link_problems) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.job }} does not copy everything"
+          description: "`ringmain link status` has the cause."
+      - alert: RingmainLinkSourceWritten
+        expr: sum by (job, link) (ringmain_link_source_written_partitions) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The source of link {{ $labels.link }} has records that {{ $value }} promoted partitions lack"
+          description: "A producer may still write there. `ringmain link status` names the topics."
       - alert: RingmainMetricsOmitted
         expr: ringmain_metrics_omitted > 0
         for: 30m

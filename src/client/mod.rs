@@ -48,6 +48,7 @@ pub(crate) mod retry;
 pub(crate) mod scan;
 pub(crate) mod share_member;
 mod single_record;
+pub(crate) mod source;
 pub(crate) mod stream;
 pub(crate) mod survey;
 pub(crate) mod topic_description;

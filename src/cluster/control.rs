@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::controller::elect_leaders::{ElectionResults, ElectionType};
 use super::controller::group_configs::{GroupEdits, GroupRefusals};
+use super::controller::links::{LinkCommand, LinkReply};
 use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::security::SecurityRefusals;
 use super::controller::tiers::TierRequest;
@@ -132,6 +133,15 @@ impl ControlHandle {
     /// Resolves as [`ControlHandle::submit`] does.
     pub(crate) async fn change_tiers(&self, request: TierRequest) -> Answer<()> {
         self.call(|reply| Request::Tiers(request, reply)).await
+    }
+
+    /// Resolves as [`ControlHandle::submit`] does.
+    pub(crate) async fn change_link(
+        &self,
+        name: String,
+        command: LinkCommand,
+    ) -> Answer<LinkReply> {
+        self.call(|reply| Request::Link(name, command, reply)).await
     }
 
     pub(crate) async fn unregister_broker(&self, node: NodeId) -> Answer<()> {

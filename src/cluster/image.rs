@@ -19,6 +19,7 @@ use crate::security::image::SecurityImage;
 use crate::storage::log_manager::PartitionKey;
 
 use super::entries::MetadataEntry;
+use super::links::{LinkChange, Links};
 use super::records::MetadataRecord;
 
 mod reassignment;
@@ -39,6 +40,7 @@ pub struct MetadataImage {
     version: i64,
     cluster_id: Arc<str>,
     metadata_level: u16,
+    links: Links,
     brokers: Arc<BTreeMap<NodeId, BrokerImage>>,
     topics_by_name: Arc<BTreeMap<Arc<str>, Arc<TopicImage>>>,
     topics_by_id: Arc<HashMap<TopicId, Arc<TopicImage>>>,
@@ -182,6 +184,7 @@ impl MetadataImage {
             version: 0,
             cluster_id: cluster_id.into(),
             metadata_level: FIRST_METADATA_LEVEL,
+            links: Links::default(),
             brokers: Arc::default(),
             topics_by_name: Arc::default(),
             topics_by_id: Arc::default(),
@@ -197,6 +200,10 @@ impl MetadataImage {
             security: SecurityImage::default(),
             tiers: Arc::default(),
         }
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.links
     }
 
     /// ACLs, SCRAM credentials and quotas.
@@ -221,11 +228,11 @@ impl MetadataImage {
 
     /// Whether the cluster has that level, or all registered nodes support it.
     pub(crate) fn supports_metadata_level(&self, level: u16) -> bool {
-        let supports = |node: &NodeId| {
-            self.registration(*node)
+        let supports = |node: NodeId| {
+            self.registration(node)
                 .is_some_and(|it| it.metadata_levels.max >= level)
         };
-        level <= self.metadata_level || self.brokers.keys().all(supports)
+        level <= self.metadata_level || self.nodes().all(supports)
     }
 
     /// All brokers, by id.
@@ -352,6 +359,14 @@ impl MetadataImage {
         for entry in entries {
             match entry {
                 MetadataEntry::Record(record) => self.apply(record)?,
+                MetadataEntry::Link(change) => {
+                    if let LinkChange::MirrorReplaced { id, .. } = &**change {
+                        // The shards look only at topics that have changed.
+                        self.put_topic(TopicImage::clone(&*self.existing_topic(*id)?))?;
+                    }
+                    self.links.apply(change);
+                    self.version += 1;
+                }
                 MetadataEntry::MetadataLevelSet(level) => {
                     self.metadata_level = *level;
                     self.version += 1;
@@ -428,6 +443,7 @@ impl MetadataImage {
             MetadataRecord::TopicDeleted { id } => {
                 let topic = self.existing_topic(*id)?;
                 Arc::make_mut(&mut self.topics_by_name).remove(&topic.name);
+                self.links.forget_topic(*id);
                 Arc::make_mut(&mut self.topics_by_id).remove(id);
                 self.partition_count -= topic.partitions.len();
                 self.end_tiering(*id);
@@ -490,6 +506,7 @@ impl MetadataImage {
             .map(MetadataEntry::MetadataLevelSet)
             .into_iter()
             .chain(records)
+            .chain(self.links.to_changes().map(MetadataEntry::from_link))
             .chain(groups)
             .chain(self.replication_entries())
             .chain(self.tier_entries())

@@ -2,6 +2,7 @@
 
 mod cores;
 mod groups;
+mod links;
 mod process;
 mod requests;
 mod resources;
@@ -36,6 +37,7 @@ pub(super) fn register(
     };
     registry.register_collector(Box::new(resources::Resources(sources())));
     registry.register_collector(Box::new(tier::Tier(sources())));
+    registry.register_collector(Box::new(links::Links(Arc::clone(node))));
     registry.register_collector(Box::new(Bounded(sources())));
 }
 

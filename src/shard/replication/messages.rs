@@ -10,6 +10,7 @@ use crate::partition::replication::{
     FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
 };
 use crate::shard::messages::PartitionKey;
+use crate::shard::mirrors::{LinkedOffsets, LinkedOutcome};
 use crate::shard::share::Appended;
 
 /// A frame without batches that is larger ends its connection.
@@ -61,6 +62,7 @@ pub(crate) enum PeerRequest {
     Markers(Vec<StampedMarker>),
     Verify(Verify),
     Watermarks(Vec<PartitionKey>),
+    LinkedOffsets(LinkedOffsets),
     /// With the share group's id.
     ShareState(String, PartitionKey, StateRequest),
     /// One batch.
@@ -73,6 +75,7 @@ impl PeerRequest {
         match self {
             Self::Markers(_) | Self::Verify(_) => 1,
             Self::Watermarks(_) => 2,
+            Self::LinkedOffsets(_) => 3,
             Self::ShareState(..) | Self::DeadLetters(..) => 3,
         }
     }
@@ -86,6 +89,7 @@ pub(crate) enum PeerResponse {
     Busy,
     /// `None` for a partition that the node does not lead.
     Watermarks(Vec<Option<ReadableRange>>),
+    LinkedOffsets(LinkedOutcome),
     ShareState(StateResponse),
     DeadLetters(Appended),
 }

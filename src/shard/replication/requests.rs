@@ -173,7 +173,7 @@ async fn receive_requests(
         let permits = match request {
             PeerRequest::Markers(_) => &markers,
             PeerRequest::Verify(_) => &verifications,
-            PeerRequest::Watermarks(_) => &watermarks,
+            PeerRequest::Watermarks(_) | PeerRequest::LinkedOffsets(_) => &watermarks,
             PeerRequest::ShareState(..) => &states,
             PeerRequest::DeadLetters(..) => &letters,
         };
@@ -207,6 +207,10 @@ async fn start(
         PeerRequest::Watermarks(keys) => {
             let ranges = shard.fan_out(ReadWatermarks, keys).await;
             Box::pin(async { PeerResponse::Watermarks(ranges.await) })
+        }
+        PeerRequest::LinkedOffsets(linked) => {
+            let shard = Rc::clone(shard);
+            Box::pin(async move { PeerResponse::LinkedOffsets(shard.commit_linked(linked).await) })
         }
         PeerRequest::ShareState(group, key, request) => {
             let shard = Rc::clone(shard);

@@ -16,6 +16,7 @@ export interface Node {
 
 export interface Cluster {
   nodes: [Node, ...Node[]];
+  binary: string;
   bootstrap: string;
   /** The path of the nodes' certificate, if they have TLS. */
   certificate?: string;
@@ -90,5 +91,11 @@ export async function startCluster(
   for (const node of nodes)
     await eventually(async () => assert.equal(await statusOf(`${node.admin}/readyz`, certificate), 200));
   const bootstrap = ids.map((id) => address(id, 0)).join();
-  return { nodes, bootstrap, certificate, ringmain: (...args) => run(binary, [...args, "--bootstrap", bootstrap]) };
+  return {
+    nodes,
+    binary,
+    bootstrap,
+    certificate,
+    ringmain: (...args) => run(binary, [...args, "--bootstrap", bootstrap]),
+  };
 }
