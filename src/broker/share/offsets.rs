@@ -124,7 +124,7 @@ pub(in crate::broker) async fn alter(
     request: &AlterShareGroupOffsetsRequest,
     may_use: impl Fn(&str) -> bool,
 ) -> Result<Vec<AlteredTopic>, Refusal> {
-    let (image, mut starts, mut topics) = (broker.image(), Vec::new(), Vec::new());
+    let (image, mut starts, mut topics) = (broker.image(), BTreeMap::new(), Vec::new());
     for asked in &request.topics {
         let is_allowed = may_use(&asked.topic_name);
         let topic = image.topic(&asked.topic_name).filter(|_| is_allowed);
@@ -136,7 +136,7 @@ pub(in crate::broker) async fn alter(
                     .with_error_code(error.code())
                     .with_error_message(Some(message.into()));
             };
-            starts.push((key, Offset(it.start_offset)));
+            starts.insert(key, Offset(it.start_offset));
             altered
         });
         topics.push(
@@ -147,6 +147,7 @@ pub(in crate::broker) async fn alter(
         );
     }
     store_feature(broker).await?;
+    let starts: Vec<_> = starts.into_iter().collect();
     let group = owned(&request.group_id);
     let reset = broker
         .shard()

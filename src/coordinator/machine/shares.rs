@@ -15,6 +15,9 @@ use crate::coordinator::share::records::{Encoded, ShareRecord};
 use crate::coordinator::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
 use crate::coordinator::{GroupError, Text};
 
+/// A member's subscription and ids are one record, which is stored again with each new assignment.
+const MEMBER_TEXT_BYTES_MAX: usize = 1 << 20;
+
 fn session_timer(group: &Text, member: &Text, after_ms: Option<u32>) -> TimerChange {
     TimerChange {
         timer: Timer::Session {
@@ -79,13 +82,16 @@ impl GroupCoordinator {
         request: &Heartbeat,
         out: &mut Decision,
     ) -> Outcome<Beat> {
-        let mut texts = request
+        let texts = request
             .topics
             .iter()
             .flatten()
             .chain(&request.rack)
             .chain([&request.client_id]);
-        if texts.any(|it| it.len() > GROUP_TEXT_BYTES_MAX) {
+        let mut lengths = texts.map(String::len);
+        if lengths.clone().sum::<usize>() > MEMBER_TEXT_BYTES_MAX
+            || lengths.any(|it| it > GROUP_TEXT_BYTES_MAX)
+        {
             return Err(GroupError::TooLong);
         }
         let (topics, budget) = (Arc::clone(&self.topics), Rc::clone(&self.budget));

@@ -21,20 +21,18 @@ impl GroupCoordinators {
         F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
     {
         let started = self.share_host(key).map(|hosted| {
-            let mut outcome = Err(GroupError::NotAvailable);
+            let (mut outcome, mut committed) = (Err(GroupError::NotAvailable), None);
             self.decide(&hosted, |machine, _| {
                 let mut decision = Decision::default();
                 outcome = decide(machine, &mut decision);
                 hosted.is_urgent.update(|it| it || machine.has_encoded());
+                // Before the write can begin, or this would wait for the next one too.
+                if machine.has_encoded() || hosted.is_writing.get() {
+                    committed = Some(hosted.outbox.borrow_mut().mark());
+                }
                 decided(decision)
             });
-            // The write may have failed already, and taken the coordinator with it.
-            let is_pending = hosted.is_active() && hosted.is_writing.get();
-            let committed = is_pending.then(|| self.expect_commit(&hosted));
-            match hosted.is_active() {
-                true => (outcome, committed),
-                false => (Err(GroupError::NotCoordinator), None),
-            }
+            (outcome, committed)
         });
         async move {
             let (outcome, committed) = started?;

@@ -117,8 +117,17 @@ impl Hosted {
                 None,
             );
         }
-        let Some(topic) = image.topic(&config.topic) else {
-            return (create_topic(shard, &config.topic).await, None);
+        let failure = match image.topic(&config.topic) {
+            Some(_) => None,
+            None => create_topic(shard, &config.topic).await,
+        };
+        // Somebody else may have created it, without the config.
+        let image = shard.image();
+        let Some(topic) = image
+            .topic(&config.topic)
+            .filter(|_| check_topic(config, &image).is_ok())
+        else {
+            return retry(failure.as_deref().unwrap_or("it is being created"));
         };
         let originals = match config.copies_records {
             false => Bytes::new(),
@@ -168,8 +177,8 @@ impl Hosted {
     }
 }
 
-/// The letters are sent with the next attempt.
-async fn create_topic(shard: &Shard, name: &str) -> Appended {
+/// Returns why it has failed.
+async fn create_topic(shard: &Shard, name: &str) -> Option<String> {
     let topic = NewTopic {
         configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],
         ..NewTopic::with_defaults(name)
@@ -178,17 +187,11 @@ async fn create_topic(shard: &Shard, name: &str) -> Appended {
         topics: vec![topic],
         validate_only: false,
     };
-    let failure = match shard.shares().control.get() {
-        Some(control) => match control.submit(command).await {
-            Ok(Reply::TopicsCreated(results)) => results.into_iter().find_map(|it| it.result.err()),
-            answer => answer.err(),
-        },
-        None => None,
+    let failure = match shard.shares().control.get()?.submit(command).await {
+        Ok(Reply::TopicsCreated(results)) => results.into_iter().find_map(|it| it.result.err()),
+        answer => answer.err(),
     };
-    Appended::Retry(format!(
-        "{name}: {}",
-        failure.map_or("it is being created".to_owned(), |it| it.message)
-    ))
+    failure.map(|it| it.message)
 }
 
 impl Shard {
