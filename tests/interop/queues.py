@@ -1,7 +1,9 @@
-"""Share groups through Kafka's share consumer and tools."""
+"""Share groups through Kafka's share consumer and tools, librdkafka and franz-go."""
 
 import os
+import subprocess
 
+from clients import Go, Python
 from groups import rows
 
 TOOLS = "org.apache.kafka.tools"
@@ -46,3 +48,14 @@ def explicit_acknowledgement(broker, kafka):
     described = rows(kafka.tool(COMMAND, "--bootstrap-server", broker.bootstrap, "--describe", "--group", topic))
     assert [(row["START-OFFSET"], row["LAG"]) for row in described] == [("4", "0")], described
     print("  KafkaShareConsumer: accept, release, reject, renew")
+
+
+def other_clients(broker, kafka):
+    """librdkafka and franz-go accept, release and reject."""
+    target = os.path.dirname(kafka.jars)
+    for name, language, program in [("librdkafka", Python, "confluent_share.py"), ("franz-go", Go, "franzshare")]:
+        topic, runner = filled(broker, kafka, name, 1, ["ACCEPT", "RELEASE", "REJECT"]), language(target)
+        command = [*runner.command([program]), broker.bootstrap, topic, topic, "4"]
+        got = subprocess.check_output(command, env=os.environ | runner.environment(), text=True, timeout=180).split()
+        assert sorted(got) == ["ACCEPT:1", "REJECT:1", "RELEASE:1", "RELEASE:2"], (name, got)
+        print(f"  {name}: accept, release, reject")

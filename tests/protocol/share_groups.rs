@@ -142,6 +142,19 @@ fn a_closed_connection_releases_its_records_and_its_place() {
 }
 
 #[test]
+fn a_parked_fetch_takes_nothing_once_another_connection_has_closed_its_session() {
+    let queue = Queue::start("", &[]);
+    let (mut one, mut closer) = (queue.member("one"), queue.member("one"));
+    one.take(4);
+    let parked = fetch_request((GROUP, "one", one.epoch), queue.topic, 0).with_max_wait_ms(600_000);
+    one.wire.send(1, &parked);
+    queue.broker.wait_parked(1);
+    closer.epoch = -1;
+    assert_eq!(closer.acknowledge(&[(0, 0, ACCEPT)]), 0);
+    assert_eq!(queue.member("two").take(3), delivered(&[1, 2, 3], 2));
+}
+
+#[test]
 fn expired_and_rejected_records_reach_the_dead_letter_topic() {
     let configs = [
         ("share.record.lock.duration.ms", Some("1000")),

@@ -347,6 +347,7 @@ impl Fetch<'_> {
                 watcher: parked.watcher,
                 asked_at,
                 session_grown_at: session.grown_at,
+                session_end: session.end.clone(),
             };
             let (is_done, is_pending) = self.acquire(call, &keys, &mut parked, partitions).await;
             let deadline = began

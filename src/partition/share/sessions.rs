@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::window::Holder;
@@ -27,7 +28,22 @@ pub(crate) struct Session {
     pub partitions: Arc<[PartitionKey]>,
     /// When a partition was last added. The group may have been reset before that.
     pub grown_at: Duration,
+    pub end: SessionEnd,
     connection: u64,
+}
+
+/// Is set before a session's locks are released, so that a fetch that is still in progress takes no new ones.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SessionEnd(Arc<AtomicBool>);
+
+impl SessionEnd {
+    pub fn has_come(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+
+    fn set(&self) {
+        self.0.store(true, Ordering::Release);
+    }
 }
 
 pub(crate) struct SessionRequest<'a> {
@@ -75,6 +91,7 @@ impl Sessions {
             }
             // A member that replaces its session keeps its locks.
             (OPENS_SESSION, known) => Session {
+                end: known.as_ref().map(|it| it.end.clone()).unwrap_or_default(),
                 holder: known.map_or_else(|| Holder(self.next_id()), |it| it.holder),
                 epoch: OPENS_SESSION,
                 partitions: Arc::default(),
@@ -84,6 +101,7 @@ impl Sessions {
             (_, None) => return Err(SessionError::NotFound),
             (CLOSES_SESSION, Some(session)) => {
                 self.by_member.remove(&key);
+                session.end.set();
                 self.partition_count -= former_count;
                 return Ok(session);
             }
@@ -117,10 +135,10 @@ impl Sessions {
         let ended: Vec<_> = ended
             .map(|((group, _), session)| (group, session))
             .collect();
-        self.partition_count -= ended
-            .iter()
-            .map(|(_, it)| it.partitions.len())
-            .sum::<usize>();
+        for (_, session) in &ended {
+            session.end.set();
+            self.partition_count -= session.partitions.len();
+        }
         ended
     }
 }

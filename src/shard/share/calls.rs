@@ -15,6 +15,7 @@ use crate::io::disk::Disk;
 use crate::io::executor;
 use crate::partition::PartitionError;
 use crate::partition::share::batches::Batches;
+use crate::partition::share::sessions::SessionEnd;
 use crate::partition::share::window::{AcknowledgeError, Demand, Holder};
 use crate::partition::state::Isolation;
 use crate::protocol::share::{Acknowledgement, AcquiredRange};
@@ -44,6 +45,7 @@ pub(crate) struct Acquire {
     pub asked_at: Duration,
     /// The group was not reset after this.
     pub session_grown_at: Duration,
+    pub session_end: SessionEnd,
 }
 
 #[derive(Debug, Default)]
@@ -103,7 +105,9 @@ impl PartitionCall for Acquire {
 
 impl Acquire {
     pub fn is_satisfied(&self) -> bool {
-        self.demand.records_max <= 0 || (self.bytes_max == 0 && !self.is_first)
+        self.demand.records_max <= 0
+            || self.session_end.has_come()
+            || (self.bytes_max == 0 && !self.is_first)
     }
 
     pub fn deduct(&mut self, acquired: &Acquired) {
@@ -223,6 +227,9 @@ impl Acquire {
                 .bytes_per_record
                 .update(|it| batches.bytes_per_offset().unwrap_or(it).max(1));
             hosted.replica(shard)?;
+            if self.session_end.has_come() {
+                return Ok(Acquired::default());
+            }
             let ranges = hosted.with(shard, |it| {
                 let start = it.window.start();
                 let ranges =
