@@ -90,9 +90,9 @@ pub(in crate::broker) async fn describe(
     id: &GroupId,
 ) -> Result<describe::DescribedGroup, Refusal> {
     let id = owned(id);
-    let group = broker.shard().coordinate_share(&id, |machine, id, _| {
-        Ok(machine.share_group(id)?.describe())
-    });
+    let group = broker
+        .shard()
+        .inspect_share(&id, |machine, id| Ok(machine.share_group(id)?.describe()));
     let (group, image) = (group.await.map_err(refusal)?, broker.image());
     let members = group
         .members

@@ -45,7 +45,7 @@ pub(in crate::broker) async fn describe(
     may_use: impl Fn(&str) -> bool,
 ) -> Result<Vec<DescribedTopic>, Refusal> {
     let group = owned(&request.group_id);
-    let positions = broker.shard().coordinate_share(&group, |machine, id, _| {
+    let positions = broker.shard().inspect_share(&group, |machine, id| {
         Ok(machine
             .share_group(id)
             .into_iter()

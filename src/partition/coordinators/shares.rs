@@ -15,12 +15,13 @@ impl GroupCoordinators {
     pub(crate) fn decide_share<T, F>(
         &self,
         key: PartitionKey,
+        may_write: bool,
         decide: F,
     ) -> impl Future<Output = Outcome<T>> + use<T, F>
     where
         F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
     {
-        let started = self.share_host(key).map(|hosted| {
+        let started = self.share_host(key, may_write).map(|hosted| {
             let (mut outcome, mut committed) = (Err(GroupError::NotAvailable), None);
             self.decide(&hosted, |machine, _| {
                 let mut decision = Decision::default();
@@ -43,12 +44,14 @@ impl GroupCoordinators {
         }
     }
 
-    fn share_host(&self, key: PartitionKey) -> Outcome<Rc<Hosted<Groups>>> {
+    fn share_host(&self, key: PartitionKey, may_write: bool) -> Outcome<Rc<Hosted<Groups>>> {
         let hosted = self.hosted(key).ok_or(GroupError::NotCoordinator)?;
         match hosted.condition.get() {
             Condition::Gone => Err(GroupError::NotCoordinator),
             Condition::Loading => Err(GroupError::Loading),
-            Condition::Active if self.refuses_appends(key) => Err(GroupError::NotAvailable),
+            Condition::Active if may_write && self.refuses_appends(key) => {
+                Err(GroupError::NotAvailable)
+            }
             Condition::Active => Ok(hosted),
         }
     }

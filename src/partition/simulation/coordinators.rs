@@ -160,14 +160,14 @@ impl Broker {
             }
             Call::ShareState(key, request) => {
                 let home = self.world.key_of(OFFSETS_TOPIC);
-                let response = self
-                    .coordinators
-                    .groups
-                    .decide_share(home, move |machine, _| {
-                        let id = group::Text::from("share");
-                        machine.reset_share_offsets(&id, &[])?;
-                        Ok(machine.access_share_state(&id, key, request))
-                    });
+                let response =
+                    self.coordinators
+                        .groups
+                        .decide_share(home, true, move |machine, _| {
+                            let id = group::Text::from("share");
+                            machine.reset_share_offsets(&id, &[])?;
+                            Ok(machine.access_share_state(&id, key, request))
+                        });
                 return Some(Reply::ShareState(
                     response.await.unwrap_or(StateResponse::Unavailable),
                 ));

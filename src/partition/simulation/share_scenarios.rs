@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use super::broker::Broker;
 use super::coordinators::{Call, Reply};
@@ -142,12 +142,12 @@ fn fail_over(seed: u64) {
     plan.topics[0].name = TOPIC.to_owned();
     plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
     let (cluster, seen) = (Cluster::start(plan), Rc::new(Seen::default()));
-    let mut started: Vec<Rc<Broker>> = Vec::new();
+    let mut started: Vec<Weak<Broker>> = Vec::new();
     let mut progress = || {
         let wanted = seen.confirmed.borrow().len() + 20;
         cluster.run_until("acknowledgements are confirmed", || {
             for broker in cluster.plan.nodes().filter_map(|node| cluster.broker(node)) {
-                if !started.iter().any(|it| Rc::ptr_eq(it, &broker)) {
+                if !started.iter().any(|it| it.as_ptr() == Rc::as_ptr(&broker)) {
                     let seen = Rc::clone(&seen);
                     broker.spawn(async move |broker| {
                         loop {
@@ -155,7 +155,7 @@ fn fail_over(seed: u64) {
                             broker.lead_share_partition(&seen).await;
                         }
                     });
-                    started.push(broker);
+                    started.push(Rc::downgrade(&broker));
                 }
             }
             seen.confirmed.borrow().len() >= wanted

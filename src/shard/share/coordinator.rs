@@ -17,13 +17,34 @@ impl Shard {
         group: &Text,
         decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
+        self.call_share_coordinator(group, true, decide).await
+    }
+
+    /// The same for what changes nothing, which is answered even while the coordinator's log takes no records.
+    pub(crate) async fn inspect_share<T: Send + 'static>(
+        &self,
+        group: &Text,
+        inspect: fn(&GroupCoordinator, &Text) -> Outcome<T>,
+    ) -> Outcome<T> {
+        self.call_share_coordinator(group, false, move |machine, id, _| inspect(machine, id))
+            .await
+    }
+
+    async fn call_share_coordinator<T: Send + 'static>(
+        &self,
+        group: &Text,
+        may_write: bool,
+        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,
+    ) -> Outcome<T> {
         let key = self.partition_of(group).ok_or(GroupError::NotCoordinator)?;
         let group = group.clone();
         let start = move |shard: &Rc<Self>| -> Pending<Outcome<T>> {
             Box::pin(
                 shard
                     .coordinators()
-                    .decide_share(key, move |machine, out| decide(machine, &group, out)),
+                    .decide_share(key, may_write, move |machine, out| {
+                        decide(machine, &group, out)
+                    }),
             )
         };
         let callee = self.callee(self.owner_of(key), Lane::Commit).await;
