@@ -17,7 +17,9 @@ use super::image::{Overrides, PartitionChange, PartitionImage, Registration, Rep
 use super::links::LinkChange;
 use super::records::MetadataRecord;
 use crate::base::versions::FIRST_METADATA_LEVEL;
+use crate::base::versions::SHARE_LEVEL;
 use crate::base::{NodeId, TopicId};
+use crate::protocol::versions::SHARE_VERSION;
 use crate::security::image::SecurityChange;
 use crate::storage::log_manager::PartitionKey;
 
@@ -69,6 +71,11 @@ impl MetadataEntry {
             Self::Link(_) => 2,
             Self::MetadataLevelSet(level) => *level,
             Self::Tier(_) => TIER_LEVEL,
+            Self::Record(MetadataRecord::FeatureLevelSet { name, level: 1.. })
+                if name == SHARE_VERSION.name =>
+            {
+                SHARE_LEVEL
+            }
             #[cfg(test)]
             Self::OfLevel(level) => *level,
             _ => FIRST_METADATA_LEVEL,

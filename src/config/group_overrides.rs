@@ -85,7 +85,7 @@ fn own_value(overrides: &Entries, name: &str) -> Option<Value> {
     setting(name)?.parse(text).ok()
 }
 
-fn effective(broker: &BrokerSettings, overrides: &Entries, name: &str) -> Option<Value> {
+pub(super) fn effective(broker: &BrokerSettings, overrides: &Entries, name: &str) -> Option<Value> {
     own_value(overrides, name)
         .or_else(|| broker.value(&format!("group.{name}")))
         .or_else(|| setting(name)?.default_value())
@@ -112,6 +112,11 @@ fn validate(broker: &BrokerSettings, entries: Entries) -> Result<Altered, AlterE
                 return invalid(format!(
                     "{name} must be earliest, latest or by_duration:PnDTnHnMn.nS, not {value}"
                 ));
+            }
+            Value::Text(value)
+                if name == "errors.deadletterqueue.topic.name" && value.starts_with("__") =>
+            {
+                return invalid(format!("{name}: DLQ topic name must not start with '__'"));
             }
             _ => {}
         }
@@ -154,7 +159,7 @@ fn is_offset_reset(text: &str) -> bool {
 }
 
 /// Java's `Duration.parse`. Unlike ISO 8601 it has no unit above days, and each part may have a sign.
-fn duration_ns(text: &str) -> Option<i128> {
+pub(super) fn duration_ns(text: &str) -> Option<i128> {
     const SECOND_NS: i128 = 1_000_000_000;
     let sign = |text: &str| if text.starts_with('-') { -1 } else { 1 };
     let parts = text

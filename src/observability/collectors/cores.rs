@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 29] = [
+const COUNTERS: [(&str, &str, Read); 36] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -57,6 +57,41 @@ const COUNTERS: [(&str, &str, Read); 29] = [
         "throttled_requests",
         "Requests after which a quota paused their connection",
         |m| m.throttled_requests.get(),
+    ),
+    (
+        "share_delivered_records",
+        "Records delivered to members of share groups, redeliveries included",
+        |m| m.share_delivered.get(),
+    ),
+    (
+        "share_redelivered_records",
+        "Records delivered to a share group for the second time or later",
+        |m| m.share_redelivered.get(),
+    ),
+    (
+        "share_accepted_records",
+        "Records that members of share groups have accepted",
+        |m| m.share_accepted.get(),
+    ),
+    (
+        "share_released_records",
+        "Records that members of share groups have released, or left when their session ended",
+        |m| m.share_released.get(),
+    ),
+    (
+        "share_rejected_records",
+        "Records that members of share groups have rejected",
+        |m| m.share_rejected.get(),
+    ),
+    (
+        "share_expired_records",
+        "Records of share groups whose lock has expired",
+        |m| m.share_expired.get(),
+    ),
+    (
+        "share_exhausted_records",
+        "Records of share groups that have reached the delivery limit",
+        |m| m.share_exhausted.get(),
     ),
     (
         "appended_batches",

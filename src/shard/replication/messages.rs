@@ -4,12 +4,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession};
+use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::transaction::TransactionError;
 use crate::partition::replication::{
     FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
 };
 use crate::shard::messages::PartitionKey;
 use crate::shard::mirrors::{LinkedOffsets, LinkedOutcome};
+use crate::shard::share::Appended;
 
 /// A frame without batches that is larger ends its connection.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -61,6 +63,10 @@ pub(crate) enum PeerRequest {
     Verify(Verify),
     Watermarks(Vec<PartitionKey>),
     LinkedOffsets(LinkedOffsets),
+    /// With the share group's id.
+    ShareState(String, PartitionKey, StateRequest),
+    /// One batch.
+    DeadLetters(PartitionKey, Vec<u8>),
 }
 
 impl PeerRequest {
@@ -70,6 +76,7 @@ impl PeerRequest {
             Self::Markers(_) | Self::Verify(_) => 1,
             Self::Watermarks(_) => 2,
             Self::LinkedOffsets(_) => 3,
+            Self::ShareState(..) | Self::DeadLetters(..) => 3,
         }
     }
 }
@@ -83,6 +90,8 @@ pub(crate) enum PeerResponse {
     /// `None` for a partition that the node does not lead.
     Watermarks(Vec<Option<ReadableRange>>),
     LinkedOffsets(LinkedOutcome),
+    ShareState(StateResponse),
+    DeadLetters(Appended),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

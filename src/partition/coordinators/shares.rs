@@ -1,0 +1,75 @@
+//! How requests reach share groups, which live among the other groups.
+
+use std::rc::Rc;
+
+use super::groups::{GroupCoordinators, decided};
+use super::{Condition, Hosted};
+use crate::coordinator::share::messages::Outcome;
+use crate::coordinator::{Decision, GroupCoordinator, GroupError, Text};
+use crate::partition::coordinators::groups::Groups;
+use crate::storage::log_manager::PartitionKey;
+
+impl GroupCoordinators {
+    /// Has the machine decide at once. The future resolves when that and all earlier decisions are committed. The write
+    /// does not linger, since members fetch their next records only after it.
+    pub(crate) fn decide_share<T, F>(
+        &self,
+        key: PartitionKey,
+        may_write: bool,
+        decide: F,
+    ) -> impl Future<Output = Outcome<T>> + use<T, F>
+    where
+        F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
+    {
+        let started = self.share_host(key, may_write).map(|hosted| {
+            let (mut outcome, mut committed) = (Err(GroupError::NotAvailable), None);
+            self.decide(&hosted, |machine, _| {
+                let mut decision = Decision::default();
+                outcome = decide(machine, &mut decision);
+                hosted.is_urgent.update(|it| it || machine.has_encoded());
+                // Before the write can begin, or this would wait for the next one too.
+                if machine.has_encoded() || hosted.is_writing.get() {
+                    committed = Some(hosted.outbox.borrow_mut().mark());
+                }
+                decided(decision)
+            });
+            (outcome, committed)
+        });
+        async move {
+            let (outcome, committed) = started?;
+            if let Some(committed) = committed {
+                committed.await.map_err(|_| GroupError::NotCoordinator)?;
+            }
+            outcome
+        }
+    }
+
+    fn share_host(&self, key: PartitionKey, may_write: bool) -> Outcome<Rc<Hosted<Groups>>> {
+        let hosted = self.hosted(key).ok_or(GroupError::NotCoordinator)?;
+        match hosted.condition.get() {
+            Condition::Gone => Err(GroupError::NotCoordinator),
+            Condition::Loading => Err(GroupError::Loading),
+            Condition::Active if may_write && self.refuses_appends(key) => {
+                Err(GroupError::NotAvailable)
+            }
+            Condition::Active => Ok(hosted),
+        }
+    }
+
+    /// The ids and states of this shard's share groups.
+    pub(crate) fn list_shares(&self) -> Outcome<Vec<(Text, &'static str)>> {
+        if self.is_loading() {
+            return Err(GroupError::Loading);
+        }
+        let mut listed = Vec::new();
+        for hosted in self.active() {
+            let machine = hosted.machine.borrow();
+            listed.extend(
+                machine
+                    .share_groups()
+                    .map(|(id, it)| (id.clone(), it.state())),
+            );
+        }
+        Ok(listed)
+    }
+}
