@@ -167,12 +167,15 @@ impl<H: Host> Cache<H> {
 
     /// A reader has passed the end of the range, so its memory may go to others.
     pub fn release(&self, place: &Place, object: &Object, range: &BatchRange) {
-        let mut entries = self.batches.entries.borrow_mut();
-        if let Some(entry) = entries.get_mut(&batches_id(place, object, range)) {
-            entry.pinned_until = Duration::ZERO;
+        self.batches.unpin(&batches_id(place, object, range));
+        if range.end >= object.end {
+            self.release_meta(place, object);
         }
-        drop(entries);
-        self.batches.released.notify_all();
+    }
+
+    /// A reader has passed the end of the object.
+    pub fn release_meta(&self, place: &Place, object: &Object) {
+        self.indexes.unpin(&(place.key, object.stamp, Item::Meta));
     }
 
     /// Whether a reader of the range is likely to go on: it was read ahead for one.
@@ -302,6 +305,15 @@ impl Pool {
             queued: Cell::new(0),
             released: Notify::new(),
         })
+    }
+
+    fn unpin(&self, id: &Id) {
+        let mut entries = self.entries.borrow_mut();
+        if let Some(entry) = entries.get_mut(id).filter(|it| it.value.is_some()) {
+            entry.pinned_until = Duration::ZERO;
+        }
+        drop(entries);
+        self.released.notify_all();
     }
 
     fn weight(&self, bytes: usize) -> usize {

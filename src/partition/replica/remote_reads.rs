@@ -170,6 +170,7 @@ impl<D: Disk> Partition<D> {
             return Ok(Break(None));
         };
         let Some(&range) = meta.ranges.get(meta.range_at(offset)) else {
+            cache.release_meta(place, &object);
             return Ok(Continue(object.end));
         };
         let batches = cache.batches(place, &object, range, Demand::Now)?;
