@@ -2,6 +2,7 @@
 """Tiered storage against its speed aims, with a MinIO on loopback. Each figure is a ratio within one run.
 
 Needs `minio`, which .ci/packages installs, curl 7.75 or later, and four times --mebibytes of disk.
+A real store has its own disks and CPUs. So while produces are timed, MinIO writes to memory and has idle priority.
 """
 
 import argparse
@@ -45,12 +46,13 @@ def wait(what: str, is_reached: Callable[[], bool]) -> None:
 
 
 @contextlib.contextmanager
-def minio(home: Path) -> Iterator[int]:
+def minio(home: Path, is_idle: bool) -> Iterator[int]:
     port = free_port()
     (home / "store" / "bucket").mkdir(parents=True)
     variables = {f"MINIO_{name}": "off" for name in ("UPDATE", "BROWSER", "CALLHOME_ENABLE")}
     variables |= {"MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": SECRET, "HOME": str(home)}
     command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{port}", str(home / "store")]
+    command = ["chrt", "--idle", "0", *command] if is_idle else command
     with subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.DEVNULL) as process:
         try:
             url = f"http://127.0.0.1:{port}/minio/health/cluster"
@@ -185,6 +187,7 @@ def reads(args: argparse.Namespace, home: Path, store: int) -> dict[str, float]:
                 time.sleep(0.2)
         if readers.returncode != 0:
             raise Failed("the readers failed; see above")
+    progress(f"MB/s: download {plain / 1e6:.0f}, consumer {direct / 1e6:.0f}, delayed {delayed / 1e6:.0f}")
     return {
         "One consumer over a plain download (aim: 0.8 or more)": direct / plain,
         "The same with 50 ms for each request (aim: 0.4 or more)": delayed / plain,
@@ -202,6 +205,7 @@ def produces(args: argparse.Namespace, home: Path, store: int) -> dict[str, floa
             p99[case] = node.bench(f"produce --topic {case} {load}")["p99"]
             if options and not any(node.metric("tier_remote_bytes")):
                 raise Failed("nothing was uploaded; raise --rate or --seconds")
+    progress(f"p99 in ms: {p99}")
     return {
         "Produce p99 with uploads over that without (aim: below 1.25)": p99["tiered"] / p99["plain"],
         "Produce p99 of a plain topic with a store over that without (aim: 1)": p99["plain"] / p99["none"],
@@ -219,9 +223,13 @@ def joins(args: argparse.Namespace, home: Path, store: int) -> dict[str, float]:
                 begun = time.monotonic()
                 node.run(f"topic alter {topic} --replication-factor 2")
                 seconds[topic] = time.monotonic() - begun
+    progress(f"seconds: {seconds}")
     return {
         "A full copy's time over that of a 95 % remote replica (aim: 10)": seconds["full"] / seconds["tiered"]
     }
+
+
+PARTS = {it.__name__: it for it in (reads, produces, joins)}
 
 
 def main() -> None:
@@ -229,6 +237,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, default=TARGET / "release" / "ringmain")
     parser.add_argument("--directory", type=Path, default=TARGET, help="on the disk to use")
     parser.add_argument("--cores", default=str(min(os.sched_getaffinity(0))), help="of each broker")
+    parser.add_argument("--only", action="append", choices=PARTS, help="can be repeated")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--mebibytes", type=int, default=4096, help="of each topic")
     parser.add_argument("--seconds", type=int, default=15, help="of each timed measurement")
@@ -236,12 +245,14 @@ def main() -> None:
     args = parser.parse_args()
     ratios: dict[str, list[float]] = {}
     for number in range(1, args.rounds + 1):
-        for measure in (reads, produces, joins):
+        for part in args.only or PARTS:
+            is_apart = part == "produces"
             with (
                 tempfile.TemporaryDirectory(dir=args.directory, prefix="ringmain-tiering-") as home,
-                minio(Path(home)) as store,
+                tempfile.TemporaryDirectory(dir="/dev/shm", prefix="ringmain-tiering-") as memory,
+                minio(Path(memory if is_apart else home), is_apart) as store,
             ):
-                for name, ratio in measure(args, Path(home), store).items():
+                for name, ratio in PARTS[part](args, Path(home), store).items():
                     ratios.setdefault(name, []).append(ratio)
                     progress(f"round {number}, {name}: {ratio:.2f}")
     print("| Measurement | Ratio |\n|---|---|")
