@@ -1,35 +1,29 @@
-//! The leader of a tiered partition: retention, uploads, manifests and the deletion of garbage, one step at a time.
-//! Each step begins from the image, so after a failure nothing has to be undone.
+//! The leader of a tiered partition: the order of its steps, and their commits. Each step begins from the image, so after
+//! a failure nothing has to be undone.
 
 mod lost_commits;
+mod retention;
+mod segment;
+mod sweep;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_lite::future::or;
 use tracing::warn;
 
-use super::tiered::producers_after;
-use super::{Partition, bytes_of};
-use crate::base::compact::SortCompact;
+use super::Partition;
 use crate::base::{LeaderEpoch, Offset};
 use crate::cluster::controller::tiers::{TierCommit, TierUpdate};
 use crate::cluster::image::tiers::TierState;
 use crate::cluster::reports::LogEnd;
 use crate::config::tier::TierConfig;
 use crate::io::disk::Disk;
-use crate::partition::replayed::Replayed;
-use crate::partition::tiering::{self, Garbage, Span, TierHost, Tiering};
+use crate::partition::tiering::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
-use crate::storage::{BatchView, DerivedState, Retention};
 use crate::tier::keys::{Place, Stamp};
-use crate::tier::manifest::{Manifest, Meta, Object};
-use crate::tier::store::{Store, StoreError, Upload};
-
-/// What the core reads and checks between two pauses.
-const READ_BYTES: u64 = 256 << 10;
-const KEYS_PER_PAUSE: usize = 1024;
+use crate::tier::manifest::Manifest;
+use crate::tier::store::{Store, StoreError};
 
 /// One step of the leader of one epoch.
 struct Step<'a, D: Disk, H> {
@@ -39,15 +33,6 @@ struct Step<'a, D: Disk, H> {
     place: Arc<Place>,
     config: TierConfig,
     epoch: LeaderEpoch,
-}
-
-/// An object, as far as it is uploaded.
-struct Scan {
-    next: Offset,
-    meta: Meta,
-    producers: Replayed,
-    epochs: LeaderEpochs,
-    has_untimed: bool,
 }
 
 impl<D: Disk> Partition<D> {
@@ -219,63 +204,6 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             .await
     }
 
-    /// Applies `retention.*` to both tiers, and closes an idle segment. Without its manifest, the tier expires as a whole.
-    async fn apply_retention(
-        &self,
-        tier: TierState,
-        manifest: Option<&Manifest>,
-    ) -> Result<(), String> {
-        let (replica, log, now) = (self.replica, &self.replica.log, self.host.timestamp());
-        let segment_ms = log.config().segment_ms.unsigned_abs();
-        let idle = Retention {
-            ms: Some(segment_ms.min(self.config.local_retention_ms.unwrap_or(u64::MAX))),
-            bytes: self.config.local_retention_bytes.filter(|it| *it == 0),
-        };
-        // This only rolls the active segment.
-        let rolled = log.expiry(idle, replica.high_watermark(), now).await;
-        rolled.map_err(|error| error.to_string())?;
-        let source_start = replica.with_tiered(|it| it.source_start);
-        if let Some(start) = source_start.filter(|it| *it > tier.start && replica.is_mirror()) {
-            return self.commit_start(start).await;
-        }
-        let Some(retention) = replica.retention() else {
-            return Ok(());
-        };
-        let span = |end, bytes, aged_from| Span {
-            end,
-            bytes,
-            aged_from,
-        };
-        let spans: Vec<_> = match manifest {
-            _ if !tier.has_records() => Vec::new(),
-            Some(manifest) => {
-                let objects = manifest.objects_from(tier.start).iter();
-                objects
-                    .map(|it| span(it.end, it.bytes, it.aged_from))
-                    .collect()
-            }
-            None => vec![span(tier.end.offset, tier.bytes, tier.aged_from)],
-        };
-        let local_bytes = log.bytes_from(tier.end.offset).at_least;
-        let mut expired = tiering::expiry(tier.start, &spans, local_bytes, retention, now);
-        if expired.below >= tier.end.offset {
-            let local = log.expiry(retention, replica.high_watermark(), now).await;
-            let local = local.map_err(|error| error.to_string())?;
-            if local.below > expired.below {
-                let left_bytes = log.bytes_from(local.below).at_least;
-                expired.bytes += local_bytes.saturating_sub(left_bytes);
-                expired.below = local.below;
-                expired.by_size |= local.by_size;
-                expired.by_time |= local.by_time;
-            }
-        }
-        if expired.below > self.tier()?.start {
-            self.commit_start(expired.below).await?;
-            self.host.log_expiry(self.place.key, &expired);
-        }
-        Ok(())
-    }
-
     /// Commits the successor of `previous`, if an upload or anything else calls for one.
     async fn extend(&self, previous: Option<&Manifest>) -> Result<bool, String> {
         let replica = self.replica;
@@ -373,168 +301,6 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         }
         self.replica.with_tiered(|it| it.is_copy_delayed = !is_due);
         Ok(is_due)
-    }
-
-    /// Uploads the batches from `base` to `end`, which follow `last`, and adds their leader epochs to `epochs`.
-    async fn upload(
-        &self,
-        stamp: Stamp,
-        (base, end): (Offset, Offset),
-        last: Option<&Object>,
-        epochs: &mut LeaderEpochs,
-    ) -> Result<Object, String> {
-        let (replica, store, now) = (self.replica, self.host.store(), self.host.timestamp());
-        let mut object = Object {
-            stamp,
-            base,
-            end,
-            end_epoch: replica.epoch_before(end),
-            bytes: 0,
-            max_timestamp: -1,
-            aged_from: -1,
-        };
-        let mut scan = self.begin_scan(&object, std::mem::take(epochs));
-        if let Some(last) = last
-            && let Some(snapshot) = producers_after(store, &self.place, last).await?
-        {
-            scan.producers.restore(&snapshot)?;
-        }
-        let mut upload = store.upload(self.place.log_key(&object));
-        while scan.next < end {
-            let batches = self.read(scan.next, end).await?;
-            if batches.is_empty() {
-                break;
-            }
-            for piece in self.scan(&mut scan, &batches, base)? {
-                object.bytes += piece.len() as u64;
-                upload.write(piece).await?;
-            }
-            self.host.pause().await;
-        }
-        if scan.next < end && replica.log.gaps_below() < end {
-            return Err(format!("the log has no batch at offset {}", scan.next));
-        }
-        upload.finish().await?;
-        scan.producers.finish_replay(end);
-        scan.producers.producers.forget_transactions();
-        scan.meta.producers = scan.producers.encode_snapshot();
-        let key = self.place.meta_key(&object);
-        store.put(key, scan.meta.encode()).await?;
-        let times = scan.meta.ranges.iter().map(|it| it.max_timestamp);
-        object.max_timestamp = times.max().unwrap_or(-1);
-        object.aged_from = (object.max_timestamp).max(if scan.has_untimed { now.0 } else { -1 });
-        *epochs = scan.epochs;
-        Ok(object)
-    }
-
-    fn begin_scan(&self, object: &Object, epochs: LeaderEpochs) -> Scan {
-        let replayed = self.replica.replayed.borrow();
-        let transactions = replayed.producers.transactions();
-        let mut aborted = transactions.aborted_within(object.base, object.end);
-        aborted.sort_compact_by_key(|it| it.last_offset);
-        let aborted = aborted.iter();
-        Scan {
-            next: object.base,
-            meta: Meta {
-                stamp: object.stamp,
-                ranges: Vec::new(),
-                aborted: aborted
-                    .map(|it| (it.producer_id, it.first_offset, it.last_offset))
-                    .collect(),
-                producers: Vec::new(),
-            },
-            // It keeps only the producers that have not expired.
-            producers: replayed.without_producers(self.host.timestamp()),
-            epochs,
-            has_untimed: false,
-        }
-    }
-
-    /// Through the log, since the backlog may have the only copy.
-    async fn read(&self, from: Offset, end: Offset) -> Result<Bytes, String> {
-        let found = self.replica.log.read(from, READ_BYTES, end, true).await;
-        let found = found.map_err(|error| error.to_string())?;
-        let bytes = bytes_of::<D>(found.extents).await;
-        // A former leader may have been truncated meanwhile.
-        self.tier()?;
-        bytes.map_err(|error| error.to_string())
-    }
-
-    /// Checks and indexes the batches, and returns their bytes without the empty batches that compaction has left.
-    fn scan(&self, scan: &mut Scan, batches: &Bytes, base: Offset) -> Result<Vec<Bytes>, String> {
-        let log = &self.replica.log;
-        let (mut pieces, mut kept_from, mut position) = (Vec::new(), 0, 0);
-        while position < batches.len() {
-            let next = scan.next;
-            let damaged = |reason: String| {
-                log.suspect(next);
-                format!("the local batch at offset {next} is damaged: {reason}")
-            };
-            let batch = BatchView::whole(&batches[position..]);
-            let batch = batch.map_err(|fault| damaged(fault.to_string()))?;
-            // The CRC does not cover the base offset. The log start may lie inside the first batch.
-            let lowest = if next == base { Offset::ZERO } else { next };
-            if !(lowest..=next.max(log.gaps_below())).contains(&batch.base_offset())
-                || batch.last_offset() < next
-            {
-                return Err(damaged(format!("it begins at {}", batch.base_offset())));
-            }
-            scan.next = batch.last_offset().next();
-            scan.producers.replay(&batch);
-            scan.epochs
-                .assign(batch.leader_epoch(), batch.base_offset());
-            if batch.records_count() > 0 {
-                scan.meta.add(&batch, self.tiering.settings.range_bytes);
-                scan.has_untimed |= batch.max_timestamp().0 < 0;
-            } else {
-                pieces.push(batches.slice(kept_from..position));
-                kept_from = position + batch.len();
-            }
-            position += batch.len();
-        }
-        pieces.push(batches.slice(kept_from..));
-        pieces.retain(|it| !it.is_empty());
-        Ok(pieces)
-    }
-
-    fn sweep_soon(&self) {
-        let at = self.host.now() + self.tiering.settings.sweep_delay;
-        self.replica
-            .with_tiered(|it| it.sweep_at = it.sweep_at.min(at));
-    }
-
-    /// Deletes the partition's garbage, if it is time to look for any.
-    async fn sweep(&self) -> Result<(), String> {
-        let (replica, store, now) = (self.replica, self.host.store(), self.host.now());
-        if replica.with_tiered(|it| now >= it.sweep_at) != Some(true) {
-            return Ok(());
-        }
-        let settings = &self.tiering.settings;
-        let pause = settings.sweep_delay.max(settings.backoff_max);
-        replica.with_tiered(|it| it.sweep_at = now + pause);
-        let manifest = replica
-            .load_manifest(store, &self.place, self.tier()?)
-            .await?;
-        let mut listed = Vec::new();
-        for prefix in self.place.prefixes(|it| it.is_adopted) {
-            listed.extend(store.list(prefix).await?);
-        }
-        let replaced = replica.with_tiered(|it| it.replaced).flatten();
-        let spared = replaced.filter(|(_, until)| now < *until);
-        let mut garbage = Garbage::new(manifest.as_deref(), spared.map(|it| it.0));
-        for (count, it) in listed.into_iter().enumerate() {
-            garbage.consider(it.key);
-            if (count + 1).is_multiple_of(KEYS_PER_PAUSE) {
-                self.host.pause().await;
-            }
-        }
-        store.delete(garbage.deletable).await?;
-        let next_at = now.saturating_add(settings.sweep_interval);
-        replica.with_tiered(|it| {
-            it.sweep_at = spared.map_or(next_at, |(_, until)| until.min(next_at));
-            it.needs_manifest = garbage.has_uncommitted;
-        });
-        Ok(())
     }
 }
 

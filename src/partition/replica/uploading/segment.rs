@@ -1,0 +1,153 @@
+//! The upload of one closed segment: its batches are checked and indexed on their way to the store.
+
+use bytes::Bytes;
+
+use super::Step;
+use crate::base::Offset;
+use crate::base::compact::SortCompact;
+use crate::io::disk::Disk;
+use crate::partition::LeaderEpochs;
+use crate::partition::replayed::Replayed;
+use crate::partition::replica::bytes_of;
+use crate::partition::replica::tiered::producers_after;
+use crate::partition::tiering::TierHost;
+use crate::storage::{BatchView, DerivedState};
+use crate::tier::keys::Stamp;
+use crate::tier::manifest::{Meta, Object};
+use crate::tier::store::{Store, Upload};
+
+/// What the core reads and checks between two pauses.
+const READ_BYTES: u64 = 256 << 10;
+
+/// An object, as far as it is uploaded.
+struct Scan {
+    next: Offset,
+    meta: Meta,
+    producers: Replayed,
+    epochs: LeaderEpochs,
+    has_untimed: bool,
+}
+
+impl<D: Disk, H: TierHost> Step<'_, D, H> {
+    /// Uploads the batches from `base` to `end`, which follow `last`, and adds their leader epochs to `epochs`.
+    pub(super) async fn upload(
+        &self,
+        stamp: Stamp,
+        (base, end): (Offset, Offset),
+        last: Option<&Object>,
+        epochs: &mut LeaderEpochs,
+    ) -> Result<Object, String> {
+        let (replica, store, now) = (self.replica, self.host.store(), self.host.timestamp());
+        let mut object = Object {
+            stamp,
+            base,
+            end,
+            end_epoch: replica.epoch_before(end),
+            bytes: 0,
+            max_timestamp: -1,
+            aged_from: -1,
+        };
+        let mut scan = self.begin_scan(&object, std::mem::take(epochs));
+        if let Some(last) = last
+            && let Some(snapshot) = producers_after(store, &self.place, last).await?
+        {
+            scan.producers.restore(&snapshot)?;
+        }
+        let mut upload = store.upload(self.place.log_key(&object));
+        while scan.next < end {
+            let batches = self.read(scan.next, end).await?;
+            if batches.is_empty() {
+                break;
+            }
+            for piece in self.scan(&mut scan, &batches, base)? {
+                object.bytes += piece.len() as u64;
+                upload.write(piece).await?;
+            }
+            self.host.pause().await;
+        }
+        if scan.next < end && replica.log.gaps_below() < end {
+            return Err(format!("the log has no batch at offset {}", scan.next));
+        }
+        upload.finish().await?;
+        scan.producers.finish_replay(end);
+        scan.producers.producers.forget_transactions();
+        scan.meta.producers = scan.producers.encode_snapshot();
+        let key = self.place.meta_key(&object);
+        store.put(key, scan.meta.encode()).await?;
+        let times = scan.meta.ranges.iter().map(|it| it.max_timestamp);
+        object.max_timestamp = times.max().unwrap_or(-1);
+        object.aged_from = (object.max_timestamp).max(if scan.has_untimed { now.0 } else { -1 });
+        *epochs = scan.epochs;
+        Ok(object)
+    }
+
+    fn begin_scan(&self, object: &Object, epochs: LeaderEpochs) -> Scan {
+        let replayed = self.replica.replayed.borrow();
+        let transactions = replayed.producers.transactions();
+        let mut aborted = transactions.aborted_within(object.base, object.end);
+        aborted.sort_compact_by_key(|it| it.last_offset);
+        let aborted = aborted.iter();
+        Scan {
+            next: object.base,
+            meta: Meta {
+                stamp: object.stamp,
+                ranges: Vec::new(),
+                aborted: aborted
+                    .map(|it| (it.producer_id, it.first_offset, it.last_offset))
+                    .collect(),
+                producers: Vec::new(),
+            },
+            // It keeps only the producers that have not expired.
+            producers: replayed.without_producers(self.host.timestamp()),
+            epochs,
+            has_untimed: false,
+        }
+    }
+
+    /// Through the log, since the backlog may have the only copy.
+    async fn read(&self, from: Offset, end: Offset) -> Result<Bytes, String> {
+        let found = self.replica.log.read(from, READ_BYTES, end, true).await;
+        let found = found.map_err(|error| error.to_string())?;
+        let bytes = bytes_of::<D>(found.extents).await;
+        // A former leader may have been truncated meanwhile.
+        self.tier()?;
+        bytes.map_err(|error| error.to_string())
+    }
+
+    /// Checks and indexes the batches, and returns their bytes without the empty batches that compaction has left.
+    fn scan(&self, scan: &mut Scan, batches: &Bytes, base: Offset) -> Result<Vec<Bytes>, String> {
+        let log = &self.replica.log;
+        let (mut pieces, mut kept_from, mut position) = (Vec::new(), 0, 0);
+        while position < batches.len() {
+            let next = scan.next;
+            let damaged = |reason: String| {
+                log.suspect(next);
+                format!("the local batch at offset {next} is damaged: {reason}")
+            };
+            let batch = BatchView::whole(&batches[position..]);
+            let batch = batch.map_err(|fault| damaged(fault.to_string()))?;
+            // The CRC does not cover the base offset. The log start may lie inside the first batch.
+            let lowest = if next == base { Offset::ZERO } else { next };
+            if !(lowest..=next.max(log.gaps_below())).contains(&batch.base_offset())
+                || batch.last_offset() < next
+            {
+                return Err(damaged(format!("it begins at {}", batch.base_offset())));
+            }
+            scan.next = batch.last_offset().next();
+            scan.producers.replay(&batch);
+            scan.epochs
+                .assign(batch.leader_epoch(), batch.base_offset());
+            if batch.records_count() > 0 {
+                scan.meta.add(&batch, self.tiering.settings.range_bytes);
+                scan.has_untimed |= batch.max_timestamp().0 < 0;
+            } else {
+                pieces.push(batches.slice(kept_from..position));
+                kept_from = position + batch.len();
+            }
+            position += batch.len();
+        }
+        pieces.push(batches.slice(kept_from..));
+        pieces.retain(|it| !it.is_empty());
+        Ok(pieces)
+    }
+}
