@@ -11,6 +11,7 @@ mod repair;
 mod roles;
 mod settings;
 mod store;
+mod tiered;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
@@ -44,6 +45,7 @@ use crate::storage::{CoreStorage, Log};
 use failure::FailedReplicas;
 pub(super) use store::Store;
 use store::StoreList;
+use tiered::TieredKeys;
 
 pub use crate::storage::log_manager::Found;
 
@@ -82,6 +84,7 @@ struct Inner {
     incarnation: Cell<Option<Incarnation>>,
     /// Replicas that had records, and no folder at startup.
     lost: RefCell<Vec<PartitionKey>>,
+    tiered: TieredKeys,
     watchers: Watchers,
 }
 
@@ -143,6 +146,7 @@ impl Partitions {
             admission: RefCell::new(admission),
             incarnation: Cell::new(None),
             lost: RefCell::default(),
+            tiered: TieredKeys::default(),
             watchers: Watchers::default(),
         }))
     }

@@ -151,14 +151,15 @@ impl TierHost for ShardHost {
 /// Runs until the task is dropped.
 pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost>>) {
     let poll = async {
-        let (mut version, mut keys) = (None, Vec::new());
+        let partitions = shard.partitions();
         loop {
-            let image = shard.image();
-            if version.replace(image.version()) != Some(image.version()) {
-                keys = tiered_replicas(&shard, &image);
+            let keys = partitions.tiered_keys();
+            if keys.is_empty() && tiering.cache.used_bytes() == 0 {
+                partitions.tiered_key_added().await;
+                continue;
             }
-            for key in &keys {
-                if let Ok(partition) = shard.partitions().get(*key) {
+            for key in keys {
+                if let Some(partition) = partitions.get_tiered(key) {
                     tiering.poll(&partition);
                 }
                 executor::yield_if_needed().await;
@@ -169,19 +170,6 @@ pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost
     };
     let host = &tiering.host;
     zip(poll, zip(host.send_commits(), save_progress(&shard, host))).await;
-}
-
-/// Of the whole node, since partitions migrate between cores without a new image.
-fn tiered_replicas(shard: &Shard, image: &MetadataImage) -> Vec<PartitionKey> {
-    let (node, mut keys) = (shard.partitions().config().node_id, Vec::new());
-    for topic in image.topics() {
-        if is_tiered(&topic.overrides) {
-            let partitions = topic.keys().zip(&topic.partitions);
-            let own = partitions.filter(|(_, it)| it.replicas.contains(&node));
-            keys.extend(own.map(|(key, _)| key));
-        }
-    }
-    keys
 }
 
 /// Saves high watermarks and group offsets whenever they have changed.
@@ -211,8 +199,8 @@ async fn save_progress(shard: &Shard, host: &ShardHost) {
 async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress)> {
     let (cluster_id, node) = (image.cluster_id(), shard.partitions().config().node_id);
     let (mut all, mut ends) = (Vec::new(), Progress::default());
-    for key in tiered_replicas(shard, image) {
-        if let Ok(partition) = shard.partitions().get(key) {
+    for key in shard.partitions().tiered_keys() {
+        if let Some(partition) = shard.partitions().get_tiered(key) {
             let known = (key.topic_id, key.partition, partition.high_watermark());
             ends.high_watermarks.push(known);
         }

@@ -216,7 +216,7 @@ impl<D: Disk> Partition<D> {
 
     /// Leaves the rest to a task that may wait for the object store.
     fn await_restart(&self, local_start: Offset, dropped_below: Offset) -> Result<(), FetchError> {
-        if self.tier().is_some() && self.with_tiered(|_| ()).is_none() {
+        if self.tier().is_some() && !self.is_tiered() {
             return Err(failed(super::remote_reads::no_store()));
         }
         let restart = Restart {

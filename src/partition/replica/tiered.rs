@@ -110,6 +110,11 @@ impl<D: Disk> Partition<D> {
         }
     }
 
+    /// Whether the topic is tiered, and the node has a store.
+    pub(crate) fn is_tiered(&self) -> bool {
+        self.replication.state.borrow().tiered.is_some()
+    }
+
     pub(super) fn with_tiered<T>(&self, change: impl FnOnce(&mut Tiered) -> T) -> Option<T> {
         let mut replication = self.replication.state.borrow_mut();
         replication.tiered.as_deref_mut().map(change)

@@ -141,6 +141,9 @@ impl Partitions {
                 }
             }
             partition.configure_tier(tier, &image);
+            if partition.is_tiered() {
+                self.0.tiered.add(key);
+            }
             if partition
                 .follow_image(&image, config.node_id, incarnation, monotonic_now())
                 .await
