@@ -239,7 +239,8 @@ impl Partitions {
         }
         let broker = self.config();
         let mut missing = Vec::new();
-        let mut changed = Vec::new();
+        let mut changed = image.tier_commits_since(&former);
+        changed.retain(|key| self.slot(*key).is_some());
         for topic in image.topics_changed_since(&former) {
             let config = TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides);
             for (partition, assigned) in (0..).zip(&topic.partitions) {

@@ -50,6 +50,31 @@ fn an_image_tells_which_topics_changed_since_another_and_which_are_gone() {
 }
 
 #[test]
+fn a_tier_commit_changes_its_partition_and_not_its_topic() {
+    let commit = |partition, offset| {
+        let state = tiers::TierState::empty_at(crate::cluster::reports::LogEnd {
+            epoch: LeaderEpoch(0),
+            offset: crate::base::Offset(offset),
+        });
+        let states = vec![(partition, state)];
+        tiers::TierChange::Partitions { id: id(1), states }.into_entry()
+    };
+    let committed = |later: &MetadataImage, former: &MetadataImage| {
+        let keys = later.tier_commits_since(former);
+        keys.iter().map(|it| it.partition).collect::<Vec<_>>()
+    };
+    let empty = MetadataImage::empty("cluster");
+    let new = empty.with(&[created(1, "t", 3)]).unwrap();
+    let first = new.with_entries(&[commit(0, 0), commit(2, 0)]).unwrap();
+    let second = first.with_entries(&[commit(2, 5)]).unwrap();
+    assert_eq!(committed(&first, &new), [0, 2]);
+    assert_eq!(committed(&second, &first), [2]);
+    assert_eq!(second.topics_changed_since(&new).count(), 0);
+    assert!(second.tier_commits_since(&empty).is_empty());
+    assert!(empty.with_entries(&[commit(0, 0)]).is_err());
+}
+
+#[test]
 fn topics_are_found_by_name_and_by_id_until_they_are_deleted() {
     let image = MetadataImage::empty("cluster");
     let image = image

@@ -128,6 +128,31 @@ impl MetadataImage {
         }
     }
 
+    /// The partitions whose state a commit has changed. That does not count as a change of their topic, and those of
+    /// topics that did change are left out.
+    pub(crate) fn tier_commits_since(&self, former: &Self) -> Vec<PartitionKey> {
+        let mut keys = Vec::new();
+        if Arc::ptr_eq(&self.tiers, &former.tiers) {
+            return keys;
+        }
+        for (id, tier) in &self.tiers.topics {
+            let before = former.tiers.topics.get(id);
+            if before.is_some_and(|it| Arc::ptr_eq(it, tier)) {
+                continue;
+            }
+            if let Some((topic, old)) = self.topic_by_id(*id).zip(former.topic_by_id(*id))
+                && Arc::ptr_eq(topic, old)
+            {
+                for (index, state) in &tier.partitions {
+                    if before.and_then(|it| it.partitions.get(index)) != Some(state) {
+                        keys.push(topic.key(*index));
+                    }
+                }
+            }
+        }
+        keys
+    }
+
     pub(super) fn change_tiers(&mut self, change: &TierChange) -> Result<(), ApplyError> {
         match change {
             TierChange::Partitions { id, states } => {
@@ -139,6 +164,8 @@ impl MetadataImage {
                 generation,
                 origins,
             } => {
+                // The topic counts as changed, so that all its replicas hear of it.
+                self.put_topic(TopicImage::clone(&*self.existing_topic(*id)?))?;
                 let tier = self.topic_tier_mut(*id)?;
                 (tier.generation, tier.origins) = (*generation, origins.clone());
             }
@@ -151,9 +178,8 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// The topic counts as changed, so that its replicas hear of it.
     fn topic_tier_mut(&mut self, id: TopicId) -> Result<&mut TopicTier, ApplyError> {
-        self.put_topic(TopicImage::clone(&*self.existing_topic(id)?))?;
+        self.existing_topic(id)?;
         let topics = &mut Arc::make_mut(&mut self.tiers).topics;
         Ok(Arc::make_mut(topics.entry(id).or_default()))
     }
