@@ -12,7 +12,7 @@ use super::NodeError;
 use crate::admin::AdminState;
 use crate::base::{TimestampMs, TopicId};
 use crate::cluster::controller::tiers::TierRequest;
-use crate::cluster::image::tiers::Purge;
+use crate::cluster::image::tiers::{Purge, Tiers};
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::BrokerConfig;
 use crate::config::tier::{INTERNAL_TOPICS, URL, is_tiered};
@@ -78,16 +78,27 @@ pub(super) async fn keep_up(link: TierLink, state: AdminState) {
 }
 
 async fn follow_rates(bucket: &Bucket, state: &AdminState) {
-    let mut version = None;
+    let mut former: Option<Arc<MetadataImage>> = None;
     loop {
-        let current = Some(state.image().version());
-        if std::mem::replace(&mut version, current) != current
+        let (changed, image) = (state.changed(), state.image());
+        if former.is_none_or(|it| !image.has_broker_configs_of(&it))
             && let Some(config) = state.config()
         {
             let tuning = config.tier_tuning();
             bucket.set_rates(tuning.copy_bytes_per_second, tuning.fetch_bytes_per_second);
         }
-        sleep(TICK / 4).await;
+        former = Some(image);
+        changed.await;
+    }
+}
+
+async fn wait_until(state: &AdminState, holds: fn(&Tiers) -> bool) {
+    loop {
+        let changed = state.changed();
+        if holds(state.image().tiers()) {
+            return;
+        }
+        changed.await;
     }
 }
 
@@ -104,21 +115,26 @@ fn image_in_charge(state: &AdminState) -> Option<Arc<MetadataImage>> {
 async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
     /// A write of the node that was in charge before may arrive for so long.
     const REPEAT_AFTER: Duration = Duration::from_secs(120);
-    let (mut saved, mut version, mut repeat_at) = (None, None, None);
+    let (mut saved, mut repeat_at) = (None::<(Catalog, Arc<MetadataImage>)>, None);
     loop {
+        if saved.is_none() {
+            wait_until(state, |it| !it.topics.is_empty() || !it.purges.is_empty()).await;
+        }
         sleep(TICK).await;
-        let Some((image, config)) = image_in_charge(state).zip(state.config()) else {
-            (saved, version) = (None, None);
+        let Some(image) = image_in_charge(state) else {
+            saved = None;
             continue;
         };
-        let tiers = image.tiers();
-        let is_unused = tiers.topics.is_empty() && tiers.purges.is_empty() && saved.is_none();
         let must_repeat = repeat_at.is_some_and(|at| Instant::now() >= at);
-        if is_unused || (version == Some(image.version()) && !must_repeat) {
+        let valid = saved.as_ref().filter(|_| !must_repeat);
+        if valid.is_some_and(|(_, former)| image.has_catalog_of(former)) {
             continue;
         }
+        let Some(config) = state.config() else {
+            continue;
+        };
         let current = catalog_of(&image, &config);
-        if saved.as_ref() != Some(&current) || must_repeat {
+        if valid.is_none_or(|(catalog, _)| *catalog != current) {
             let bytes = catalog::encode(&current, TimestampMs::now().0);
             let key = catalog::catalog_key(image.cluster_id());
             if bucket.put(key, bytes).await.is_err() {
@@ -130,7 +146,7 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
             None => Some(Instant::now() + REPEAT_AFTER),
             Some(_) => repeat_at.filter(|_| !must_repeat),
         };
-        (saved, version) = (Some(current), Some(image.version()));
+        saved = Some((current, image));
     }
 }
 
@@ -183,6 +199,7 @@ async fn purge(link: &TierLink, state: &AdminState) {
     // When each was first emptied, and how often.
     let mut emptied = BTreeMap::<(TopicId, u32), (Instant, usize)>::new();
     loop {
+        wait_until(state, |it| !it.purges.is_empty()).await;
         sleep(TICK).await;
         let Some(image) = image_in_charge(state) else {
             continue;

@@ -70,6 +70,8 @@ fn a_tier_commit_changes_its_partition_and_not_its_topic() {
     assert_eq!(committed(&first, &new), [0, 2]);
     assert_eq!(committed(&second, &first), [2]);
     assert_eq!(second.topics_changed_since(&new).count(), 0);
+    assert!(second.has_catalog_of(&new));
+    assert!(!new.has_catalog_of(&empty));
     assert!(second.tier_commits_since(&empty).is_empty());
     assert!(empty.with_entries(&[commit(0, 0)]).is_err());
 }

@@ -153,6 +153,20 @@ impl MetadataImage {
         keys
     }
 
+    pub(crate) fn has_broker_configs_of(&self, other: &Self) -> bool {
+        self.broker_overrides == other.broker_overrides
+            && self.broker_default_overrides == other.broker_default_overrides
+    }
+
+    /// Whether all that a [`crate::tier::catalog::Catalog`] is made from is unchanged. It walks no topics.
+    pub(crate) fn has_catalog_of(&self, former: &Self) -> bool {
+        Arc::ptr_eq(&self.topics_by_name, &former.topics_by_name)
+            && Arc::ptr_eq(&self.group_overrides, &former.group_overrides)
+            && self.security.is_clone_of(&former.security)
+            && self.next_producer_id == former.next_producer_id
+            && self.has_broker_configs_of(former)
+    }
+
     pub(super) fn change_tiers(&mut self, change: &TierChange) -> Result<(), ApplyError> {
         match change {
             TierChange::Partitions { id, states } => {
