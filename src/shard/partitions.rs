@@ -242,6 +242,7 @@ impl Partitions {
         let mut changed = image.tier_commits_since(&former);
         changed.retain(|key| self.slot(*key).is_some());
         for topic in image.topics_changed_since(&former) {
+            tiered::log_missing_store(&broker, topic);
             let config = TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides);
             for (partition, assigned) in (0..).zip(&topic.partitions) {
                 let key = PartitionKey {

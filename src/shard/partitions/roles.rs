@@ -1,6 +1,6 @@
 //! Gives the replicas of this shard their roles.
 
-use tracing::{error, warn};
+use tracing::warn;
 
 use super::{Partitions, Store};
 use crate::storage::lost;
@@ -9,15 +9,11 @@ use crate::base::time::monotonic_now;
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::Incarnation;
 
-use crate::config::tier::is_tiered;
 use crate::io::executor;
-use crate::observability::rate_limit::RateLimit;
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::ReplicaId;
 use crate::partition::{Partition, PartitionSetup};
 use crate::shard::messages::{PartitionKey, ShardDisk};
-
-static WITHOUT_STORE: RateLimit<3, 30> = RateLimit::new();
 
 impl Partitions {
     /// To be called before the first image is applied.
@@ -131,14 +127,6 @@ impl Partitions {
             if topic_id.replace(key.topic_id) != Some(key.topic_id) {
                 let topic = image.topic_by_id(key.topic_id);
                 tier = topic.and_then(|it| config.tier_config(&it.overrides));
-                if let Some(topic) = topic.filter(|it| tier.is_none() && is_tiered(&it.overrides))
-                    && WITHOUT_STORE.allows()
-                {
-                    error!(
-                        topic = &*topic.name,
-                        "the topic is tiered, and this node has no object store, so it can neither upload nor read remote records; set ringmain.tier.url and restart it"
-                    );
-                }
             }
             partition.configure_tier(tier, &image);
             if partition.is_tiered() {

@@ -4,8 +4,14 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use tracing::error;
+
 use super::Partitions;
+use crate::cluster::TopicImage;
+use crate::config::BrokerConfig;
+use crate::config::tier::is_tiered;
 use crate::io::local::{Notified, Notify};
+use crate::observability::rate_limit::RateLimit;
 use crate::partition::Partition;
 use crate::shard::messages::{PartitionKey, ShardDisk};
 
@@ -43,5 +49,20 @@ impl Partitions {
             self.0.tiered.keys.borrow_mut().remove(&key);
         }
         partition
+    }
+}
+
+/// A running node learns of the topic only once it exists. It matters without a replica too: the node may be the one
+/// to save the catalog.
+pub(super) fn log_missing_store(config: &BrokerConfig, topic: &TopicImage) {
+    static LIMIT: RateLimit<3, 30> = RateLimit::new();
+    if is_tiered(&topic.overrides)
+        && config.tier_config(&topic.overrides).is_none()
+        && LIMIT.allows()
+    {
+        error!(
+            topic = &*topic.name,
+            "the topic is tiered, and this node has no object store, so it can neither upload nor read remote records; set ringmain.tier.url and restart it"
+        );
     }
 }
