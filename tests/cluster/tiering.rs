@@ -427,6 +427,7 @@ fn a_cluster_comes_back_from_its_store_alone() {
     cluster.revive();
     let again = cluster.json("tier restore t");
     assert_eq!(again["topics"][0]["outcome"], "already_restored");
+    assert_eq!(again["topics"][0]["partitions"][0]["end_offset"], 27);
 
     cluster.run("topic delete-records t --before 36 --yes");
     wait_equal("only the former objects", 3, || store.logs().len());

@@ -254,10 +254,9 @@ impl<S: Store> Restore<'_, S> {
         let offsets: Vec<_> = offsets.collect();
         let mut partitions = Vec::new();
         for index in (0..saved.partition_count).filter(|_| saved.is_tiered) {
-            // The former cluster's manifests may be gone by now.
-            let state = match self.adopted_state(name, index) {
-                Some(state) => Some(state),
-                None => self.newest_state(saved, index, report).await?,
+            let state = match outcome {
+                Outcome::AlreadyRestored => self.restored_state(name, index).await?,
+                _ => self.newest_state(saved, index, report).await?,
             };
             restored.states.extend(state.map(|it| (index, it)));
             let end = state.map_or(Offset::ZERO, |it| it.end.offset);
@@ -294,10 +293,31 @@ impl<S: Store> Restore<'_, S> {
         })
     }
 
-    fn adopted_state(&self, topic: &str, partition: i32) -> Option<TierState> {
-        let key = self.image.topic(topic)?.key(partition);
-        let is_adopted = self.image.tier_place(key).origins.last()?.is_adopted;
-        self.image.tier(key).filter(|_| is_adopted)
+    /// What an earlier run has restored, and is still kept. The former cluster's manifests may have grown or gone
+    /// since, and the topic's own uploads are other records than those that were lost.
+    async fn restored_state(
+        &self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Option<TierState>, TierError> {
+        let Some(key) = self.image.topic(topic).map(|it| it.key(partition)) else {
+            return Ok(None);
+        };
+        let (place, mut state) = (self.image.tier_place(key), self.image.tier(key));
+        if let Some(state) = &mut state
+            && state.manifest.is_some_and(|it| it.generation == place.generation)
+            // The image's may have been replaced during this run.
+            && let Some((manifest, _)) = newest_manifest(self.store, &place).await?
+        {
+            (state.end.offset, state.bytes) = (state.start, 0);
+            for object in manifest.objects_from(state.start) {
+                if object.stamp.generation != place.generation {
+                    (state.end.epoch, state.end.offset) = (object.end_epoch, object.end);
+                    state.bytes = state.bytes.saturating_add(object.bytes);
+                }
+            }
+        }
+        Ok(state)
     }
 
     /// Without the states of its partitions.
