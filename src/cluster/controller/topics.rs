@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::base::compact::CollectCompact;
 use crate::base::limits::TOPIC_NAME_CHARS_MAX;
 use crate::base::{NodeId, TopicId};
+use crate::config::tier;
 use crate::protocol::METADATA_TOPIC;
 
 use super::super::image::{MetadataImage, Overrides, PartitionImage};
@@ -177,6 +178,8 @@ fn create_topic(
         )));
     }
     let overrides = overrides_of(topic, context)?;
+    tier::check_change(&topic.name, &Overrides::new(), &overrides)
+        .map_err(|reason| ControllerErrorKind::InvalidConfig.with(reason))?;
     let id = loop {
         let id = (context.new_topic_id)();
         if image.topic_by_id(id).is_none() {
