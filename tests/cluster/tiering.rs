@@ -515,6 +515,8 @@ fn a_store_of_the_first_format_is_restored() {
     assert!(tar.status().unwrap().success());
     let refusal = failure_of(&cluster, "tier restore t --as __consumer_offsets");
     assert!(refusal.contains("cannot be tiered"), "{refusal}");
+    let refusal = failure_of(&cluster, "tier restore t --replication-factor 3 --dry-run");
+    assert!(refusal.contains("replication factor of 3"), "{refusal}");
     let report = cluster.json("tier restore --all");
     assert_eq!(report["acls_and_quotas"], 2, "{report}");
     assert_eq!(report["group_configs"], 1, "{report}");

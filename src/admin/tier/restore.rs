@@ -7,7 +7,9 @@ use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::base::text::printable;
 use crate::base::{Offset, ProducerId};
 use crate::cluster::controller::tiers::{RestoredTopic, TierRequest};
-use crate::cluster::controller::{ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX};
+use crate::cluster::controller::{
+    Command, ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply,
+};
 use crate::cluster::image::tiers::TierState;
 use crate::cluster::reports::LogEnd;
 use crate::cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
@@ -270,9 +272,8 @@ impl<S: Store> Restore<'_, S> {
             });
         }
         let replication_factor = restored.topic.replication_factor;
-        if outcome != Outcome::AlreadyRestored && !self.request.dry_run {
-            let request = TierRequest::Restore(Box::new(restored));
-            self.control.change_tiers(request).await?;
+        if outcome != Outcome::AlreadyRestored {
+            self.create(restored).await?;
         }
         for (group, (partition, offset)) in offsets {
             if let Some(it) = partitions.get(partition as usize) {
@@ -291,6 +292,24 @@ impl<S: Store> Restore<'_, S> {
             replication_factor,
             partitions,
         })
+    }
+
+    /// A dry run only has the controller check the topic's name, configs and replicas.
+    async fn create(&self, restored: RestoredTopic) -> Result<(), ControllerError> {
+        if !self.request.dry_run {
+            let request = TierRequest::Restore(Box::new(restored));
+            return self.control.change_tiers(request).await;
+        }
+        let check = Command::CreateTopics {
+            topics: vec![restored.topic],
+            validate_only: true,
+        };
+        match self.control.submit(check).await? {
+            Reply::TopicsCreated(results) => {
+                results.into_iter().try_for_each(|it| it.result.map(drop))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// What an earlier run has restored, and is still kept. The former cluster's manifests may have grown or gone
