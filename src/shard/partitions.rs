@@ -11,6 +11,7 @@ mod repair;
 mod roles;
 mod settings;
 mod store;
+mod tiered;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
@@ -44,6 +45,7 @@ use crate::storage::{CoreStorage, Log};
 use failure::FailedReplicas;
 pub(super) use store::Store;
 use store::StoreList;
+use tiered::TieredKeys;
 
 pub use crate::storage::log_manager::Found;
 
@@ -82,6 +84,7 @@ struct Inner {
     incarnation: Cell<Option<Incarnation>>,
     /// Replicas that had records, and no folder at startup.
     lost: RefCell<Vec<PartitionKey>>,
+    tiered: TieredKeys,
     watchers: Watchers,
 }
 
@@ -143,6 +146,7 @@ impl Partitions {
             admission: RefCell::new(admission),
             incarnation: Cell::new(None),
             lost: RefCell::default(),
+            tiered: TieredKeys::default(),
             watchers: Watchers::default(),
         }))
     }
@@ -235,8 +239,10 @@ impl Partitions {
         }
         let broker = self.config();
         let mut missing = Vec::new();
-        let mut changed = Vec::new();
+        let mut changed = image.tier_commits_since(&former);
+        changed.retain(|key| self.slot(*key).is_some());
         for topic in image.topics_changed_since(&former) {
+            tiered::log_missing_store(&broker, topic);
             let config = TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides);
             for (partition, assigned) in (0..).zip(&topic.partitions) {
                 let key = PartitionKey {

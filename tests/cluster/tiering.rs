@@ -427,6 +427,7 @@ fn a_cluster_comes_back_from_its_store_alone() {
     cluster.revive();
     let again = cluster.json("tier restore t");
     assert_eq!(again["topics"][0]["outcome"], "already_restored");
+    assert_eq!(again["topics"][0]["partitions"][0]["end_offset"], 27);
 
     cluster.run("topic delete-records t --before 36 --yes");
     wait_equal("only the former objects", 3, || store.logs().len());
@@ -512,6 +513,10 @@ fn a_store_of_the_first_format_is_restored() {
     let mut tar = Command::new("tar");
     tar.args(["-xzf", fixture, "-C"]).arg(store.root());
     assert!(tar.status().unwrap().success());
+    let refusal = failure_of(&cluster, "tier restore t --as __consumer_offsets");
+    assert!(refusal.contains("cannot be tiered"), "{refusal}");
+    let refusal = failure_of(&cluster, "tier restore t --replication-factor 3 --dry-run");
+    assert!(refusal.contains("replication factor of 3"), "{refusal}");
     let report = cluster.json("tier restore --all");
     assert_eq!(report["acls_and_quotas"], 2, "{report}");
     assert_eq!(report["group_configs"], 1, "{report}");

@@ -7,7 +7,9 @@ use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::base::text::printable;
 use crate::base::{Offset, ProducerId};
 use crate::cluster::controller::tiers::{RestoredTopic, TierRequest};
-use crate::cluster::controller::{ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX};
+use crate::cluster::controller::{
+    Command, ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply,
+};
 use crate::cluster::image::tiers::TierState;
 use crate::cluster::reports::LogEnd;
 use crate::cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
@@ -254,10 +256,9 @@ impl<S: Store> Restore<'_, S> {
         let offsets: Vec<_> = offsets.collect();
         let mut partitions = Vec::new();
         for index in (0..saved.partition_count).filter(|_| saved.is_tiered) {
-            // The former cluster's manifests may be gone by now.
-            let state = match self.adopted_state(name, index) {
-                Some(state) => Some(state),
-                None => self.newest_state(saved, index, report).await?,
+            let state = match outcome {
+                Outcome::AlreadyRestored => self.restored_state(name, index).await?,
+                _ => self.newest_state(saved, index, report).await?,
             };
             restored.states.extend(state.map(|it| (index, it)));
             let end = state.map_or(Offset::ZERO, |it| it.end.offset);
@@ -271,9 +272,8 @@ impl<S: Store> Restore<'_, S> {
             });
         }
         let replication_factor = restored.topic.replication_factor;
-        if outcome != Outcome::AlreadyRestored && !self.request.dry_run {
-            let request = TierRequest::Restore(Box::new(restored));
-            self.control.change_tiers(request).await?;
+        if outcome != Outcome::AlreadyRestored {
+            self.create(restored).await?;
         }
         for (group, (partition, offset)) in offsets {
             if let Some(it) = partitions.get(partition as usize) {
@@ -294,10 +294,49 @@ impl<S: Store> Restore<'_, S> {
         })
     }
 
-    fn adopted_state(&self, topic: &str, partition: i32) -> Option<TierState> {
-        let key = self.image.topic(topic)?.key(partition);
-        let is_adopted = self.image.tier_place(key).origins.last()?.is_adopted;
-        self.image.tier(key).filter(|_| is_adopted)
+    /// A dry run only has the controller check the topic's name, configs and replicas.
+    async fn create(&self, restored: RestoredTopic) -> Result<(), ControllerError> {
+        if !self.request.dry_run {
+            let request = TierRequest::Restore(Box::new(restored));
+            return self.control.change_tiers(request).await;
+        }
+        let check = Command::CreateTopics {
+            topics: vec![restored.topic],
+            validate_only: true,
+        };
+        match self.control.submit(check).await? {
+            Reply::TopicsCreated(results) => {
+                results.into_iter().try_for_each(|it| it.result.map(drop))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// What an earlier run has restored, and is still kept. The former cluster's manifests may have grown or gone
+    /// since, and the topic's own uploads are other records than those that were lost.
+    async fn restored_state(
+        &self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Option<TierState>, TierError> {
+        let Some(key) = self.image.topic(topic).map(|it| it.key(partition)) else {
+            return Ok(None);
+        };
+        let (place, mut state) = (self.image.tier_place(key), self.image.tier(key));
+        if let Some(state) = &mut state
+            && state.manifest.is_some_and(|it| it.generation == place.generation)
+            // The image's may have been replaced during this run.
+            && let Some((manifest, _)) = newest_manifest(self.store, &place).await?
+        {
+            (state.end.offset, state.bytes) = (state.start, 0);
+            for object in manifest.objects_from(state.start) {
+                if object.stamp.generation != place.generation {
+                    (state.end.epoch, state.end.offset) = (object.end_epoch, object.end);
+                    state.bytes = state.bytes.saturating_add(object.bytes);
+                }
+            }
+        }
+        Ok(state)
     }
 
     /// Without the states of its partitions.
