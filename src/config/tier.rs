@@ -335,7 +335,7 @@ pub(super) fn check_topic(defaults: &TopicDefaults, entries: &Entries) -> Result
         return Err("Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.".to_owned());
     }
     for unit in ["bytes", "ms"] {
-        let total = reader.integer(&format!("retention.{unit}")).max(-1);
+        let total = reader.integer(&format!("retention.{unit}"));
         let local = reader.integer(&format!("local.retention.{unit}"));
         let invalid = format!("Invalid value {local} for configuration local.retention.{unit}");
         if total >= 0 && local == -1 {
@@ -432,6 +432,10 @@ mod tests {
             ),
             (
                 "remote.log.copy.disable=true local.retention.ms=1",
+                Some("identical"),
+            ),
+            (
+                "remote.log.copy.disable=true retention.bytes=-5 local.retention.bytes=-1",
                 Some("identical"),
             ),
             (

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::base::compact::CollectCompact;
 use crate::base::limits::TOPIC_NAME_CHARS_MAX;
 use crate::base::{NodeId, TopicId};
+use crate::config::tier;
 use crate::protocol::METADATA_TOPIC;
 
 use super::super::image::{MetadataImage, Overrides, PartitionImage};
@@ -237,6 +238,7 @@ fn overrides_of(
         .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
         .collect_compact();
     (context.validate_topic_configs)(&overrides)
+        .and_then(|()| tier::check_change(&topic.name, &Overrides::new(), &overrides))
         .map_err(|message| ControllerErrorKind::InvalidConfig.with(message))?;
     Ok(overrides)
 }

@@ -138,6 +138,14 @@ fn creation_is_refused_as_kafka_refuses_it() {
             "Nobody may create",
         ),
         (
+            NewTopic {
+                name: "__consumer_offsets".into(),
+                ..configured(&[("remote.storage.enable", Some("true"))])
+            },
+            Kind::InvalidConfig,
+            "cannot be tiered",
+        ),
+        (
             sized(0, 1),
             Kind::InvalidPartitions,
             "invalid non-positive value",
