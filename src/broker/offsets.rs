@@ -21,7 +21,7 @@ use super::fetch::DEBUGGING_REPLICA_ID;
 use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::base::{LeaderEpoch, Offset};
-use crate::partition::list_offsets::is_search;
+use crate::partition::list_offsets::{is_earliest, is_search};
 use crate::partition::state::Isolation;
 use crate::partition::{ListedOffset, PartitionError};
 use crate::shard::calls::PartitionCall;
@@ -142,6 +142,25 @@ async fn find_offsets(
         let found = ask(broker, SearchTiers(timeout), &searches).await;
         for ((answer, found), search) in answers.iter_mut().zip(found).zip(&searches) {
             if search.is_some() {
+                *answer = found;
+            }
+        }
+    }
+    // The leader epoch of a remote log start is in the manifest, which a new leader may not have read yet.
+    for (question, answer) in questions.iter_mut().zip(&answers) {
+        let lacks_epoch = matches!(answer, Ok(Some(it)) if it.leader_epoch == LeaderEpoch::UNKNOWN);
+        *question = question.filter(|it| {
+            lacks_epoch
+                && it.version >= 4
+                && is_earliest(it.timestamp)
+                && image.tier(it.key).is_some()
+        });
+    }
+    if questions.iter().any(Option::is_some) {
+        let wait = broker.config().remote_fetch_wait();
+        let found = ask(broker, SearchTiers(wait), &questions).await;
+        for (answer, found) in answers.iter_mut().zip(found) {
+            if found.is_ok() {
                 *answer = found;
             }
         }

@@ -57,6 +57,10 @@ pub(crate) fn is_search(timestamp: i64) -> bool {
     timestamp >= 0 || timestamp == MAX_TIMESTAMP.0
 }
 
+pub(crate) fn is_earliest(timestamp: i64) -> bool {
+    timestamp == EARLIEST.0
+}
+
 /// Plans the answer; a search is of the local log. With [`Isolation::LogEnd`] a follower answers too, for its own log.
 ///
 /// # Errors

@@ -56,7 +56,7 @@ impl PartitionCall for ListOffsets {
     }
 }
 
-/// [`ListOffsets`] by time, for tiered partitions. The reply is `None` if the object store takes longer than this.
+/// [`ListOffsets`] where it needs the object store. The reply to a search is `None` if that takes longer than this.
 #[derive(Clone)]
 pub(crate) struct SearchTiers(pub Duration);
 

@@ -314,6 +314,7 @@ fn an_outage_loses_nothing(new_store: NewStore) {
         found.topics[0].partitions[0].error_code,
         code::REQUEST_TIMED_OUT
     );
+    assert_eq!(listed(&cluster[1], EARLIEST), Ok((0, -1)));
     assert_eq!(bases(&read(&cluster[1], 90, 111)), every_batch(90, 111));
     wait_until("the lag", || {
         cluster[1].metric("tier_upload_lag_bytes") > 1e6
@@ -321,6 +322,17 @@ fn an_outage_loses_nothing(new_store: NewStore) {
     store.resume();
     wait_local_start(&cluster, 108);
     assert_eq!(bases(&read(&cluster[1], 0, 111)), every_batch(0, 111));
+
+    // With a store, the first answer after a restart has the leader epoch.
+    cluster[1].kill();
+    cluster[1].set("remote.fetch.max.wait.ms", "60000");
+    cluster[1].start();
+    let mut earliest = None;
+    wait_until("the log start", || {
+        earliest = listed(&cluster[1], EARLIEST).ok();
+        earliest.is_some()
+    });
+    assert_eq!(earliest, Some((0, 0)));
 }
 
 #[test]

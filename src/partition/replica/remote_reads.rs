@@ -203,7 +203,25 @@ impl<D: Disk> Partition<D> {
         epochs
     }
 
-    /// Answers ListOffsets for a time or the greatest timestamp. `None` if the store has not responded by `deadline`.
+    /// Until the leader epochs of all remote records are in memory, or loading them has failed.
+    async fn wait_for_epochs<H: TierHost>(&self, cache: &Cache<H>, deadline: Duration) {
+        let Some(place) = self.with_tiered(|it| Arc::clone(&it.place)) else {
+            return;
+        };
+        let settled = cache.wait(deadline, || {
+            let last = self.log_start().plus(-1);
+            let is_loading = self.is_remote(last)
+                && self
+                    .cached_manifest(cache, &place, last)
+                    .is_ok_and(|found| found.is_none_or(|it| it.end <= last));
+            Ok((!is_loading).then(|| Arc::new(())))
+        });
+        // The log start is known without the store, and consumers need it during an outage too.
+        let _ = settled.await;
+    }
+
+    /// Answers ListOffsets for a time, the greatest timestamp or the log start. If the store has not responded by
+    /// `deadline`, a search gives `None`, and the log start lacks its leader epoch.
     pub(crate) async fn search_tiers<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
@@ -216,6 +234,13 @@ impl<D: Disk> Partition<D> {
             leader_epoch,
             isolation,
         } = request;
+        if list_offsets::is_earliest(timestamp) {
+            if let Some(tiering) = tiering {
+                self.wait_for_epochs(&tiering.cache, deadline).await;
+            }
+            let listed = self.list_offset(timestamp, version, leader_epoch, isolation);
+            return listed.await.map(Some);
+        }
         loop {
             let starts = (self.earliest_offset(), self.log_start());
             let local = self.list_offset(timestamp, version, leader_epoch, isolation);
