@@ -31,6 +31,13 @@
       <artifactId>connect-api</artifactId>
       <version>${kafka.version}</version>
     </dependency>
+    <!-- LocalTieredStorage, with which Kafka tiers to a directory. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-storage</artifactId>
+      <version>${kafka.version}</version>
+      <classifier>test-fixtures</classifier>
+    </dependency>
     <!-- The example connectors, whose 4.4.0 could not be resolved. AppInfoParser.java lets them run. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
