@@ -240,6 +240,7 @@ fn overrides_of(
         .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
         .collect_compact();
     (context.validate_topic_configs)(&overrides)
+        .and_then(|()| tier::check_change(&topic.name, &Overrides::new(), &overrides))
         .map_err(|message| ControllerErrorKind::InvalidConfig.with(message))?;
     Ok(overrides)
 }
