@@ -75,6 +75,12 @@ pub(crate) struct AcquiredRange {
     pub delivery_count: i16,
 }
 
+impl AcquiredRange {
+    pub fn count(&self) -> i64 {
+        self.last.0 - self.first.0 + 1
+    }
+}
+
 impl ShareRequest {
     pub fn decode(body: &[u8], api: ApiKey, version: i16) -> Result<Self, WireError> {
         let reader = &mut Reader::new(body);

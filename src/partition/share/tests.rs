@@ -242,6 +242,24 @@ fn a_load_delivers_exactly_the_unfinished_records_of_a_batch_and_a_full_window()
 }
 
 #[test]
+fn records_that_keep_failing_are_delivered_in_smaller_groups_and_at_last_alone() {
+    let config = ShareConfig::with(&[]);
+    let log = [span(0, 3, true), span(3, 8, true)];
+    let mut window = Window::load(&Snapshot::at(Offset::ZERO), Offset(8));
+    let mut deliveries = Vec::new();
+    while window.start() < Offset(8) {
+        let got = fetch(&mut window, &log, demand(0, 99, false), 0, &config);
+        let (first, last) = (got[0].0, got[got.len() - 1].0);
+        acknowledge(&mut window, &[range(first, last, Release)], &config).unwrap();
+        deliveries.push((first, last, got[0].1));
+    }
+    let alone = |first: i64| (first..first + 4).map(|it| (it, it, 5));
+    let expected = [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4)].into_iter();
+    let expected = expected.chain(alone(0)).chain([(4, 7, 4)]).chain(alone(4));
+    assert_eq!(deliveries, expected.collect::<Vec<_>>());
+}
+
+#[test]
 fn one_bad_range_changes_nothing() {
     let config = ShareConfig {
         allows_renewal: false,

@@ -28,6 +28,8 @@ struct Run {
     end: Offset,
     state: State,
     delivery_count: i16,
+    /// How many records their first delivery had.
+    first_delivery_size: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +84,16 @@ impl Run {
         matches!(self.state, State::Acquired { holder, .. } if holder == member)
     }
 
+    /// How many of these records one delivery may have, once they have failed often. As in Kafka, it halves with each
+    /// attempt and the last one is alone, so that a record that crashes its consumer is archived without its neighbours.
+    fn redelivery_limit(&self, config: &ShareConfig) -> Option<i64> {
+        let threshold = (config.deliveries_max - config.deliveries_max / 2).max(2);
+        let halvings = u32::try_from(self.delivery_count - threshold).ok()? + 1;
+        let size = self.first_delivery_size.checked_shr(halvings).unwrap_or(0);
+        let is_last = self.delivery_count >= config.deliveries_max - 1;
+        Some(if is_last { 1 } else { size.max(1).into() })
+    }
+
     fn give_up(&mut self, cause: Cause, config: &ShareConfig) {
         self.state = match config.dead_letters {
             Some(_) => State::Archiving(cause),
@@ -125,6 +137,7 @@ impl Window {
                 end,
                 state,
                 delivery_count,
+                first_delivery_size: stored.length.try_into().unwrap_or(u32::MAX),
             }));
         }
         window.normalize();
@@ -192,8 +205,9 @@ impl Window {
         config: &ShareConfig,
     ) -> Vec<AcquiredRange> {
         let (mut acquired, mut left) = (Vec::<AcquiredRange>::new(), demand.records_max);
-        let mut position = from;
-        for batch in batches {
+        let (mut position, mut is_exact, mut is_limited) = (from, demand.is_exact, false);
+        let lock = locked(demand.holder, now, config);
+        'batches: for batch in batches {
             if left <= 0 || position > self.end() {
                 break;
             }
@@ -208,12 +222,22 @@ impl Window {
                 start: mut index, ..
             } = self.isolate(first..end);
             while let Some(&run) = self.runs.get(index).filter(|it| it.first < end) {
-                if run.state == State::Available && (left > 0 || !demand.is_exact) {
-                    if demand.is_exact {
+                if run.state == State::Available && (left > 0 || !is_exact) {
+                    let limit = run.redelivery_limit(config);
+                    let former_count = acquired.last().map(|it| it.delivery_count - 1);
+                    if former_count.is_some_and(|it| it != run.delivery_count)
+                        && (is_limited || limit.is_some())
+                    {
+                        break 'batches;
+                    }
+                    if let Some(limit) = limit.filter(|_| !is_limited) {
+                        (left, is_exact, is_limited) = (left.min(limit), true, true);
+                    }
+                    if is_exact {
                         self.split(run.first.plus(left));
                     }
                     let run = &mut self.runs[index];
-                    run.state = locked(demand.holder, now, config);
+                    run.state = lock;
                     run.delivery_count = run.delivery_count.saturating_add(1);
                     left -= run.len() as i64;
                     self.counts.delivered += run.len();
@@ -234,6 +258,12 @@ impl Window {
                     }
                 }
                 index += 1;
+            }
+        }
+        let size = acquired.iter().map(AcquiredRange::count).sum::<i64>();
+        for run in &mut self.runs {
+            if (run.state, run.delivery_count) == (lock, 1) {
+                run.first_delivery_size = size.try_into().unwrap_or(u32::MAX);
             }
         }
         self.normalize();
@@ -383,6 +413,7 @@ impl Window {
                 end,
                 state: State::Available,
                 delivery_count: 0,
+                first_delivery_size: 0,
             });
         }
     }
@@ -412,6 +443,7 @@ impl Window {
                 && (run.state == State::Finished || run.delivery_count == next.delivery_count);
             if is_same {
                 run.end = next.end;
+                run.first_delivery_size = run.first_delivery_size.max(next.first_delivery_size);
             }
             is_same
         });

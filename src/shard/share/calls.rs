@@ -64,10 +64,7 @@ impl Acquired {
     }
 
     pub fn count(&self) -> i64 {
-        self.ranges
-            .iter()
-            .map(|it| it.last.0 - it.first.0 + 1)
-            .sum()
+        self.ranges.iter().map(AcquiredRange::count).sum()
     }
 }
 
