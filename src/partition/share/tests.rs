@@ -148,12 +148,13 @@ proptest! {
                     // The lowest available records, and never none if the first of them is within the window.
                     prop_assert!(got.iter().map(|it| it.0).eq(expected.iter().copied().take(got.len())));
                     let is_due = expected.first().is_some_and(|it| *it < window.start().0 + locks_max);
-                    prop_assert_eq!(!got.is_empty(), is_due);
+                    prop_assert!(!is_due || !got.is_empty());
                     prop_assert!(!is_exact || got.len() as i64 <= records_max);
                     for (offset, count) in got {
                         let held = (Record::Held { by: member, until: now + LOCK_SECONDS }, count);
                         prop_assert_eq!(model.0.insert(offset, held), Some((Record::Available, count - 1)));
-                        prop_assert!(offset < window.start().0 + locks_max);
+                        let batch = log.iter().find(|it| it.offsets.contains(&Offset(offset))).unwrap();
+                        prop_assert!(batch.offsets.start.0 < window.start().0 + locks_max);
                     }
                 }
                 Step::Acknowledge(member, nth, length, kind) => {
@@ -234,7 +235,7 @@ fn a_load_delivers_exactly_the_unfinished_records_of_a_batch_and_a_full_window()
     let got = fetch(
         &mut window,
         &[span(0, 10, true), span(10, 20, true)],
-        demand(1, 99, false),
+        demand(1, 99, true),
         0,
         &config,
     );
@@ -257,6 +258,17 @@ fn records_that_keep_failing_are_delivered_in_smaller_groups_and_at_last_alone()
     let expected = [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4)].into_iter();
     let expected = expected.chain(alone(0)).chain([(4, 7, 4)]).chain(alone(4));
     assert_eq!(deliveries, expected.collect::<Vec<_>>());
+}
+
+#[test]
+fn the_window_takes_the_rest_of_a_batch_unless_the_demand_is_exact() {
+    let config = config(4);
+    let log = [span(0, 3, true), span(3, 9, true), span(9, 12, true)];
+    for (is_exact, count) in [(true, 4), (false, 9)] {
+        let mut window = Window::load(&Snapshot::at(Offset::ZERO), Offset(12));
+        let got = fetch(&mut window, &log, demand(0, 99, is_exact), 0, &config);
+        assert_eq!((got.len(), window.next_offset(&config)), (count, None));
+    }
 }
 
 #[test]

@@ -9,6 +9,10 @@ use crate::coordinator::share::state::{Cause, Snapshot, StoredRun, StoredState};
 use crate::observability::share::Counts;
 use crate::protocol::share::{AcknowledgeType, Acknowledgement, AcquiredRange};
 
+/// How far a window may exceed `share.partition.max.record.locks` to take the rest of a batch, in offsets. A batch that
+/// is cut has to be sent again for its other part.
+const BATCH_EXCESS_MAX: i64 = 16_384;
+
 /// Identifies a member's share session on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Holder(pub u64);
@@ -53,7 +57,7 @@ pub(crate) struct Span {
 pub(crate) struct Demand {
     pub holder: Holder,
     pub records_max: i64,
-    /// Otherwise `records_max` is rounded up to the end of a batch.
+    /// Otherwise `records_max` and the window's limit are rounded up to the end of a batch.
     pub is_exact: bool,
 }
 
@@ -217,7 +221,9 @@ impl Window {
             if !batch.is_deliverable {
                 continue;
             }
-            self.extend(end.min(self.start.plus(config.locks_max)));
+            let end_max = self.start.plus(config.locks_max);
+            let rounds_up = !is_exact && self.end() < end_max;
+            self.extend(end.min(end_max.plus(if rounds_up { BATCH_EXCESS_MAX } else { 0 })));
             let Range {
                 start: mut index, ..
             } = self.isolate(first..end);
