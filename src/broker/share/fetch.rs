@@ -4,10 +4,11 @@
 //!   session --> acknowledgements are applied --> records are acquired, or waited for --> response
 //!                          `------------------ their commit ---------------------------^
 //! ```
-//! The response leaves with the first records, whatever `MinBytes` says: their locks are running.
+//! A fetch that waits for `MinBytes` holds no locks: it measures until there is enough, and only then acquires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Refusal, check_member_id, check_served, invalid};
@@ -124,6 +125,9 @@ pub(in crate::broker) async fn start(
                 limits,
             };
             fetch.run(&group, &session, &mut partitions).await;
+            // The records count while they wait for the acknowledgements' commit.
+            let records = partitions.values().flat_map(|it| &it.records);
+            charge.settle(records.map(|it| it.len()).sum());
         }
         for (key, outcome) in keys.into_iter().zip(acknowledged.await) {
             partitions.entry(key).or_default().acknowledge =
@@ -305,11 +309,20 @@ struct Fetch<'a> {
     limits: FetchLimits,
 }
 
+/// What asking the partitions once has found.
+struct Pass {
+    /// There are records or an error, or the call is satisfied.
+    is_due: bool,
+    is_pending: bool,
+    /// The leading partitions that had nothing, and the next one if it had records. They go to the back.
+    served_count: usize,
+}
+
 impl Fetch<'_> {
     /// Acquires until there are records or an error, or the time is over.
     async fn run(&self, group: &Text, session: &Session, partitions: &mut Partitions) {
         let wait = wait_of(self.limits);
-        self.charge.trace().allow_wait(wait.max(PENDING_WAIT));
+        self.charge.trace().allow_wait(wait + PENDING_WAIT);
         let mut keys = session.partitions.to_vec();
         keys.retain(|key| {
             let checked = check_partition(self.broker, self.context, *key);
@@ -327,12 +340,14 @@ impl Fetch<'_> {
         {
             return;
         }
-        // Each request begins with another partition, so that none is starved.
-        let first = (session.epoch.unsigned_abs() as usize).wrapping_add(session.holder.0 as usize)
-            % keys.len();
+        let first = session.rotation.load(Ordering::Relaxed) % keys.len();
         keys.rotate_left(first);
         let mut parked = Parked::new(&self.broker.shard, group);
         let (began, mut asked_at) = (monotonic_now(), monotonic_now());
+        let mut pending_until = began + PENDING_WAIT;
+        let bytes_min = usize::try_from(self.limits.bytes_min).unwrap_or(0);
+        let mut bytes_min =
+            Some(bytes_min.min(self.bytes_max())).filter(|it| *it > 1 && !wait.is_zero());
         loop {
             parked.gate.close();
             let call = Acquire {
@@ -342,6 +357,7 @@ impl Fetch<'_> {
                     records_max: self.limits.records_max.into(),
                     is_exact: self.limits.acquire_mode == 1,
                 },
+                bytes_min,
                 bytes_max: self.bytes_max(),
                 is_first: true,
                 watcher: parked.watcher,
@@ -349,13 +365,12 @@ impl Fetch<'_> {
                 session_grown_at: session.grown_at,
                 session_end: session.end.clone(),
             };
-            let (is_done, is_pending) = self.acquire(call, &keys, &mut parked, partitions).await;
-            let deadline = began
-                + if is_pending {
-                    wait.max(PENDING_WAIT)
-                } else {
-                    wait
-                };
+            let pass = self.acquire(call, &keys, &mut parked, partitions).await;
+            let is_pending = pass.is_pending && bytes_min.is_none();
+            let deadline = match is_pending {
+                true => pending_until.max(began + wait),
+                false => began + wait,
+            };
             let left = deadline.saturating_sub(monotonic_now());
             // Only one member is woken when a write is committed, and only if there are records.
             let pause = if is_pending {
@@ -363,11 +378,19 @@ impl Fetch<'_> {
             } else {
                 left
             };
-            if is_done
+            let is_over = pass.is_due
                 || left.is_zero()
-                || (executor::timeout(pause, parked.gate.pass()).await.is_err() && !is_pending)
-            {
+                || (executor::timeout(pause, parked.gate.pass()).await.is_err() && !is_pending);
+            // The wait for `MinBytes` ends with a pass that takes what there is.
+            if is_over && bytes_min.take().is_none() {
+                session
+                    .rotation
+                    .store(first + pass.served_count, Ordering::Relaxed);
                 return;
+            }
+            if is_over {
+                // The lease may have ended during that wait.
+                pending_until = monotonic_now() + PENDING_WAIT;
             }
             if !is_pending {
                 asked_at = monotonic_now();
@@ -393,16 +416,16 @@ impl Fetch<'_> {
     }
 
     /// Asks one owner after the other, since they share the limits and nothing that is acquired may be left out.
-    /// Returns whether the response is due, and whether a partition is pending.
     async fn acquire(
         &self,
         mut call: Acquire,
         keys: &[PartitionKey],
         parked: &mut Parked,
         partitions: &mut Partitions,
-    ) -> (bool, bool) {
+    ) -> Pass {
         let shard = self.broker.shard();
         let (mut rest, mut is_done, mut is_pending) = (keys.to_vec(), false, false);
+        let mut empty = Vec::new();
         while let Some(owner) = rest
             .first()
             .map(|it| shard.owner_of(*it))
@@ -417,6 +440,9 @@ impl Fetch<'_> {
             let replies = shard.fan_out(call.clone(), keys.clone()).await.await;
             parked.asked.clear();
             for (key, reply) in keys.into_iter().zip(replies) {
+                if reply.as_ref().ok().is_none_or(|it| it.is_watched) {
+                    empty.push(key);
+                }
                 match reply {
                     Ok(acquired) => {
                         call.deduct(&acquired);
@@ -443,7 +469,17 @@ impl Fetch<'_> {
                 }
             }
         }
-        (is_done || call.is_satisfied(), is_pending)
+        empty.sort_unstable();
+        let leading = keys
+            .iter()
+            .take_while(|it| empty.binary_search(it).is_ok())
+            .count();
+        let next = keys.get(leading).and_then(|it| partitions.get(it));
+        Pass {
+            is_due: is_done || call.is_satisfied(),
+            is_pending,
+            served_count: leading + usize::from(next.is_some_and(|it| !it.acquired.is_empty())),
+        }
     }
 }
 

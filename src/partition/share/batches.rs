@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::window::Span;
+use crate::base::Offset;
 use crate::protocol::batch::{BatchError, BatchHeader};
 use crate::protocol::share::AcquiredRange;
 use crate::storage::AbortedTransaction;
@@ -49,12 +50,39 @@ impl Batches {
         self.bytes.len().checked_div(offsets.sum::<u64>() as usize)
     }
 
+    /// The offset behind the last batch.
+    pub fn end(&self) -> Option<Offset> {
+        self.spans.last().map(|it| it.offsets.end)
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.len() + self.spans.capacity() * (size_of::<Span>() + size_of::<usize>())
+    }
+
+    /// The batches that a read at `from` with these limits would return.
+    pub fn within(&self, from: Offset, bytes_max: usize, at_least_one: bool) -> &[Span] {
+        let (first, start) = self.find(from);
+        let count = self.ends[first..].partition_point(|end| end - start <= bytes_max);
+        let end = first + count.max(at_least_one.into());
+        &self.spans[first..end.min(self.spans.len())]
+    }
+
+    /// The index and position of the batch with `offset`, or of the next one.
+    fn find(&self, offset: Offset) -> (usize, usize) {
+        let index = self.spans.partition_point(|it| it.offsets.end <= offset);
+        (index, self.ends[..index].last().copied().unwrap_or(0))
+    }
+
     /// The batches that have acquired records.
     pub fn select(&self, acquired: &[AcquiredRange]) -> Vec<Bytes> {
-        let (mut parts, mut start) = (Vec::<std::ops::Range<usize>>::new(), 0);
-        for (span, &end) in self.spans.iter().zip(&self.ends) {
-            let next = acquired.get(acquired.partition_point(|it| it.last < span.offsets.start));
-            if next.is_some_and(|it| it.first < span.offsets.end) {
+        let mut parts = Vec::<std::ops::Range<usize>>::new();
+        let (first, mut start) = self.find(acquired.first().map_or(Offset::ZERO, |it| it.first));
+        for (span, &end) in self.spans[first..].iter().zip(&self.ends[first..]) {
+            let index = acquired.partition_point(|it| it.last < span.offsets.start);
+            let Some(next) = acquired.get(index) else {
+                break;
+            };
+            if next.first < span.offsets.end {
                 match parts.last_mut() {
                     Some(last) if last.end == start => last.end = end,
                     _ => parts.push(start..end),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::window::Holder;
@@ -29,6 +29,8 @@ pub(crate) struct Session {
     /// When a partition was last added. The group may have been reset before that.
     pub grown_at: Duration,
     pub end: SessionEnd,
+    /// Where among the partitions the next fetch begins, so that none is starved.
+    pub rotation: Arc<AtomicUsize>,
     connection: u64,
 }
 
@@ -94,6 +96,8 @@ impl Sessions {
                 end: known.as_ref().map(|it| it.end.clone()).unwrap_or_default(),
                 holder: known.map_or_else(|| Holder(self.next_id()), |it| it.holder),
                 epoch: OPENS_SESSION,
+                // Members begin at different partitions.
+                rotation: Arc::new(AtomicUsize::new(self.by_member.len())),
                 partitions: Arc::default(),
                 grown_at: now,
                 connection: request.connection,

@@ -199,6 +199,13 @@ impl Window {
         available.map(|it| it.first).or(next)
     }
 
+    pub fn was_delivered(&self, offset: Offset) -> bool {
+        let run = self
+            .runs
+            .get(self.runs.partition_point(|it| it.end <= offset));
+        run.is_some_and(|it| it.delivery_count > 0)
+    }
+
     /// Locks available records of `batches`, which a read at `from` has returned. Offsets that it skipped have no records.
     pub fn acquire(
         &mut self,

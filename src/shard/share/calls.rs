@@ -7,28 +7,22 @@ use bytes::Bytes;
 
 use super::ShareError;
 use super::hosting::{HOSTED_BYTES, Hosted, isolation};
+use super::reads::Wanted;
 use crate::base::Offset;
 use crate::base::time::monotonic_now;
 use crate::config::share::ShareConfig;
 use crate::coordinator::Text;
-use crate::io::disk::Disk;
 use crate::io::executor;
 use crate::partition::PartitionError;
-use crate::partition::share::batches::Batches;
 use crate::partition::share::sessions::SessionEnd;
 use crate::partition::share::window::{AcknowledgeError, Demand, Holder};
-use crate::partition::state::Isolation;
 use crate::protocol::share::{Acknowledgement, AcquiredRange};
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
 use crate::shard::core::Shard;
-use crate::shard::messages::{PartitionKey, ReadItem, ShardDisk, Watcher};
+use crate::shard::messages::{PartitionKey, Watcher};
 use crate::shard::partitions::wake;
-use crate::storage::AbortedTransaction;
 
-/// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
-const READ_BYTES_MIN: usize = 16 << 10;
-const READ_BYTES_MAX: usize = 4 << 20;
-/// Reads of one partition in one call. More are needed only to pass aborted records, and a wakeup continues that.
+/// Reads of one partition in one call. If they only pass aborted records, a wakeup continues that.
 const READS_MAX: usize = 8;
 
 /// Locks records of the partitions, in their order and within one budget.
@@ -36,6 +30,8 @@ const READS_MAX: usize = 8;
 pub(crate) struct Acquire {
     pub group: Text,
     pub demand: Demand,
+    /// If set, nothing is locked: the call only finds out whether so many bytes are available.
+    pub bytes_min: Option<usize>,
     pub bytes_max: usize,
     /// Whether the response has no batch yet: then one may exceed `bytes_max`.
     pub is_first: bool,
@@ -52,6 +48,8 @@ pub(crate) struct Acquire {
 pub(crate) struct Acquired {
     pub records: Vec<Bytes>,
     pub ranges: Vec<AcquiredRange>,
+    /// What counts towards [`Acquire::bytes_min`].
+    pub measured_bytes: usize,
     /// There may be records as soon as the coordinator or the object store has answered.
     pub is_pending: bool,
     /// The watcher is registered.
@@ -103,6 +101,7 @@ impl PartitionCall for Acquire {
 impl Acquire {
     pub fn is_satisfied(&self) -> bool {
         self.demand.records_max <= 0
+            || self.bytes_min == Some(0)
             || self.session_end.has_come()
             || (self.bytes_max == 0 && !self.is_first)
     }
@@ -110,6 +109,9 @@ impl Acquire {
     pub fn deduct(&mut self, acquired: &Acquired) {
         self.demand.records_max -= acquired.count();
         self.bytes_max = self.bytes_max.saturating_sub(acquired.bytes());
+        self.bytes_min = self
+            .bytes_min
+            .map(|it| it.saturating_sub(acquired.measured_bytes));
         self.is_first &= acquired.records.is_empty();
     }
 
@@ -133,14 +135,23 @@ impl Acquire {
             None => Hosted::start(shard, (self.group.clone(), key), leader_epoch, None),
         };
         hosted.used_at.set(monotonic_now());
-        let mut acquired = self.acquire_from(shard, &hosted, config).await?;
+        let mut acquired = Acquired::default();
+        let outcome = self
+            .acquire_from(shard, &hosted, config, &mut acquired)
+            .await;
+        // Whatever has failed since, records that are locked must be delivered.
+        if !acquired.ranges.is_empty() || acquired.is_watched {
+            return Ok(acquired);
+        }
+        outcome?;
         match hosted.end.borrow().clone() {
             // It was reset, and the next call loads it again.
             Some(ShareError::Acknowledge(_)) => wake(shard.router(), self.watcher),
-            Some(error) if acquired.ranges.is_empty() => return Err(error),
-            _ => {}
+            Some(error) => return Err(error),
+            None => {}
         }
-        if acquired.ranges.is_empty() {
+        // The `StopWaiting` of a closed connection may have passed already, and its entry would swallow a wakeup.
+        if !self.session_end.has_come() {
             let mut waiting = hosted.waiting.borrow_mut();
             if !waiting.contains(&self.watcher) {
                 waiting.push_back(self.watcher);
@@ -155,21 +166,18 @@ impl Acquire {
         shard: &Shard,
         hosted: &Hosted,
         config: &ShareConfig,
-    ) -> Result<Acquired, ShareError> {
-        let pending = || {
-            Ok(Acquired {
-                is_pending: true,
-                ..Acquired::default()
-            })
-        };
+        acquired: &mut Acquired,
+    ) -> Result<(), ShareError> {
         let _reading = hosted.reading.acquire(1).await;
         // Before the log's end is looked at, so that no commit is missed.
         hosted.watch(shard);
+        let mut demand = self.demand;
         // Without memory the window does not grow. Its records are still redelivered.
         let full;
         let config = match shard.coordinator_budget().has_room(1) {
             true => config,
             false => {
+                demand.is_exact = true;
                 full = ShareConfig {
                     locks_max: 1,
                     ..config.clone()
@@ -177,123 +185,96 @@ impl Acquire {
                 &full
             }
         };
+        // Behind the batches that records were acquired from. The response's batches must ascend.
+        let mut sent_end: Option<Offset> = None;
         for _ in 0..READS_MAX {
             let replica = hosted.replica(shard)?;
             hosted.expire(shard, &replica, config);
-            let checked = hosted.with(shard, |it| {
-                (
-                    it.confirm_since(self.session_grown_at),
-                    it.window.next_offset(config),
-                )
+            let next = hosted.with(shard, |it| {
+                let next = it.window.next_offset(config);
+                let may_follow = |next: &Offset| {
+                    sent_end.is_none_or(|end| end <= *next && !it.window.was_delivered(*next))
+                };
+                let next = next.filter(may_follow);
+                it.confirm_since(self.session_grown_at).then_some(next)
             });
-            let Some((true, next)) = checked else {
-                return pending();
+            let Some(next) = next.flatten() else {
+                acquired.is_pending = true;
+                return Ok(());
             };
-            let Some(from) = next.filter(|it| *it < replica.visible_end(isolation(config))) else {
-                return Ok(Acquired::default());
+            let Some(from) = next else {
+                return Ok(());
             };
+            hosted.reads.advance(from, config);
+            if from >= replica.visible_end(isolation(config)) {
+                return Ok(());
+            }
+            if let Some(enough) = self.bytes_min {
+                // The queue would wake it for the records that are there, so it waits for commits.
+                shard
+                    .partitions()
+                    .watch(self.watcher, [hosted.key].into_iter());
+                acquired.is_watched = true;
+                acquired.measured_bytes =
+                    hosted.measure(shard, from, isolation(config), enough).await;
+                hosted.wake_next(shard);
+                return Ok(());
+            }
             if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now())) != Some(true)
             {
-                return pending();
+                acquired.is_pending = true;
+                return Ok(());
             }
-            let wanted = self.demand.records_max.min(config.locks_max) as usize;
-            let bytes_max = (wanted + wanted / 4).saturating_mul(hosted.bytes_per_record.get());
-            let bytes_max = bytes_max
-                .clamp(READ_BYTES_MIN, READ_BYTES_MAX)
-                .min(self.bytes_max);
-            let read = match hosted
-                .read(shard, from, isolation(config), bytes_max, self.is_first)
-                .await
-            {
+            let wanted = Wanted {
+                records: demand.records_max.min(config.locks_max) as usize,
+                bytes_max: self.bytes_max.saturating_sub(acquired.bytes()),
+                at_least_one: self.is_first && acquired.records.is_empty(),
+            };
+            let found = match hosted.find_batches(shard, from, wanted, config).await {
                 Err(PartitionError::OffsetOutOfRange { .. })
                     if from < replica.earliest_offset() =>
                 {
                     continue;
                 }
-                read => read?,
+                found => found?,
             };
-            if read.bytes.is_empty() {
-                return Ok(Acquired {
-                    is_pending: read.has_more,
-                    ..Acquired::default()
-                });
-            }
-            let batches = Batches::parse(read.bytes, &read.aborted);
-            let batches = batches.map_err(|error| PartitionError::Storage(error.to_string()))?;
-            hosted
-                .bytes_per_record
-                .update(|it| batches.bytes_per_offset().unwrap_or(it).max(1));
+            let spans = found
+                .batches
+                .within(from, wanted.bytes_max, wanted.at_least_one);
             hosted.replica(shard)?;
-            if self.session_end.has_come() {
-                return Ok(Acquired::default());
+            if spans.is_empty() || self.session_end.has_come() {
+                acquired.is_pending = found.has_more;
+                return Ok(());
             }
             let ranges = hosted.with(shard, |it| {
                 let start = it.window.start();
-                let ranges =
-                    it.window
-                        .acquire(from, &batches.spans, self.demand, monotonic_now(), config);
+                let ranges = it
+                    .window
+                    .acquire(from, spans, demand, monotonic_now(), config);
                 if it.window.start() != start {
                     it.request_write();
                 }
                 ranges
             });
-            if let Some(ranges) = ranges.filter(|it| !it.is_empty()) {
-                return Ok(Acquired {
-                    records: batches.select(&ranges),
-                    ranges,
-                    ..Acquired::default()
-                });
+            let ranges = ranges.unwrap_or_default();
+            let Some(&last) = ranges.last() else {
+                continue;
+            };
+            sent_end = spans.last().map(|it| it.offsets.end);
+            acquired.records.extend(found.batches.select(&ranges));
+            acquired.ranges.extend(ranges);
+            demand.records_max = self.demand.records_max - acquired.count();
+            // The window may have limited a redelivery on purpose.
+            if demand.records_max <= 0
+                || last.delivery_count > 1
+                || acquired.bytes() >= self.bytes_max
+            {
+                return Ok(());
             }
         }
         wake(shard.router(), self.watcher);
-        pending()
-    }
-}
-
-pub(super) struct ReadBatches {
-    pub bytes: Bytes,
-    aborted: Vec<AbortedTransaction>,
-    pub has_more: bool,
-}
-
-impl Hosted {
-    /// Whole batches in memory, from either tier.
-    pub async fn read(
-        &self,
-        shard: &Shard,
-        offset: Offset,
-        isolation: Isolation,
-        bytes_max: usize,
-        at_least_one: bool,
-    ) -> Result<ReadBatches, PartitionError> {
-        let item = ReadItem {
-            key: self.key,
-            offset,
-            bytes_max,
-            leader_epoch: self.leader_epoch,
-            isolation,
-        };
-        let read = async {
-            let read = shard
-                .read_replica(&item, bytes_max, at_least_one, false)
-                .await?
-                .read;
-            let mut parts = Vec::with_capacity(read.extents.len());
-            for extent in read.extents {
-                let bytes = extent.bytes::<<ShardDisk as Disk>::File>().await;
-                parts.push(bytes.map_err(|error| PartitionError::Storage(error.to_string()))?);
-            }
-            Ok(ReadBatches {
-                bytes: if parts.len() == 1 {
-                    parts.remove(0)
-                } else {
-                    parts.concat().into()
-                },
-                aborted: read.aborted.unwrap_or_default(),
-                has_more: read.has_more,
-            })
-        };
-        shard.partitions().unless_stalled(self.key, read).await?
+        acquired.is_pending = true;
+        Ok(())
     }
 }
 
@@ -311,6 +292,7 @@ impl PartitionCall for StopWaiting {
     }
 
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<()> {
+        shard.partitions().unwatch(self.1, &keys);
         replies_now(keys.into_iter().map(|key| {
             if let Some(hosted) = shard.shares().get(&self.0, key) {
                 hosted.waiting.borrow_mut().retain(|it| *it != self.1);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 
 use super::ShareError;
+use super::reads::Reads;
 use crate::base::time::monotonic_now;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::config::share::{OffsetReset, ShareConfig};
@@ -48,7 +49,7 @@ pub(super) struct Hosted {
     has_departed: Cell<bool>,
     /// Held from a read to its acquisition, so that members do not read the same records.
     pub reading: Semaphore,
-    pub bytes_per_record: Cell<usize>,
+    pub reads: Reads,
     pub used_at: Cell<Duration>,
     /// Members that found nothing, the longest waiting first.
     pub waiting: RefCell<VecDeque<Watcher>>,
@@ -93,7 +94,7 @@ impl Hosted {
             end: RefCell::default(),
             has_departed: Cell::new(false),
             reading: Semaphore::new(1),
-            bytes_per_record: Cell::new(128),
+            reads: Reads::default(),
             used_at: Cell::new(monotonic_now()),
             waiting: RefCell::default(),
             committed: Notify::new(),
@@ -362,8 +363,11 @@ impl Hosted {
                 Some(it) => (it.window.next_expiry(), Some(it.usable_at())),
                 None => (None, None),
             };
-            let is_in_use =
-                !self.has_departed.get() && (expiry.is_some() || !self.waiting.borrow().is_empty());
+            if now > self.used_at.get() + TICK {
+                self.reads.forget();
+            }
+            // A member that still waits is woken by the end, and loads it again.
+            let is_in_use = !self.has_departed.get() && expiry.is_some();
             if !is_in_use && now > self.used_at.get() + IDLE_MAX {
                 return PartitionError::NotLeader.into();
             }

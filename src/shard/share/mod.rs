@@ -1,7 +1,7 @@
 //! The share-partitions that this shard leads: `partition::share` with a clock, the log and the coordinators.
 //!
-//! Reading order: [`calls`] (what members ask), `hosting` (one share-partition's task), `coordinator` (the way to its
-//! stored state), `dead_letters`, [`sessions`].
+//! Reading order: [`calls`] (what members ask), `hosting` (one share-partition's task), `reads`, `coordinator` (the way
+//! to its stored state), `dead_letters`, [`sessions`].
 //!
 //! A share-partition is loaded by its first fetch in a leader epoch, and follows its partition to another core.
 
@@ -9,6 +9,7 @@ pub(crate) mod calls;
 mod coordinator;
 mod dead_letters;
 mod hosting;
+mod reads;
 pub(crate) mod sessions;
 
 use std::cell::{OnceCell, RefCell};
@@ -52,6 +53,7 @@ pub(crate) struct Shares {
     hosted: RefCell<HashMap<(Text, PartitionKey), Rc<Hosted>>>,
     /// By group, for one version of the image. `None` stands for all groups without configs of their own.
     configs: RefCell<(i64, HashMap<Option<Text>, Rc<ShareConfig>>)>,
+    kept_budget: reads::KeptBudget,
     pub(super) sessions: OnceCell<SharedSessions>,
     /// For creating dead-letter topics.
     pub control: OnceCell<ControlHandle>,

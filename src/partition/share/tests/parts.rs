@@ -137,6 +137,26 @@ fn aborted_batches_are_neither_deliverable_nor_sent() {
 }
 
 #[test]
+fn a_part_of_a_read_has_whole_batches_within_the_byte_limit() {
+    let log = [0, 2, 5].map(|offset| batch_at(offset, 1, b"a"));
+    let (size, batches) = (
+        log[0].len(),
+        Batches::parse(log.concat().into(), &[]).unwrap(),
+    );
+    for (from, bytes_max, at_least_one, expected) in [
+        (1, 2 * size, false, vec![0_i64, 2]),
+        (2, 2 * size - 1, false, vec![2]),
+        (4, 0, true, vec![5]),
+        (4, 0, false, vec![]),
+        (7, size, true, vec![]),
+    ] {
+        let spans = batches.within(Offset(from), bytes_max, at_least_one);
+        let firsts: Vec<i64> = spans.iter().map(|it| it.offsets.start.0).collect();
+        assert_eq!(firsts, expected, "from {from}, {bytes_max} bytes");
+    }
+}
+
+#[test]
 fn dead_letters_have_kafkas_headers_and_a_copy_if_it_fits() {
     let originals = Bytes::from([batch_at(0, 1, b"small"), batch_at(2, 1, &[0; 2000])].concat());
     let letters = |first| {

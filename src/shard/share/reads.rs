@@ -1,0 +1,194 @@
+//! A share-partition's reads of its log. Members take a few hundred records at a time, so the rest of a read is kept
+//! for the next one, and reads from the disk go ahead.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::hosting::{Hosted, isolation};
+use crate::base::Offset;
+use crate::config::share::ShareConfig;
+use crate::coordinator::memory::{Charge, MemoryBudget};
+use crate::io::disk::{Disk, Extent};
+use crate::partition::PartitionError;
+use crate::partition::share::batches::Batches;
+use crate::partition::state::Isolation;
+use crate::shard::core::Shard;
+use crate::shard::messages::{ReadItem, ShardDisk};
+use crate::storage::AbortedTransaction;
+
+/// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
+const READ_BYTES_MIN: usize = 16 << 10;
+const READ_BYTES_MAX: usize = 4 << 20;
+/// A read from the disk is for so many fetches, and has at least [`READ_AHEAD_BYTES_MIN`].
+const READ_AHEAD_FETCHES: usize = 4;
+const READ_AHEAD_BYTES_MIN: usize = 1 << 20;
+/// What the share-partitions of a core keep. Beyond it each fetch reads for itself.
+const KEPT_BYTES_MAX: usize = 32 << 20;
+
+pub(super) struct KeptBudget(Rc<MemoryBudget>);
+
+impl Default for KeptBudget {
+    fn default() -> Self {
+        Self(MemoryBudget::new(KEPT_BYTES_MAX))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Reads {
+    kept: RefCell<Option<(Rc<Found>, Charge)>>,
+    bytes_per_record: Cell<Option<usize>>,
+    /// The last read was from the disk.
+    is_cold: Cell<bool>,
+}
+
+/// What a read at `from` has returned.
+pub(super) struct Found {
+    pub batches: Batches,
+    pub has_more: bool,
+    from: Offset,
+    reads_committed: bool,
+}
+
+/// What is left of a fetch's limits.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    pub records: usize,
+    pub bytes_max: usize,
+    pub at_least_one: bool,
+}
+
+pub(super) struct ReadBatches {
+    pub bytes: Bytes,
+    pub has_more: bool,
+    aborted: Vec<AbortedTransaction>,
+    is_cold: bool,
+}
+
+impl Reads {
+    /// Drops the kept batches if they are of no use from `next` on.
+    pub fn advance(&self, next: Offset, config: &ShareConfig) {
+        self.kept.borrow_mut().take_if(|(it, _)| {
+            it.batches.end() <= Some(next) || it.reads_committed != config.reads_committed
+        });
+    }
+
+    pub fn forget(&self) {
+        self.kept.take();
+    }
+}
+
+impl Hosted {
+    /// Batches that begin at `from` or before it. They may exceed what is wanted.
+    pub async fn find_batches(
+        &self,
+        shard: &Shard,
+        from: Offset,
+        wanted: Wanted,
+        config: &ShareConfig,
+    ) -> Result<Rc<Found>, PartitionError> {
+        let (reads, budget) = (&self.reads, &shard.shares().kept_budget.0);
+        reads.advance(from, config);
+        let kept = reads.kept.borrow().as_ref().map(|(it, _)| Rc::clone(it));
+        // A redelivery from below the kept batches does not displace them.
+        let may_keep = kept.is_none();
+        if let Some(kept) = kept.filter(|it| it.from <= from) {
+            return Ok(kept);
+        }
+        let bytes_per_record = reads.bytes_per_record.get().unwrap_or(128);
+        let bytes = (wanted.records + wanted.records / 4).saturating_mul(bytes_per_record);
+        let bytes = bytes
+            .clamp(READ_BYTES_MIN, READ_BYTES_MAX)
+            .min(wanted.bytes_max);
+        let ahead = (bytes * READ_AHEAD_FETCHES).clamp(READ_AHEAD_BYTES_MIN, READ_BYTES_MAX);
+        let goes_ahead = may_keep && reads.is_cold.get() && budget.has_room(2 * ahead);
+        let bytes = if goes_ahead { ahead } else { bytes };
+        let read = self
+            .read(shard, from, isolation(config), bytes, wanted.at_least_one)
+            .await?;
+        let batches = Batches::parse(read.bytes, &read.aborted);
+        let batches = batches.map_err(|error| PartitionError::Storage(error.to_string()))?;
+        reads.is_cold.set(read.is_cold);
+        reads
+            .bytes_per_record
+            .update(|it| batches.bytes_per_offset().or(it));
+        let memory_bytes = batches.memory_bytes();
+        let found = Rc::new(Found {
+            batches,
+            has_more: read.has_more,
+            from,
+            reads_committed: config.reads_committed,
+        });
+        if may_keep && budget.has_room(memory_bytes) {
+            let mut charge = Charge::new(budget);
+            charge.set(memory_bytes);
+            *reads.kept.borrow_mut() = Some((Rc::clone(&found), charge));
+        }
+        Ok(found)
+    }
+
+    /// The bytes from `offset` on, up to `enough`. An error counts as enough, so that the acquisition reports it.
+    pub async fn measure(
+        &self,
+        shard: &Shard,
+        offset: Offset,
+        isolation: Isolation,
+        enough: usize,
+    ) -> usize {
+        let item = self.read_item(offset, isolation, enough);
+        let read = shard.read_replica(&item, enough, true, false);
+        match shard.partitions().unless_stalled(self.key, read).await {
+            Ok(Ok(it)) if !it.read.has_more => it.read.bytes as usize,
+            _ => enough,
+        }
+    }
+
+    /// Whole batches in memory, from either tier.
+    pub async fn read(
+        &self,
+        shard: &Shard,
+        offset: Offset,
+        isolation: Isolation,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<ReadBatches, PartitionError> {
+        let item = self.read_item(offset, isolation, bytes_max);
+        let read = async {
+            let read = shard
+                .read_replica(&item, bytes_max, at_least_one, false)
+                .await?
+                .read;
+            let is_cold = read
+                .extents
+                .iter()
+                .any(|it| matches!(it, Extent::File { .. }));
+            let mut parts = Vec::with_capacity(read.extents.len());
+            for extent in read.extents {
+                let bytes = extent.bytes::<<ShardDisk as Disk>::File>().await;
+                parts.push(bytes.map_err(|error| PartitionError::Storage(error.to_string()))?);
+            }
+            Ok(ReadBatches {
+                bytes: if parts.len() == 1 {
+                    parts.remove(0)
+                } else {
+                    parts.concat().into()
+                },
+                has_more: read.has_more,
+                aborted: read.aborted.unwrap_or_default(),
+                is_cold,
+            })
+        };
+        shard.partitions().unless_stalled(self.key, read).await?
+    }
+
+    fn read_item(&self, offset: Offset, isolation: Isolation, bytes_max: usize) -> ReadItem {
+        ReadItem {
+            key: self.key,
+            offset,
+            bytes_max,
+            leader_epoch: self.leader_epoch,
+            isolation,
+        }
+    }
+}
