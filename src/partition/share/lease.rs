@@ -1,7 +1,7 @@
 //! Keeps a [`Window`] stored at its group's coordinator, and says when it may deliver.
 //!
-//! Each write has the whole state and a serial number, so a failed one is simply superseded by the next, and locks
-//! outlast a coordinator's failover. An acknowledgement is confirmed when a write that contains it is committed.
+//! Each write has the whole state and a serial number, so one that fails or is overtaken is simply superseded, and
+//! locks outlast a coordinator's failover. An acknowledgement is confirmed when a write that contains it is committed.
 //!
 //! A committed write also proves that no other leader had loaded the state when it was sent. That is a lease: a leader
 //! delivers for [`LEASE`] after it, and its successor waits as long after its load.
@@ -86,6 +86,11 @@ impl Leased {
 
     pub fn is_clean(&self) -> bool {
         self.is_committed(self.serial)
+    }
+
+    /// Whether a write is requested that was not begun yet.
+    pub fn has_unsent(&self) -> bool {
+        self.serial > self.sent_serial
     }
 
     /// The next write, if one is due. Call it again after a failure.

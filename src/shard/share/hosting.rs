@@ -132,13 +132,13 @@ impl Hosted {
         let mut state = self.state.borrow_mut();
         let leased = state.as_mut()?;
         let outcome = work(leased);
-        let (counts, is_clean) = (leased.window.take_counts(), leased.is_clean());
+        let (counts, has_unsent) = (leased.window.take_counts(), leased.has_unsent());
         self.charge
             .borrow_mut()
             .set(HOSTED_BYTES + leased.window.bytes());
         drop(state);
         shard.metrics().count_share_records(&counts);
-        if !is_clean {
+        if has_unsent {
             self.write_requested.notify_all();
         }
         Some(outcome)
@@ -310,26 +310,34 @@ impl Hosted {
         }
     }
 
-    /// One write at a time; what changes meanwhile goes into the next.
+    /// Up to four writes at a time. One that waited for its predecessor would miss the coordinator's next flush, which
+    /// begins at that moment.
     async fn keep_stored(&self, shard: &Rc<Shard>) -> ShareError {
+        let pair = || or(self.keep_writing(shard), self.keep_writing(shard));
+        or(pair(), pair()).await
+    }
+
+    async fn keep_writing(&self, shard: &Rc<Shard>) -> ShareError {
+        let mut has_failed = false;
         loop {
             let requested = self.write_requested.notified();
+            let is_retry = std::mem::take(&mut has_failed);
             let due = self
                 .state
                 .borrow_mut()
                 .as_mut()
+                .filter(|it| is_retry || it.has_unsent())
                 .and_then(|it| it.begin_write(monotonic_now()));
             let Some((write, request)) = due else {
-                if self.has_departed.get() {
+                let is_clean = self.state.borrow().as_ref().is_none_or(Leased::is_clean);
+                if self.has_departed.get() && is_clean {
                     return PartitionError::NotLeader.into();
                 }
                 requested.await;
                 continue;
             };
-            match shard
-                .access_share_state(&self.group, self.key, request)
-                .await
-            {
+            // Boxed, so that an idle share-partition keeps no room for it.
+            match Box::pin(shard.access_share_state(&self.group, self.key, request)).await {
                 StateResponse::Written => {
                     self.state
                         .borrow_mut()
@@ -342,6 +350,7 @@ impl Hosted {
                     return AcknowledgeError::NotAcquired.into();
                 }
                 StateResponse::Loaded(_) | StateResponse::Unavailable => {
+                    has_failed = true;
                     executor::sleep(RETRY_PAUSE).await
                 }
             }

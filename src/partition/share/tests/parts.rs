@@ -62,6 +62,20 @@ fn a_change_during_a_write_or_a_move_is_confirmed_only_by_a_later_write() {
 }
 
 #[test]
+fn a_write_that_overtakes_another_confirms_both() {
+    let mut leased = loaded(None);
+    let (first, _) = leased.begin_write(NOW).unwrap();
+    assert!(!leased.has_unsent());
+    leased.request_write();
+    assert!(leased.has_unsent());
+    let (second, _) = leased.begin_write(NOW).unwrap();
+    for write in [second, first] {
+        leased.end_write(write);
+        assert!(leased.is_clean() && !leased.has_unsent());
+    }
+}
+
+#[test]
 fn a_session_follows_its_epochs_and_ends_with_its_last_connection() {
     let (mut sessions, group) = (Sessions::default(), Text::from("g"));
     let key = [PartitionKey {
