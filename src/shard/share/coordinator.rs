@@ -57,8 +57,9 @@ impl Shard {
         key: PartitionKey,
         request: StateRequest,
     ) -> StateResponse {
+        // This node's metadata may be behind the coordinator's, and clients do not retry after an unknown group.
         let Some(home) = self.partition_of(group) else {
-            return StateResponse::UnknownGroup;
+            return StateResponse::Unavailable;
         };
         let coordinator = self.image().partition(home).map(|(_, it)| it.leader);
         let Some(node) = coordinator.filter(|it| *it != self.partitions().config().node_id) else {
