@@ -360,6 +360,7 @@ impl Fetch<'_> {
                 bytes_min,
                 bytes_max: self.bytes_max(),
                 is_first: true,
+                is_held_up: false,
                 watcher: parked.watcher,
                 asked_at,
                 session_grown_at: session.grown_at,
@@ -429,7 +430,7 @@ impl Fetch<'_> {
         while let Some(owner) = rest
             .first()
             .map(|it| shard.owner_of(*it))
-            .filter(|_| !call.is_satisfied())
+            .filter(|_| !call.is_satisfied() && !call.is_held_up)
         {
             let keys: Vec<_> = rest
                 .extract_if(.., |it| shard.owner_of(*it) == owner)

@@ -25,6 +25,10 @@ use crate::shard::partitions::wake;
 /// Reads of one partition in one call. If they only pass aborted records, a wakeup continues that.
 const READS_MAX: usize = 8;
 
+/// How long a fetch waits for the lease of the partition whose turn it is. A slow member's acknowledgements renew only
+/// the lease of its last partition, which would get every turn.
+const TURN_PATIENCE: Duration = Duration::from_millis(250);
+
 /// Locks records of the partitions, in their order and within one budget.
 #[derive(Clone)]
 pub(crate) struct Acquire {
@@ -35,6 +39,8 @@ pub(crate) struct Acquire {
     pub bytes_max: usize,
     /// Whether the response has no batch yet: then one may exceed `bytes_max`.
     pub is_first: bool,
+    /// A partition keeps its turn, so the later ones are not asked.
+    pub is_held_up: bool,
     /// Is woken when a partition that had nothing for it may have, until [`StopWaiting`].
     pub watcher: Watcher,
     /// When the request arrived, or was last woken by new records.
@@ -52,6 +58,8 @@ pub(crate) struct Acquired {
     pub measured_bytes: usize,
     /// There may be records as soon as the coordinator or the object store has answered.
     pub is_pending: bool,
+    /// It has records, and only waits for its lease.
+    pub keeps_turn: bool,
     /// The watcher is registered.
     pub is_watched: bool,
 }
@@ -81,7 +89,7 @@ impl PartitionCall for Acquire {
             let config = shard.share_config(&self.group);
             let mut replies = Vec::with_capacity(keys.len());
             for key in keys {
-                let reply = match self.is_satisfied() {
+                let reply = match self.is_satisfied() || self.is_held_up {
                     true => Ok(Acquired::default()),
                     false => self.acquire(&shard, key, &config).await,
                 };
@@ -113,6 +121,7 @@ impl Acquire {
             .bytes_min
             .map(|it| it.saturating_sub(acquired.measured_bytes));
         self.is_first &= acquired.records.is_empty();
+        self.is_held_up |= self.is_first && acquired.keeps_turn;
     }
 
     async fn acquire(
@@ -222,6 +231,7 @@ impl Acquire {
             }
             if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now())) != Some(true)
             {
+                acquired.keeps_turn = monotonic_now() < self.asked_at + TURN_PATIENCE;
                 acquired.is_pending = true;
                 return Ok(());
             }
