@@ -124,6 +124,38 @@ fn bad_acknowledgements_change_nothing() {
 }
 
 #[test]
+fn a_fetch_waits_for_min_bytes_without_locks() {
+    let queue = Queue::start("", &[]);
+    let wire = &mut queue.broker.wire();
+    let request = |epoch, wait_ms| {
+        fetch_request((GROUP, "one", epoch), queue.topic, 0)
+            .with_min_bytes(10_000)
+            .with_max_wait_ms(wait_ms)
+    };
+    wire.send(1, &request(0, 600_000));
+    queue.broker.wait_parked(1);
+    assert_eq!(queue.member("two").take(4), delivered(&[0, 1, 2, 3], 1));
+    produce_ok(
+        &mut queue.broker.wire(),
+        TOPIC,
+        0,
+        Batch::sized(1, 20_000).build(),
+    );
+    wire.await_response();
+
+    // When the time is over, it takes what there is.
+    let wire = &mut queue.broker.wire();
+    let mut epoch = 0;
+    produce_ok(wire, TOPIC, 0, Batch::of(&["f"]).build());
+    wait_until("a record", || {
+        let response = wire.call(1, &request(epoch, 20));
+        epoch += 1;
+        let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        partitions.any(|it| !it.acquired_records.is_empty())
+    });
+}
+
+#[test]
 fn a_closed_connection_releases_its_records_and_its_place() {
     let queue = Queue::start(
         "group.share.max.size = 1\ngroup.share.max.share.sessions = 1\n",
