@@ -1,4 +1,5 @@
 //! The batches of a read, by their headers. ShareFetch has no list of aborted transactions, so the broker filters.
+//! Markers are delivered, as in Kafka: clients acknowledge them as gaps.
 
 use bytes::Bytes;
 
@@ -26,15 +27,14 @@ impl Batches {
                 break;
             }
             let is_aborted = header.attributes.is_transactional()
+                && !header.attributes.is_control()
                 && aborted.iter().any(|it| {
                     it.producer_id == header.producer_id
                         && (it.first_offset..=it.last_offset).contains(&header.base_offset)
                 });
             spans.push(Span {
                 offsets: header.base_offset..header.next_offset(),
-                is_deliverable: !is_aborted
-                    && !header.attributes.is_control()
-                    && header.record_count > 0,
+                is_deliverable: !is_aborted && header.record_count > 0,
             });
             ends.push(at);
         }

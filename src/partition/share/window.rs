@@ -48,7 +48,7 @@ pub(crate) struct Window {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Span {
     pub offsets: Range<Offset>,
-    /// False for markers, empty batches and, with `read_committed`, aborted batches.
+    /// False for empty batches and, with `read_committed`, aborted batches.
     pub is_deliverable: bool,
 }
 
