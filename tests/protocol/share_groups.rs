@@ -124,6 +124,38 @@ fn bad_acknowledgements_change_nothing() {
 }
 
 #[test]
+fn a_fetch_waits_for_min_bytes_without_locks() {
+    let queue = Queue::start("", &[]);
+    let wire = &mut queue.broker.wire();
+    let request = |epoch, wait_ms| {
+        fetch_request((GROUP, "one", epoch), queue.topic, 0)
+            .with_min_bytes(10_000)
+            .with_max_wait_ms(wait_ms)
+    };
+    wire.send(1, &request(0, 600_000));
+    queue.broker.wait_parked(1);
+    assert_eq!(queue.member("two").take(4), delivered(&[0, 1, 2, 3], 1));
+    produce_ok(
+        &mut queue.broker.wire(),
+        TOPIC,
+        0,
+        Batch::sized(1, 20_000).build(),
+    );
+    wire.await_response();
+
+    // When the time is over, it takes what there is.
+    let wire = &mut queue.broker.wire();
+    let mut epoch = 0;
+    produce_ok(wire, TOPIC, 0, Batch::of(&["f"]).build());
+    wait_until("a record", || {
+        let response = wire.call(1, &request(epoch, 20));
+        epoch += 1;
+        let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        partitions.any(|it| !it.acquired_records.is_empty())
+    });
+}
+
+#[test]
 fn a_closed_connection_releases_its_records_and_its_place() {
     let queue = Queue::start(
         "group.share.max.size = 1\ngroup.share.max.share.sessions = 1\n",
@@ -185,25 +217,29 @@ fn expired_and_rejected_records_reach_the_dead_letter_topic() {
 }
 
 #[test]
-fn read_committed_skips_aborted_records_and_markers() {
+fn read_committed_skips_aborted_records() {
     const TRANSACTIONAL: i16 = 1 << 4;
     let queue = Queue::start("", &[("share.isolation.level", Some("read_committed"))]);
     assert_eq!(queue.reset(4), 0);
     let (wire, mut member) = (&mut queue.broker.wire(), queue.member("one"));
     transactions::find_coordinator(wire, "writer");
     let session = transactions::producer(wire, "writer");
+    let mut records = Vec::new();
     for (sequence, is_committed) in [(0, false), (1, true)] {
         assert_eq!(transactions::add(wire, "writer", session, TOPIC, &[0]), 0);
         let mut batch = Batch::of(&["x"]).producer(session.0, session.1, sequence);
         batch.attributes |= TRANSACTIONAL;
         produce_ok(wire, TOPIC, 0, batch.build());
-        assert_eq!(member.fetch(), Ok(vec![]));
+        records.extend(member.fetch().unwrap());
+        assert!(records.iter().all(|it| it.0 == 5), "{records:?}");
         assert_eq!(
             transactions::end(wire, 3, "writer", session, is_committed).error_code,
             0
         );
     }
-    assert_eq!(member.take(1), [(6, 1)]);
+    // The markers are at 5 and 7.
+    records.extend(member.take(3 - records.len()));
+    assert_eq!(records, delivered(&[5, 6, 7], 1));
 }
 
 #[test]

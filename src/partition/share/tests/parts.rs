@@ -62,6 +62,20 @@ fn a_change_during_a_write_or_a_move_is_confirmed_only_by_a_later_write() {
 }
 
 #[test]
+fn a_write_that_overtakes_another_confirms_both() {
+    let mut leased = loaded(None);
+    let (first, _) = leased.begin_write(NOW).unwrap();
+    assert!(!leased.has_unsent());
+    leased.request_write();
+    assert!(leased.has_unsent());
+    let (second, _) = leased.begin_write(NOW).unwrap();
+    for write in [second, first] {
+        leased.end_write(write);
+        assert!(leased.is_clean() && !leased.has_unsent());
+    }
+}
+
+#[test]
 fn a_session_follows_its_epochs_and_ends_with_its_last_connection() {
     let (mut sessions, group) = (Sessions::default(), Text::from("g"));
     let key = [PartitionKey {
@@ -134,6 +148,26 @@ fn aborted_batches_are_neither_deliverable_nor_sent() {
         delivery_count: 1,
     };
     assert_eq!(batches.select(&[acquired]).concat(), log[1]);
+}
+
+#[test]
+fn a_part_of_a_read_has_whole_batches_within_the_byte_limit() {
+    let log = [0, 2, 5].map(|offset| batch_at(offset, 1, b"a"));
+    let (size, batches) = (
+        log[0].len(),
+        Batches::parse(log.concat().into(), &[]).unwrap(),
+    );
+    for (from, bytes_max, at_least_one, expected) in [
+        (1, 2 * size, false, vec![0_i64, 2]),
+        (2, 2 * size - 1, false, vec![2]),
+        (4, 0, true, vec![5]),
+        (4, 0, false, vec![]),
+        (7, size, true, vec![]),
+    ] {
+        let spans = batches.within(Offset(from), bytes_max, at_least_one);
+        let firsts: Vec<i64> = spans.iter().map(|it| it.offsets.start.0).collect();
+        assert_eq!(firsts, expected, "from {from}, {bytes_max} bytes");
+    }
 }
 
 #[test]
