@@ -7,11 +7,14 @@ use bytes::Bytes;
 use super::epochs::LeaderEpochs;
 use super::producers::expiry::ReplayBound;
 use super::producers::{AppendedBatch, ProducerStates, last_sequence};
-use crate::base::{Offset, ProducerId, TimestampMs};
+use crate::base::{Offset, ProducerId, ProducerSession, TimestampMs};
 use crate::cluster::links::PROMOTED_EPOCH;
 use crate::protocol::batch::Attributes;
-use crate::protocol::marker::EndMarker;
+use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::storage::{AbortedTransaction, BatchView, DerivedState};
+
+/// Of a marker that ends all open transactions of a mirror. It stands in a skipped gap that has no room for one marker each.
+pub(super) const GAP_COORDINATOR_EPOCH: i32 = -2;
 
 /// Producers are in the log's snapshots; leader epochs in a file of their own, which Kafka's tools
 /// know, and which recovery brings up to date with the batches that it scans.
@@ -33,6 +36,7 @@ pub struct Replayed {
 pub(crate) enum TransactionChange {
     Began,
     Ended { first_offset: Offset },
+    EndedAll { first_offsets: Vec<Offset> },
 }
 
 impl Replayed {
@@ -89,9 +93,34 @@ impl Replayed {
         if !attributes.is_transactional() || batch.records_count() == 0 {
             return None;
         }
+        if attributes.is_control()
+            && let Ok(Some(marker)) = EndMarker::decode(&Bytes::copy_from_slice(batch.bytes()))
+            && marker.coordinator_epoch == GAP_COORDINATOR_EPOCH
+        {
+            return Some(self.end_all(batch, now));
+        }
         let change = self.apply_own(batch, now);
         self.producers.forget_unless_open(batch.producer_id());
         change
+    }
+
+    /// Their records are deleted. None is listed as aborted, since a consumer would wait for its marker.
+    fn end_all(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> TransactionChange {
+        let (offset, timestamp) = (batch.base_offset(), batch.max_timestamp());
+        let mut first_offsets = Vec::new();
+        for producer in self.producers.active() {
+            let marker = EndMarker {
+                producer: ProducerSession {
+                    id: producer.id,
+                    epoch: producer.epoch,
+                },
+                result: TransactionResult::Commit,
+                coordinator_epoch: GAP_COORDINATOR_EPOCH,
+            };
+            first_offsets.extend(self.producers.end(&marker, offset, timestamp, now));
+            self.producers.forget(producer.id);
+        }
+        TransactionChange::EndedAll { first_offsets }
     }
 
     fn apply_own(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> Option<TransactionChange> {
@@ -184,7 +213,7 @@ impl DerivedState for Replayed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{ProducerEpoch, ProducerSession};
+    use crate::base::ProducerEpoch;
     use crate::partition::producers::Verdict;
     use crate::protocol::batch::Compression;
     use crate::protocol::builder::BatchBuilder;

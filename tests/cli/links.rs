@@ -365,6 +365,34 @@ fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
 }
 
 #[test]
+fn a_skipped_gap_with_fewer_offsets_than_open_transactions_leaves_none_open() {
+    let mut pair = Pair::start(&["t"]);
+    begin(&pair.source, "x", "t", "deleted");
+    let session = begin(&pair.source, "y", "t", "deleted");
+    pair.create("");
+    pair.await_copy("t");
+    pair.target.kill();
+    let source = &pair.source;
+    let ended = transactions::end(&mut source.wire(), 3, "y", session, true);
+    assert_eq!(ended.error_code, 0);
+    wait_equal("the marker", 3, || offset(source, "t", LATEST));
+    write(source, "t", &Batch::of(&["kept"]));
+    output(source, "topic delete-records t --before 3 --yes");
+    pair.target.start_again();
+    pair.await_status("the source has deleted offsets 2 to 2");
+    output(&pair.target, "link resume l --skip");
+    let await_record = |pair: &Pair| {
+        pair.await_copy("t");
+        wait_equal("the records", "kept\n".to_owned(), || {
+            output(&pair.target, "consume t --read-committed")
+        });
+    };
+    await_record(&pair);
+    pair.target.kill_and_restart();
+    await_record(&pair);
+}
+
+#[test]
 fn a_transaction_that_commits_offsets_holds_up_only_the_promotion_of_their_topic() {
     let pair = Pair::start(&["first", "second"]);
     let (source, target) = (&pair.source, &pair.target);

@@ -237,6 +237,11 @@ impl<D: Disk> Partition<D> {
             Some(TransactionChange::Ended { first_offset }) => {
                 state.transaction_ended(first_offset, base_offset)
             }
+            Some(TransactionChange::EndedAll { first_offsets }) => {
+                for first_offset in first_offsets {
+                    state.transaction_ended(first_offset, base_offset);
+                }
+            }
             None => {}
         }
         if last_offset < self.committed_before_copy() {

@@ -11,6 +11,7 @@ use crate::io::disk::Disk;
 use crate::partition::PartitionError;
 use crate::partition::mirror::comparison::Fingerprint;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
+use crate::partition::replayed::GAP_COORDINATOR_EPOCH;
 use crate::protocol::batch;
 use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::storage::BatchView;
@@ -87,13 +88,19 @@ impl<D: Disk> Partition<D> {
         let source_start = append.source_start;
         let placed = self.place_mirrored(append, now);
         self.replication.wake_watchers();
-        if (self.earliest_offset().next()..=self.high_watermark()).contains(&source_start) {
+        self.follow_start(source_start)?;
+        placed
+    }
+
+    /// Does nothing until the high watermark has reached it.
+    fn follow_start(&self, start: Offset) -> Result<(), PartitionError> {
+        if (self.earliest_offset().next()..=self.high_watermark()).contains(&start) {
             match self.tier() {
-                Some(_) => self.follow_source_start(source_start),
-                None => _ = self.delete_records(Some(source_start))?,
+                Some(_) => self.follow_source_start(start),
+                None => _ = self.delete_records(Some(start))?,
             }
         }
-        placed
+        Ok(())
     }
 
     fn place_mirrored(
@@ -102,8 +109,7 @@ impl<D: Disk> Partition<D> {
         now: TimestampMs,
     ) -> Result<u64, PartitionError> {
         let (mut batches, mut records) = (append.batches, 0);
-        // Their markers may be among the missed offsets, and their records are about to be deleted.
-        self.abort_open(append.missed_until, now)?;
+        self.end_skipped(append.missed_until, now)?;
         self.count_cost(batches.len() as u64);
         while let Ok(header) = BatchView::header(&batches) {
             if self.producer_count() > MIRROR_OPEN_TRANSACTIONS_MAX {
@@ -135,30 +141,49 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Aborts open transactions while the log ends below `until`, and returns how many.
-    fn abort_open(&self, until: Offset, now: TimestampMs) -> Result<u32, PartitionError> {
-        let mut count = 0;
-        if self.log_end() >= until {
-            return Ok(count);
+    /// Ends the open transactions in the skipped offsets below `until`. Their markers may have been among those, and their
+    /// records are about to be deleted.
+    fn end_skipped(&self, until: Offset, now: TimestampMs) -> Result<(), PartitionError> {
+        let end = self.log_end();
+        if until <= end {
+            return Ok(());
         }
-        for producer in self.active_producers() {
-            if producer.transaction_first_offset.is_none() || self.log_end() >= until {
-                continue;
-            }
+        let open = self.open_transactions();
+        if open.len() as i64 <= until.0 - end.0 {
+            return self.abort(&open, LINK_COORDINATOR_EPOCH, now);
+        }
+        // Consumers would take their records for committed.
+        self.follow_start(end.min(self.high_watermark()))?;
+        self.abort(&open[..1], GAP_COORDINATOR_EPOCH, now)
+    }
+
+    fn open_transactions(&self) -> Vec<ProducerSession> {
+        let producers = self.active_producers().into_iter();
+        let open = producers.filter(|it| it.transaction_first_offset.is_some());
+        open.map(|it| ProducerSession {
+            id: it.id,
+            epoch: it.epoch,
+        })
+        .collect()
+    }
+
+    fn abort(
+        &self,
+        producers: &[ProducerSession],
+        coordinator_epoch: i32,
+        now: TimestampMs,
+    ) -> Result<(), PartitionError> {
+        for &producer in producers {
             let marker = EndMarker {
-                producer: ProducerSession {
-                    id: producer.id,
-                    epoch: producer.epoch,
-                },
+                producer,
                 result: TransactionResult::Abort,
-                coordinator_epoch: LINK_COORDINATOR_EPOCH,
+                coordinator_epoch,
             };
             let mut bytes = marker.encode(now);
             batch::assign(&mut bytes, self.log_end(), self.leader_epoch());
             self.place_copied(&bytes.freeze(), now)?;
-            count += 1;
         }
-        Ok(count)
+        Ok(())
     }
 
     /// Aborts the open transactions of a sealed mirror. The seal holds once the wait has succeeded.
@@ -168,15 +193,17 @@ impl<D: Disk> Partition<D> {
     ) -> Result<(Seal, CommitWait), PartitionError> {
         self.check_mirror_leader(true)?;
         let end = self.log_end();
-        let aborted = match flaw!(SealWithoutAborts) {
-            true => Ok(0),
-            false => self.abort_open(Offset(i64::MAX), now),
+        let open = match flaw!(SealWithoutAborts) {
+            true => Vec::new(),
+            false => self.open_transactions(),
         };
+        let aborted = self.abort(&open, LINK_COORDINATOR_EPOCH, now);
         self.replication.wake_watchers();
+        aborted?;
         let seal = Seal {
             leader_epoch: self.leader_epoch(),
             end,
-            aborted_transactions: aborted?,
+            aborted_transactions: open.len() as u32,
             source_end: None,
         };
         let target = CommitTarget::SyncedRecords(self.log_end());
