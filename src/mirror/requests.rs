@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use super::api::{Changes, LinkStatus, Report, Request, Verified};
-use super::source::{Access, Source};
+use super::source::{Access, ConnectError, Source};
 use super::topics::{Matcher, Survey};
 use super::{Mirrors, report, status, verify};
 use crate::base::TimestampMs;
@@ -267,13 +267,16 @@ impl Mirrors {
             return Ok(());
         }
         let mut source = self.source(&link.spec, Some(&link.source_cluster_id))?;
-        let survey = Survey::take(&mut source, &self.host, name, &link);
-        let mut survey = survey.map_err(|it| {
-            invalid(match it.contains("link failover") {
-                true => it,
-                false => format!("{it}; without the source, use `ringmain link failover`"),
-            })
+        let advised = |it: String| {
+            invalid(format!(
+                "{it}; without the source, use `ringmain link failover`"
+            ))
+        };
+        source.connect().map_err(|error| match error {
+            ConnectError::Failed(reason) => advised(reason),
+            other @ ConnectError::OtherCluster { .. } => invalid(String::from(other)),
         })?;
+        let mut survey = Survey::take(&mut source, &self.host, name, &link).map_err(advised)?;
         survey.follow(&self.host, name).map_err(invalid)
     }
 

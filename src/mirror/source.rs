@@ -22,6 +22,32 @@ pub(super) struct Access {
     cluster_id: Option<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("{0}")]
+    Failed(String),
+    #[error(
+        "{address} belongs to cluster {found} now, and the link copies cluster {expected}; correct it with `ringmain link alter --source`, or keep the copy with `ringmain link failover`"
+    )]
+    OtherCluster {
+        address: String,
+        found: String,
+        expected: String,
+    },
+}
+
+impl From<ClientError> for ConnectError {
+    fn from(error: ClientError) -> Self {
+        Self::Failed(explain(error))
+    }
+}
+
+impl From<ConnectError> for String {
+    fn from(error: ConnectError) -> Self {
+        printable(&error.to_string())
+    }
+}
+
 impl Access {
     pub fn new(spec: &LinkSpec, cluster_id: Option<&str>) -> Result<Arc<Self>, String> {
         let addresses: Vec<String> = spec
@@ -48,22 +74,23 @@ impl Access {
         }))
     }
 
-    pub fn connect(&self, address: &str) -> Result<Client, String> {
+    pub fn connect(&self, address: &str) -> Result<Client, ConnectError> {
         let connected = self.connector.connect(address);
         let mut client =
             connected.map_err(
                 |error| match self.addresses.iter().any(|it| it == address) {
-                    true => explain(error),
-                    false => explain(error.of_advertised()),
+                    true => error,
+                    false => error.of_advertised(),
                 },
             )?;
         if let Some(expected) = &self.cluster_id {
-            let found = client.metadata(Some(&[])).map_err(explain)?.cluster_id;
+            let found = client.metadata(Some(&[]))?.cluster_id;
             if found.as_ref() != Some(expected) {
-                return Err(printable(&format!(
-                    "{address} belongs to cluster {} now, and the link copies cluster {expected}; correct it with `ringmain link alter --source`, or keep the copy with `ringmain link failover`",
-                    shortened(&found.unwrap_or_default()),
-                )));
+                return Err(ConnectError::OtherCluster {
+                    address: address.to_owned(),
+                    found: shortened(&found.unwrap_or_default()).into_owned(),
+                    expected: expected.clone(),
+                });
             }
         }
         Ok(client)
@@ -148,6 +175,22 @@ impl Source {
             clients: BTreeMap::new(),
             known: Vec::new(),
         }
+    }
+
+    /// Connects to the first of the link's addresses that works, which is then asked first.
+    pub fn connect(&mut self) -> Result<(), ConnectError> {
+        let mut result = Ok(());
+        for address in &self.access.addresses {
+            match self.access.connect(address) {
+                Ok(client) => {
+                    self.clients.insert(address.clone(), client);
+                    self.known = vec![address.clone()];
+                    return Ok(());
+                }
+                Err(error) => result = Err(error),
+            }
+        }
+        result
     }
 
     /// The inner error is a refusal by a broker that works.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use super::report::print_notes;
-use super::status::{ago, causes, time_left};
+use super::status::{ago, causes, causes_in, time_left};
 use super::{Selection, insist, listed, parse_time};
 use crate::cli::Failure;
 use crate::cli::output::{Column, Listing, counted, print_json, print_line, print_lines, tell};
@@ -289,9 +289,7 @@ fn print_losses(before: &LinkStatus, after: &LinkStatus) -> Result<(), Failure> 
         "groups go on from the offsets that were copied {}; to make lost results again, rewind them with `ringmain group reset-offsets`",
         ago(before.groups_synced_ms)
     ))?;
-    let mut stops = causes(before);
-    stops.retain(|it| it.starts_with("stopped"));
-    stops
+    causes_in(before, |it| it == PartitionState::Stopped)
         .iter()
         .try_for_each(|it| print_line(&format!("was {it}")))?;
     let mut notes = before.not_copied.clone();

@@ -197,10 +197,14 @@ fn partitions(link: &LinkStatus) -> Listing {
     listing
 }
 
-/// Partitions with the same cause share a line. Stopped ones are all named.
 pub(super) fn causes(link: &LinkStatus) -> Vec<String> {
+    causes_in(link, |_| true)
+}
+
+/// Of the partitions in some states. Those with the same cause share a line. Stopped ones are all named.
+pub(super) fn causes_in(link: &LinkStatus, is_wanted: fn(PartitionState) -> bool) -> Vec<String> {
     let mut by_cause = BTreeMap::<_, Vec<String>>::new();
-    for (topic, partition) in link.partitions() {
+    for (topic, partition) in link.partitions().filter(|(_, it)| is_wanted(it.state)) {
         let cause = match partition.lag {
             Some(1..) if topic.state == Stage::Promoted => {
                 Some("the source has records that were not copied")
