@@ -5,7 +5,6 @@ mod report;
 mod status;
 mod verify;
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use serde_json::json;
 
 use super::Failure;
 use super::options::{ConnectArgs, parse_address};
-use super::output::{confirm, counted, print_json, print_line};
+use super::output::{Consent, confirm, counted, print_json, print_line};
 use super::units::parse_seconds;
 use crate::base::units::parse_bytes;
 use crate::client::connector::Connector;
@@ -328,8 +327,8 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
             listed(&mirrors)
         )
     };
-    insist(
-        args.yes || mirrors.is_empty(),
+    confirm(
+        Consent::required_unless(args.yes || mirrors.is_empty()),
         question,
         "nothing was deleted",
     )?;
@@ -442,15 +441,6 @@ fn load(path: &std::path::Path) -> Result<(ClientProperties, Connector), String>
     let properties = ClientProperties::read(path)?;
     let connector = Connector::load(&properties).map_err(|it| it.to_string())?;
     Ok((properties, connector))
-}
-
-/// [`confirm`], where a script must give `--yes` too.
-fn insist(yes: bool, question: impl FnOnce() -> String, declined: &str) -> Result<(), Failure> {
-    if !yes && !std::io::stdin().is_terminal() {
-        let message = format!("{declined}: it asks first, and there is no terminal; give --yes");
-        return Err(Failure::usage(message));
-    }
-    confirm(yes, question, declined)
 }
 
 /// The first few names.

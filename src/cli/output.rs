@@ -122,15 +122,44 @@ pub fn tell(text: &str) {
     let _ = writeln!(io::stderr(), "ringmain: {}", printable(text));
 }
 
-/// Asks a person at a terminal, and takes only a clear yes. Where nobody is there to answer, what
-/// was asked for is meant. `yes` is `--yes`; any other answer fails with the message `declined`.
+/// Whether [`confirm`] asks, and what it does without a terminal.
+#[derive(Debug, Clone, Copy)]
+pub enum Consent {
+    /// By `--yes`.
+    Given,
+    /// Without a terminal, what was asked for is meant.
+    Implied,
+    /// Without a terminal, it takes `--yes`.
+    Required,
+}
+
+impl Consent {
+    pub fn required_unless(yes: bool) -> Self {
+        if yes { Self::Given } else { Self::Required }
+    }
+}
+
+/// From `--yes`.
+impl From<bool> for Consent {
+    fn from(yes: bool) -> Self {
+        if yes { Self::Given } else { Self::Implied }
+    }
+}
+
+/// Asks a person at a terminal, and takes only a clear yes. Any other answer fails with the message `declined`.
 pub fn confirm(
-    yes: bool,
+    consent: impl Into<Consent>,
     question: impl FnOnce() -> String,
     declined: &str,
 ) -> Result<(), Failure> {
-    if yes || !io::stdin().is_terminal() {
-        return Ok(());
+    match (consent.into(), io::stdin().is_terminal()) {
+        (Consent::Given, _) | (Consent::Implied, false) => return Ok(()),
+        (Consent::Required, false) => {
+            let message =
+                format!("{declined}: it asks first, and there is no terminal; give --yes");
+            return Err(Failure::usage(message));
+        }
+        (Consent::Implied | Consent::Required, true) => {}
     }
     if !is_watched() {
         let message = "it asks first, and standard error goes elsewhere; give --yes";

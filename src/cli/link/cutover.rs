@@ -7,9 +7,11 @@ use clap::Args;
 
 use super::report::print_notes;
 use super::status::{ago, causes, causes_in, time_left};
-use super::{Selection, insist, listed, parse_time};
+use super::{Selection, listed, parse_time};
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, counted, print_json, print_line, print_lines, tell};
+use crate::cli::output::{
+    Column, Consent, Listing, confirm, counted, print_json, print_line, print_lines, tell,
+};
 use crate::client::Cluster;
 use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage};
 
@@ -76,7 +78,11 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     for note in before.not_copied.iter().filter(|it| it.kind == "group") {
         tell(&format!("group {}: {}", note.name, note.reason));
     }
-    insist(args.yes, question, "nothing was promoted")?;
+    confirm(
+        Consent::required_unless(args.yes),
+        question,
+        "nothing was promoted",
+    )?;
     let after = carry_out(selection, cluster, false, args.max_wait)?;
     if selection.json {
         return print_json(&after);
@@ -108,7 +114,11 @@ pub(super) fn failover(args: &FailoverArgs) -> Result<(), Failure> {
             unpromoted(&before)
         )
     };
-    insist(args.yes, question, "nothing was changed")?;
+    confirm(
+        Consent::required_unless(args.yes),
+        question,
+        "nothing was changed",
+    )?;
     let after = carry_out(selection, cluster, true, None)?;
     match selection.json {
         true => print_json(&after),
