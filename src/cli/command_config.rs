@@ -9,7 +9,7 @@ use crate::client::ConnectOptions;
 use crate::client::connector::Connector;
 use crate::config::client::ClientProperties;
 
-pub(super) const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
+const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct CommandConfigArgs {

@@ -6,7 +6,6 @@ mod status;
 mod verify;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueHint};
 use serde_json::json;
@@ -14,10 +13,9 @@ use serde_json::json;
 use super::Failure;
 use super::options::{ConnectArgs, parse_address};
 use super::output::{Consent, confirm, counted, print_json, print_line};
-use super::units::parse_seconds;
 use crate::base::units::parse_bytes;
+use crate::client::Cluster;
 use crate::client::connector::Connector;
-use crate::client::{Cluster, ConnectOptions};
 use crate::cluster::links::{LinkSpec, NameFilter};
 use crate::config::client::{ClientProperties, SentProperties};
 use crate::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
@@ -196,27 +194,18 @@ struct FilterArgs {
     exclude_group: Vec<String>,
 }
 
-/// For the commands that name both clusters.
+/// For the commands that name both clusters. `--command-config` is the source's here.
 #[derive(Debug, Args)]
+#[command(
+    mut_arg("bootstrap", |it| it.help("Comma-separated addresses of the Ringmain cluster that is copied to [default: 127.0.0.1:9092]")),
+    mut_arg("command_config", |it| it.long("target-config").help("Kafka client properties for TLS and SASL at that Ringmain cluster"))
+)]
 struct BothArgs {
     /// Kafka client properties for TLS and SASL at the source. The cluster stores them, with the key and trust stores
-    #[arg(long, visible_alias = "source-config", value_name = "FILE", value_hint = ValueHint::FilePath)]
-    command_config: Option<PathBuf>,
-    /// Comma-separated addresses of the Ringmain cluster that is copied to [default: 127.0.0.1:9092]
-    #[arg(
-        long,
-        short = 'b',
-        visible_alias = "bootstrap-server",
-        value_name = "HOST:PORT",
-        env = "RINGMAIN_BOOTSTRAP"
-    )]
-    bootstrap: Option<String>,
-    /// Kafka client properties for TLS and SASL at that Ringmain cluster
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RINGMAIN_COMMAND_CONFIG")]
-    target_config: Option<String>,
-    /// Timeout for requests to the cluster
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_time)]
-    timeout: Duration,
+    #[arg(long = "command-config", visible_alias = "source-config", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    source_config: Option<PathBuf>,
+    #[command(flatten)]
+    target: ConnectArgs,
 }
 
 pub fn run(args: LinkArgs) -> Result<(), Failure> {
@@ -399,48 +388,32 @@ impl FilterArgs {
 
 impl BothArgs {
     fn source_properties(&self) -> Result<Option<SentProperties>, Failure> {
-        let Some(path) = &self.command_config else {
+        let Some(path) = &self.source_config else {
             return Ok(None);
         };
-        let sent = load(path).and_then(|(properties, _)| properties.to_sent());
+        let sent = ClientProperties::read(path).and_then(|properties| {
+            Connector::load(&properties).map_err(|it| it.to_string())?;
+            properties.to_sent()
+        });
         sent.map(Some)
             .map_err(|it| Failure::usage(format!("--command-config {}: {it}", path.display())))
     }
 
     fn connect(&self) -> Result<Cluster, Failure> {
-        let (properties, connector) =
-            match self.target_config.as_deref().filter(|it| !it.is_empty()) {
-                Some(path) => load(path.as_ref())
-                    .map_err(|it| Failure::usage(format!("--target-config {path}: {it}")))?,
-                None => Default::default(),
-            };
-        let bootstrap = self
-            .bootstrap
-            .as_deref()
-            .or(properties.get("bootstrap.servers"));
-        let connector = connector.with_options(ConnectOptions {
-            timeout: self.timeout,
-            ..ConnectOptions::default()
-        });
-        let connected = Cluster::connect_with(
-            bootstrap.unwrap_or(super::command_config::BOOTSTRAP_DEFAULT),
-            &connector,
-        );
-        connected
-            .and_then(|mut cluster| cluster.discover().map(|()| cluster))
-            .map_err(|it| {
-                Failure::run(
-                    it.to_string()
-                        .replace("--command-config", "--target-config"),
-                )
-            })
+        let connect = || -> Result<Cluster, Failure> {
+            let mut cluster = self.target.connect()?;
+            cluster.discover()?;
+            Ok(cluster)
+        };
+        // The client's advice names the option as the other commands have it.
+        connect().map_err(|failure| match failure {
+            Failure::Told { message, code } => Failure::Told {
+                message: message.replace("--command-config", "--target-config"),
+                code,
+            },
+            other => other,
+        })
     }
-}
-
-fn load(path: &std::path::Path) -> Result<(ClientProperties, Connector), String> {
-    let properties = ClientProperties::read(path)?;
-    let connector = Connector::load(&properties).map_err(|it| it.to_string())?;
-    Ok((properties, connector))
 }
 
 /// The first few names.
@@ -472,12 +445,4 @@ fn parse_rate(text: &str) -> Result<u64, String> {
                 .ok_or_else(|| "give a rate above 0, or `off`".to_owned())
         }),
     }
-}
-
-fn parse_time(text: &str) -> Result<Duration, String> {
-    let time = Duration::try_from_secs_f64(parse_seconds(text)?).ok();
-    let is_usable =
-        |it: &Duration| (Duration::from_millis(1)..Duration::from_secs(1 << 32)).contains(it);
-    time.filter(is_usable)
-        .ok_or_else(|| "give a time above 0, such as 30 or 10m".to_owned())
 }

@@ -63,7 +63,7 @@ impl ConnectArgs {
     }
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_seconds(text)
         .ok()
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())

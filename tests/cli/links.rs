@@ -510,6 +510,13 @@ fn mistakes_are_refused_with_advice_and_without_secrets() {
             ),
             "expects no SASL",
         ),
+        (
+            format!(
+                "link create a --source {source} --target-config {}",
+                file.display()
+            ),
+            "expects no SASL",
+        ),
         ("link create a --source nowhere".to_owned(), "HOST:PORT"),
         ("link status other".to_owned(), "the links are: l"),
         ("link promote l".to_owned(), "give --yes"),

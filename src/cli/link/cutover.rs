@@ -7,8 +7,9 @@ use clap::Args;
 
 use super::report::print_notes;
 use super::status::{ago, causes, causes_in, time_left};
-use super::{Selection, listed, parse_time};
+use super::{Selection, listed};
 use crate::cli::Failure;
+use crate::cli::options::parse_timeout;
 use crate::cli::output::{
     Column, Consent, Listing, confirm, counted, print_json, print_line, print_lines, tell,
 };
@@ -33,7 +34,7 @@ pub(super) struct PromoteArgs {
     #[command(flatten)]
     selection: Selection,
     /// Cancel the promotion if the source has not come to rest by then [default: no limit]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_time)]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_timeout)]
     max_wait: Option<Duration>,
     /// Do not ask
     #[arg(long, short = 'y')]
