@@ -47,18 +47,10 @@ impl Trouble {
     }
 }
 
-/// Some topics of the source.
-#[derive(Debug, Default)]
-pub(super) struct Directory(SourceMetadata);
-
-impl Directory {
-    pub fn read(source: &mut Source, topics: &[&str]) -> Result<Self, String> {
-        source.metadata(Some(topics)).map(Self)
-    }
-
+impl SourceMetadata {
     /// The source's topic, if it is still the one that is mirrored.
-    pub fn topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, Trouble> {
-        let Some(topic) = self.0.topic(name) else {
+    pub fn mirrored_topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, Trouble> {
+        let Some(topic) = self.topic(name) else {
             return Err(Trouble::passing("the source has not told about it yet"));
         };
         check_topic(topic, id).map(|()| topic)
@@ -66,13 +58,13 @@ impl Directory {
 
     /// The leader's address and its epoch.
     pub fn leader(&self, name: &str, id: TopicId, partition: i32) -> Result<(&str, i32), Trouble> {
-        let partitions = &self.topic(name, id)?.partitions;
+        let partitions = &self.mirrored_topic(name, id)?.partitions;
         let found = partitions
             .binary_search_by_key(&partition, |it| it.index)
             .ok();
         let leader = found.and_then(|at| partitions[at].leader.as_deref());
         leader
-            .zip(self.0.leader_epoch(name, partition))
+            .zip(self.leader_epoch(name, partition))
             .ok_or_else(|| Trouble::passing(NO_LEADER))
     }
 }
@@ -113,7 +105,7 @@ pub(super) fn run(runner: &Runner) {
             continue;
         }
         let names: Vec<&str> = topics.iter().map(|it| &**it).collect();
-        match Directory::read(&mut source, &names) {
+        match source.metadata(Some(&names)) {
             Ok(directory) => {
                 due = Instant::now() + INTERVAL;
                 runner.set_problem(SUBJECT, None);

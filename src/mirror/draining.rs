@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::directory::Directory;
 use super::runner::Runner;
 use super::source::Source;
 use super::sync;
@@ -83,7 +82,7 @@ fn observe(
         }
     }
     let names: Vec<&str> = mirrors.iter().map(|(topic, _)| &*topic.name).collect();
-    let directory = Directory::read(source, &names)?;
+    let directory = source.metadata(Some(&names))?;
     let (mut theirs, mut partitions, mut counts) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (topic, mirror) in &mirrors {
         let name = &topic.name;
@@ -91,7 +90,7 @@ fn observe(
             return Err(format!("{name}-{partition} is stopped: {stop}"));
         }
         let info = directory
-            .topic(name, mirror.source_id)
+            .mirrored_topic(name, mirror.source_id)
             .map_err(|it| format!("{name}: {}", it.cause))?;
         if !info
             .partitions

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
 use super::Host;
-use super::directory::{self, Directory, Trouble};
+use super::directory::{self, Trouble};
 use super::fetcher::{self, Assigned};
-use super::source::Access;
+use super::source::{Access, SourceMetadata};
 use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
 use crate::base::sync::lock;
@@ -37,7 +37,7 @@ pub(super) struct Runner {
 #[derive(Default)]
 pub(super) struct Shared {
     has_ended: bool,
-    pub directory: Arc<Directory>,
+    pub directory: Arc<SourceMetadata>,
     pub is_directory_stale: bool,
     /// Those with a partition that this node copies.
     pub led_topics: Arc<Vec<Arc<str>>>,
@@ -156,7 +156,7 @@ impl Runner {
     }
 
     fn work(self: &Arc<Self>) {
-        let mut planned: Option<(i64, Arc<Directory>)> = None;
+        let mut planned: Option<(i64, Arc<SourceMetadata>)> = None;
         let (mut sample_at, mut reported) = (Instant::now(), Vec::new());
         while self.doze(TICK) {
             let (image, directory) = (
@@ -189,7 +189,7 @@ impl Runner {
         self.host.state.metrics().node().links().remove(&self.name);
     }
 
-    fn assign(&self, image: &MetadataImage, directory: &Directory) {
+    fn assign(&self, image: &MetadataImage, directory: &SourceMetadata) {
         let node = self.host.state.node_id();
         let defaults = self
             .host

@@ -8,7 +8,6 @@ use kafka_protocol::ResponseError;
 
 use super::Host;
 use super::api::Verified;
-use super::directory::Directory;
 use super::fetcher::RESPONSE_BYTES_MAX;
 use super::runner::{Runner, tombstone_retention_ms};
 use super::source::{Source, refusal};
@@ -35,7 +34,7 @@ pub(super) fn step(
 ) -> Result<Vec<Verified>, String> {
     let (mut source, mut names) = (Source::new(runner.access()?), BTreeSet::new());
     names.extend(partitions.iter().map(|it| it.topic.as_str()));
-    let directory = Directory::read(&mut source, &Vec::from_iter(names))?;
+    let directory = source.metadata(Some(&Vec::from_iter(names)))?;
     let (image, config) = (runner.host.state.image(), runner.host.state.config());
     let defaults = config.map(|it| it.topic_defaults).unwrap_or_default();
     let (deadline, mut count) = (Instant::now() + TIME_MAX, 0);
