@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// In version 3, a controller listener says which node it is, quorum messages carry their sender's history, and a follower
 /// that returns compares its log with the leader's. Heartbeats name the replicas that are on a full or forgotten disk.
 /// A core names its pool. Dedicated controllers register, and hear the brokers' defaults.
-/// A link commits offsets at their coordinator.
+/// A link commits and lists offsets at their coordinator.
 /// Leaders store the state of share groups, and append dead letters.
 pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.

@@ -59,6 +59,9 @@ pub struct CommittedOffset {
 /// nothing here.
 pub(crate) const LINKED_OFFSET_EPOCH: LeaderEpoch = LeaderEpoch(i32::MIN);
 
+/// The group, topic and partition of an offset that a link has copied.
+pub(crate) type LinkedKey = (String, String, PartitionIndex);
+
 /// The leader epoch of an offset that comes from a client, or goes to one.
 pub(crate) fn client_epoch(epoch: i32) -> i32 {
     match LeaderEpoch(epoch) {

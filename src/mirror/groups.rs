@@ -1,4 +1,5 @@
-//! Copies the committed offsets of the source's groups, capped at the mirrors' high watermarks.
+//! Copies the committed offsets of the source's groups, capped at the mirrors' high watermarks, and deletes the copies of
+//! those that the source has deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,14 +66,7 @@ pub(super) fn read(
                 })?;
                 take(SourceGroup {
                     is_active: !matches!(group.state.as_deref(), None | Some("Empty" | "Dead")),
-                    offsets: offsets.or_else(|error| match error {
-                        ClientError::Refused { code, .. }
-                            if code == ResponseError::GroupIdNotFound.code() =>
-                        {
-                            Ok(Vec::new())
-                        }
-                        error => Err(explain(error)),
-                    }),
+                    offsets: offsets.or_else(none_if_unknown),
                     name: group.name,
                     kind: group.kind,
                 });
@@ -82,6 +76,35 @@ pub(super) fn read(
         result = result.and(ask());
     }
     result
+}
+
+fn none_if_unknown(error: ClientError) -> Result<Vec<SourceOffset>, String> {
+    match error {
+        ClientError::Refused { code, .. } if code == ResponseError::GroupIdNotFound.code() => {
+            Ok(Vec::new())
+        }
+        error => Err(explain(error)),
+    }
+}
+
+/// A group that no broker lists may be deleted, moving, or hidden from the link's user. Its coordinator tells which. All
+/// brokers are tried, since FindCoordinator may create a topic.
+fn read_unlisted(
+    source: &mut Source,
+    survey: &Survey,
+    group: &str,
+    must_be_stable: bool,
+) -> Result<Vec<SourceOffset>, String> {
+    for broker in &survey.info.brokers {
+        match source.try_ask(&broker.address, |it| {
+            it.source_group_offsets(group, must_be_stable)
+        })? {
+            Err(ClientError::Refused { code, .. })
+                if code == ResponseError::NotCoordinator.code() => {}
+            answer => return answer.or_else(none_if_unknown),
+        }
+    }
+    Err("it has no coordinator at the source at present".to_owned())
 }
 
 /// One pass. An error means that some offsets may be missing or old. The last pass before a promotion is given the
@@ -97,6 +120,7 @@ pub(super) fn copy(
     let mut result = read(source, (survey, link), drained.is_some(), &mut |group| {
         pass.add(group)
     });
+    result = result.and_then(|()| pass.add_deleted(source, survey, link));
     pass.commit();
     if drained.is_some() {
         result = result.and_then(|()| check_coordinators(source, survey));
@@ -132,6 +156,8 @@ struct Pass<'a> {
     drained: Option<&'a Drained>,
     /// The partitions whose offsets are copied, by the name of their topic.
     keys: BTreeMap<(&'a str, i32), PartitionKey>,
+    /// Those of them for which each group has offsets at the source. `None` if that is unknown.
+    found: BTreeMap<String, Option<BTreeSet<PartitionKey>>>,
     queued: Vec<LinkedOffsets>,
     status: GroupsStatus,
     failure: Option<String>,
@@ -166,6 +192,7 @@ impl<'a> Pass<'a> {
             host,
             drained,
             keys,
+            found: BTreeMap::new(),
             queued: Vec::new(),
             status: GroupsStatus::default(),
             failure: None,
@@ -187,14 +214,19 @@ impl<'a> Pass<'a> {
     fn add(&mut self, group: SourceGroup) {
         let offsets = match group.offsets {
             Ok(offsets) => offsets,
-            Err(reason) => return self.fail(&group.name, &reason),
+            Err(reason) => {
+                self.fail(&group.name, &reason);
+                self.found.insert(group.name, None);
+                return;
+            }
         };
-        let mut linked = Vec::new();
+        let (mut linked, mut found) = (Vec::new(), BTreeSet::new());
         for offset in offsets {
             let key = self
                 .keys
                 .get(&(offset.topic.as_str(), offset.partition))
                 .copied();
+            found.extend(key);
             match (key, offset.offset) {
                 (Some(key), Some(at)) => linked.push((key, Offset(at), offset.metadata)),
                 (Some(key), None) if self.matters(&key) => self.fail(
@@ -204,6 +236,7 @@ impl<'a> Pass<'a> {
                 _ => {}
             }
         }
+        self.found.insert(group.name.clone(), Some(found));
         if linked.is_empty() {
             return;
         }
@@ -224,9 +257,62 @@ impl<'a> Pass<'a> {
         self.status
             .active
             .extend(group.is_active.then(|| shortened(&group.name).into_owned()));
-        for offsets in linked.chunks(OFFSETS_PER_COMMIT) {
+        self.queue(&group.name, &linked);
+    }
+
+    /// Call it once all listed groups are added. Groups and topics that the link no longer copies keep their offsets.
+    fn add_deleted(
+        &mut self,
+        source: &mut Source,
+        survey: &Survey,
+        link: &Link,
+    ) -> Result<(), String> {
+        let Some(copied) = self.host.shards.linked_offsets() else {
+            return match self.drained {
+                Some(_) => Err("some groups have no coordinator here at present".to_owned()),
+                None => Ok(()),
+            };
+        };
+        let (mut matcher, mut deleted) = (Matcher::new(&link.spec.groups)?, Vec::new());
+        for (group, topic, partition) in &copied {
+            let key = self.keys.get(&(topic.as_str(), *partition)).copied();
+            let Some(key) = key.filter(|it| self.matters(it)) else {
+                continue;
+            };
+            if !self.found.contains_key(group) && matcher.matches(group) {
+                let offsets = read_unlisted(source, survey, group, self.drained.is_some());
+                self.add(SourceGroup {
+                    name: group.clone(),
+                    is_active: false,
+                    kind: None,
+                    offsets,
+                });
+            }
+            if matches!(self.found.get(group), Some(Some(found)) if !found.contains(&key)) {
+                deleted.push((group.as_str(), topic.as_str(), key));
+            }
+        }
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        // Offsets also vanish with a topic that was deleted or hidden since the survey, whose copy is to stay whole.
+        let topics = Vec::from_iter(BTreeSet::from_iter(deleted.iter().map(|it| it.1)));
+        let metadata = source.metadata(Some(&topics))?;
+        deleted.retain(|(_, topic, _)| {
+            let before = survey.info_of(topic);
+            before.is_some_and(|it| metadata.mirrored_topic(topic, it.id).is_ok())
+        });
+        for run in deleted.chunk_by(|a, b| a.0 == b.0) {
+            let offsets = run.iter().map(|it| (it.2, Offset::UNKNOWN, String::new()));
+            self.queue(run[0].0, &Vec::from_iter(offsets));
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, group: &str, offsets: &[(PartitionKey, Offset, String)]) {
+        for offsets in offsets.chunks(OFFSETS_PER_COMMIT) {
             self.queued.push(LinkedOffsets {
-                group: group.name.clone(),
+                group: group.to_owned(),
                 offsets: offsets.to_vec(),
             });
             if self.queued.len() >= COMMITS_AT_A_TIME {

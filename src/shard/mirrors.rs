@@ -18,7 +18,7 @@ use super::watermarks::ask_leaders;
 use crate::base::{NodeId, Offset, TimestampMs};
 use crate::cluster::links::Seal;
 use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit};
-use crate::coordinator::records::LINKED_OFFSET_EPOCH;
+use crate::coordinator::records::{LINKED_OFFSET_EPOCH, LinkedKey};
 use crate::coordinator::{GroupError, Reply, Request};
 use crate::io::executor;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
@@ -34,6 +34,7 @@ pub(crate) type Outcomes<T> = Vec<Result<T, PartitionError>>;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LinkedOffsets {
     pub group: String,
+    /// [`Offset::UNKNOWN`] deletes one that a link has copied.
     pub offsets: Vec<(PartitionKey, Offset, String)>,
 }
 
@@ -120,6 +121,29 @@ impl MirrorPort {
         })
     }
 
+    /// Where groups have offsets that links have copied, on any node. `None` if a coordinator does not answer.
+    pub fn linked_offsets(&self) -> Option<Vec<LinkedKey>> {
+        self.run(|shard| {
+            Box::pin(async move {
+                let (image, mut found) = (shard.image(), Vec::new());
+                let Some(topic) = image.topic(OFFSETS_TOPIC) else {
+                    return Some(found);
+                };
+                for (key, partition) in topic.keys().zip(&topic.partitions) {
+                    let mut after = LinkedKey::default();
+                    loop {
+                        let page = list_anywhere(&shard, partition.leader, key, after).await?;
+                        let Some(last) = page.last() else { break };
+                        after = last.clone();
+                        found.extend(page);
+                        executor::yield_if_needed().await;
+                    }
+                }
+                Some(found)
+            })
+        })
+    }
+
     /// Hands the offsets to their groups' coordinators, on any node.
     pub fn commit(&self, groups: Vec<LinkedOffsets>) -> Vec<LinkedOutcome> {
         self.run(|shard| {
@@ -133,6 +157,25 @@ impl MirrorPort {
                 outcomes
             })
         })
+    }
+}
+
+async fn list_anywhere(
+    shard: &Rc<Shard>,
+    leader: NodeId,
+    key: PartitionKey,
+    after: LinkedKey,
+) -> Option<Vec<LinkedKey>> {
+    if leader == shard.partitions().config().node_id {
+        let pages = shard.fan_out(ListLinked, vec![(key, after)]).await;
+        return pages.await.pop().flatten();
+    }
+    match shard
+        .request_peer(leader, PeerRequest::ListLinked(key, after))
+        .await
+    {
+        Some(PeerResponse::ListLinked(page)) => page,
+        _ => None,
     }
 }
 
@@ -212,6 +255,29 @@ impl Shard {
             true => Err(PartitionError::NotLeader),
             false => self.writable(key, false),
         }
+    }
+}
+
+/// A page of the copied offsets in a partition of the offsets topic.
+#[derive(Clone)]
+pub(super) struct ListLinked;
+
+impl PartitionCall for ListLinked {
+    const LANE: Lane = Lane::Read;
+    type Item = (PartitionKey, LinkedKey);
+    type Reply = Option<Vec<LinkedKey>>;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.0
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        let list = |(key, after): Self::Item| shard.coordinators().linked_offsets(key, &after);
+        Box::pin(std::future::ready(items.into_iter().map(list).collect()))
+    }
+
+    fn stopping() -> Self::Reply {
+        None
     }
 }
 

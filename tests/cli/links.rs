@@ -440,6 +440,27 @@ fn a_transaction_that_commits_offsets_holds_up_only_the_promotion_of_their_topic
 }
 
 #[test]
+fn offsets_that_the_source_deletes_go_here_too_unless_the_group_has_committed_here() {
+    let mut pair = Pair::start(&["t"]);
+    write(&pair.source, "t", &Batch::of(&["a", "b"]));
+    let names = ["deleted", "emptied", "own", "kept"];
+    names.iter().for_each(|it| commit(&pair.source, it, "t", 1));
+    pair.create("");
+    let await_offsets = |target: &Broker, expected: [i64; 4]| {
+        wait_equal("the offsets", expected.map(|it| (0, it)), || {
+            names.map(|it| groups::committed(&mut target.wire(), it, "t", 0))
+        });
+    };
+    await_offsets(&pair.target, [1; 4]);
+    commit(&pair.target, "own", "t", 2);
+    pair.target.kill();
+    output(&pair.source, "group delete deleted own --yes");
+    output(&pair.source, "group delete-offsets emptied --topic t --yes");
+    pair.target.start_again();
+    await_offsets(&pair.target, [-1, -1, 2, 1]);
+}
+
+#[test]
 fn compaction_gaps_stay() {
     let pair = Pair::start(&[]);
     let settings = [

@@ -11,8 +11,11 @@ use crate::coordinator::messages::{
     CommitRequest, Decision, Membership, OffsetToCommit, TopicPartitions,
 };
 use crate::coordinator::offsets::{OFFSET_OVERHEAD_BYTES, UnusedSince};
-use crate::coordinator::records::{CommittedOffset, LINKED_OFFSET_EPOCH, Record};
+use crate::coordinator::records::{CommittedOffset, LINKED_OFFSET_EPOCH, LinkedKey, Record};
 use crate::coordinator::{GroupError, Text};
+
+/// Well within one message between nodes.
+const LINKED_PAGE_BYTES: usize = 256 << 10;
 
 impl GroupCoordinator {
     pub(super) fn commit(
@@ -54,10 +57,19 @@ impl GroupCoordinator {
             if self.is_too_long(&offset.metadata) {
                 return Err(GroupError::MetadataTooLarge);
             }
-            if offset.leader_epoch == LINKED_OFFSET_EPOCH.0
-                && let Some((last, _)) =
-                    known.and_then(|it| it.newest(&offset.topic, offset.partition))
-            {
+            let is_linked = offset.leader_epoch == LINKED_OFFSET_EPOCH.0;
+            let last = known
+                .filter(|_| is_linked)
+                .and_then(|it| it.newest(&offset.topic, offset.partition));
+            // The link's source has deleted it.
+            if is_linked && offset.offset < 0 {
+                if last.is_some_and(|(it, _)| it.leader_epoch == LINKED_OFFSET_EPOCH) {
+                    out.records
+                        .push(forgotten(id, &offset.topic, offset.partition));
+                }
+                return Ok(());
+            }
+            if let Some((last, _)) = last {
                 if last.leader_epoch != LINKED_OFFSET_EPOCH {
                     // A link never replaces what the group has committed here.
                     return Err(GroupError::Subscribed);
@@ -95,6 +107,26 @@ impl GroupCoordinator {
             Ok(())
         };
         Ok(request.offsets.iter().map(commit).collect())
+    }
+
+    /// The next offsets that links have copied, in order. None if there are no more.
+    pub(crate) fn linked_offsets(&self, after: &LinkedKey) -> Vec<LinkedKey> {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        let after = (after.0.as_str(), after.1.as_str(), after.2);
+        for (id, group) in self.groups.range(Text::from(after.0)..) {
+            for (topic, partition, committed, _) in group.offsets.iter() {
+                if committed.is_some_and(|it| it.leader_epoch == LINKED_OFFSET_EPOCH)
+                    && (&**id, &**topic, partition) > after
+                {
+                    page.push((id.to_string(), topic.to_string(), partition));
+                    bytes += size_of::<LinkedKey>() + id.len() + topic.len();
+                    if bytes >= LINKED_PAGE_BYTES {
+                        return page;
+                    }
+                }
+            }
+        }
+        page
     }
 
     /// The memory that a commit would take beyond what the group has.

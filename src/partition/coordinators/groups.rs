@@ -17,6 +17,7 @@ use crate::config::{GroupsConfig, group_overrides};
 use crate::coordinator::consumer::{Assignor, Topic, Topics};
 use crate::coordinator::machine::SettingsLookup;
 use crate::coordinator::messages::{ListedGroup, Membership};
+use crate::coordinator::records::LinkedKey;
 use crate::coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Record, Reply, Request, Text, Timer,
@@ -378,6 +379,16 @@ impl Coordinators<Groups> {
         }
         let groups = |it: &Rc<Hosted<Groups>>| it.machine.borrow().list().collect::<Vec<_>>();
         Ok(self.active().iter().flat_map(groups).collect())
+    }
+
+    /// See [`GroupCoordinator::linked_offsets`]. `None` unless the partition is loaded here.
+    pub(crate) fn linked_offsets(
+        &self,
+        key: PartitionKey,
+        after: &LinkedKey,
+    ) -> Option<Vec<LinkedKey>> {
+        let hosted = self.hosted(key).filter(|it| it.is_active())?;
+        Some(hosted.machine.borrow().linked_offsets(after))
     }
 
     /// Forgets the offsets of topics that were deleted unseen: under another coordinator, just before a crash, or while

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession};
+use crate::coordinator::records::LinkedKey;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::transaction::TransactionError;
 use crate::partition::replication::{
@@ -67,6 +68,8 @@ pub(crate) enum PeerRequest {
     ShareState(String, PartitionKey, StateRequest),
     /// One batch.
     DeadLetters(PartitionKey, Vec<u8>),
+    /// The next copied offsets in a partition of the offsets topic.
+    ListLinked(PartitionKey, LinkedKey),
 }
 
 impl PeerRequest {
@@ -75,7 +78,7 @@ impl PeerRequest {
         match self {
             Self::Markers(_) | Self::Verify(_) => 1,
             Self::Watermarks(_) => 2,
-            Self::LinkedOffsets(_) => 3,
+            Self::LinkedOffsets(_) | Self::ListLinked(..) => 3,
             Self::ShareState(..) | Self::DeadLetters(..) => 3,
         }
     }
@@ -92,6 +95,8 @@ pub(crate) enum PeerResponse {
     LinkedOffsets(LinkedOutcome),
     ShareState(StateResponse),
     DeadLetters(Appended),
+    /// `None` if the node has not loaded the partition.
+    ListLinked(Option<Vec<LinkedKey>>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

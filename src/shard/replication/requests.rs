@@ -20,6 +20,7 @@ use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::shard::core::Shard;
 use crate::shard::markers::WriteMarkers;
+use crate::shard::mirrors::ListLinked;
 use crate::shard::watermarks::ReadWatermarks;
 
 /// Requests of each kind that a connection may have in progress. Further ones fail at once, and are retried.
@@ -173,7 +174,9 @@ async fn receive_requests(
         let permits = match request {
             PeerRequest::Markers(_) => &markers,
             PeerRequest::Verify(_) => &verifications,
-            PeerRequest::Watermarks(_) | PeerRequest::LinkedOffsets(_) => &watermarks,
+            PeerRequest::Watermarks(_)
+            | PeerRequest::LinkedOffsets(_)
+            | PeerRequest::ListLinked(..) => &watermarks,
             PeerRequest::ShareState(..) => &states,
             PeerRequest::DeadLetters(..) => &letters,
         };
@@ -211,6 +214,10 @@ async fn start(
         PeerRequest::LinkedOffsets(linked) => {
             let shard = Rc::clone(shard);
             Box::pin(async move { PeerResponse::LinkedOffsets(shard.commit_linked(linked).await) })
+        }
+        PeerRequest::ListLinked(key, after) => {
+            let pages = shard.fan_out(ListLinked, vec![(key, after)]).await;
+            Box::pin(async { PeerResponse::ListLinked(pages.await.pop().flatten()) })
         }
         PeerRequest::ShareState(group, key, request) => {
             let shard = Rc::clone(shard);
