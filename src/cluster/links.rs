@@ -79,6 +79,9 @@ pub(crate) enum Phase {
     /// Mirrors of one `request` are sealed together.
     Draining {
         request: i64,
+        /// Groups that are in use here need not have the source's offsets.
+        #[serde(default)]
+        keeps_local_offsets: bool,
     },
     Sealed,
     /// Partitions that are added later have never been mirrors.
@@ -137,6 +140,14 @@ impl Mirror {
     /// Whether it takes batches from the source.
     pub fn is_fetching(&self) -> bool {
         matches!(self.phase, Phase::Copying | Phase::Draining { .. })
+    }
+
+    /// The request for which it drains.
+    pub fn drain_request(&self) -> Option<i64> {
+        match self.phase {
+            Phase::Draining { request, .. } => Some(request),
+            _ => None,
+        }
     }
 
     pub fn is_promoted(&self) -> bool {

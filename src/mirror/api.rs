@@ -1,7 +1,7 @@
 //! The bodies of [`crate::protocol::link`], and the side that asks. The JSON of `ringmain link` and of `/v1/links` is
 //! made of these types.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -37,6 +37,7 @@ pub(crate) enum Request {
         name: String,
         topics: Vec<String>,
         is_failover: bool,
+        keeps_local_offsets: bool,
     },
     Resume {
         name: String,
@@ -161,6 +162,8 @@ pub(crate) struct TopicStatus {
     pub state: Stage,
     /// `None` unless it is known of all partitions.
     pub lag: Option<u64>,
+    /// Groups that are in use here with other offsets than the source's, and so hold up its promotion.
+    pub blocking_groups: BTreeSet<String>,
     pub partitions: Vec<PartitionStatus>,
 }
 
@@ -239,6 +242,7 @@ impl LinkStatus {
             };
             let ours = &mut self.topics[at];
             ours.state = ours.state.min(theirs.state);
+            ours.blocking_groups.extend(theirs.blocking_groups);
             for (ours, theirs) in ours.partitions.iter_mut().zip(theirs.partitions) {
                 if (theirs.end.is_some(), theirs.source_end) > (ours.end.is_some(), ours.source_end)
                 {

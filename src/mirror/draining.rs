@@ -1,12 +1,13 @@
 //! The first step of a promotion: waits until the mirrors have all that the source has, copies the groups' offsets once
 //! more, and has the mirrors sealed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::runner::Runner;
 use super::source::Source;
 use super::sync;
+use crate::base::text::printable;
 use crate::base::time::monotonic_now;
 use crate::base::{Offset, TopicId};
 use crate::client::topics::LATEST;
@@ -28,16 +29,19 @@ impl Drains {
     pub fn poll(&mut self, runner: &Runner, source: &mut Source) {
         let (image, mut former) = (runner.host.state.image(), std::mem::take(&mut self.0));
         for (_, mirror) in image.links().mirrors_of(&runner.name) {
-            if let Phase::Draining { request } = mirror.phase {
+            if let Some(request) = mirror.drain_request() {
                 (self.0.entry(request))
                     .or_insert_with(|| former.remove(&request).unwrap_or_default());
             }
         }
-        let drains = self.0.iter_mut();
-        let waiting =
-            drains.filter_map(|(request, drain)| finish(runner, source, *request, drain).err());
-        let waiting_for = waiting.collect();
-        runner.shared().sync.waiting_for = waiting_for;
+        let (mut waiting_for, mut blocking_groups) = (Vec::new(), BTreeMap::new());
+        for (request, drain) in &mut self.0 {
+            let blocking = blocking_groups.entry(*request).or_default();
+            waiting_for.extend(finish(runner, source, *request, drain, blocking).err());
+        }
+        let mut shared = runner.shared();
+        shared.sync.waiting_for = waiting_for;
+        shared.sync.blocking_groups = blocking_groups;
     }
 }
 
@@ -47,6 +51,7 @@ fn finish(
     source: &mut Source,
     request: i64,
     drain: &mut Drain,
+    blocking_groups: &mut BTreeSet<String>,
 ) -> Result<(), String> {
     let drained = observe(runner, source, request, drain)?;
     let image = runner.host.state.image();
@@ -56,6 +61,19 @@ fn finish(
     if let Err(error) = sync::follow(runner, source, link, Some(&drained)) {
         runner.sleep(RETRY_TIME);
         return Err(error);
+    }
+    let strict = Phase::Draining {
+        request,
+        keeps_local_offsets: false,
+    };
+    if (image.links().mirrors_of(&runner.name)).any(|(_, it)| it.phase == strict) {
+        blocking_groups.clone_from(&runner.shared().sync.groups.in_use);
+    }
+    if let Some(group) = blocking_groups.first() {
+        runner.sleep(RETRY_TIME);
+        return Err(printable(&format!(
+            "group `{group}` is in use here with other offsets than the source's; stop and delete it here, or promote with --keep-local-offsets"
+        )));
     }
     // The offsets are of these ends only if nothing has moved meanwhile.
     let topics = observe(runner, source, request, drain)?;
@@ -77,7 +95,7 @@ fn observe(
 ) -> Result<Drained, String> {
     let (image, mut mirrors) = (runner.host.state.image(), Vec::new());
     for (id, mirror) in image.links().mirrors_of(&runner.name) {
-        if mirror.phase == (Phase::Draining { request }) {
+        if mirror.drain_request() == Some(request) {
             mirrors.extend(image.topic_by_id(id).map(|topic| (topic, mirror)));
         }
     }

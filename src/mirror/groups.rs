@@ -34,6 +34,8 @@ pub(super) struct GroupsStatus {
     pub count: usize,
     /// Those with members at the source.
     pub active: Vec<String>,
+    /// Those that keep other offsets here. After a last pass, for its mirrors only.
+    pub in_use: BTreeSet<String>,
     pub notes: Vec<Note>,
 }
 
@@ -358,11 +360,13 @@ impl<'a> Pass<'a> {
         for (group, matters) in groups {
             match outcomes.next() {
                 Some(LinkedOutcome::Stored) => {}
-                Some(LinkedOutcome::InUse) => self.status.notes.push(Note::new(
-                    "group",
-                    group,
-                    "it has members here or has committed here, and keeps those offsets; to take the source's, stop it and delete it here",
-                )),
+                Some(LinkedOutcome::InUse(keys)) => {
+                    if keys.iter().any(|it| self.matters(it)) {
+                        self.status.in_use.insert(shortened(&group).into_owned());
+                    }
+                    let reason = "it has members here or has committed here, and keeps other offsets than the source's; to take those, stop it and delete it here";
+                    self.status.notes.push(Note::new("group", group, reason));
+                }
                 _ if !matters => {}
                 Some(LinkedOutcome::Failed(reason)) => self.fail(&group, &reason),
                 None => self.fail(&group, "the node is stopping"),

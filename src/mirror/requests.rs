@@ -115,6 +115,7 @@ impl Mirrors {
                 name,
                 topics,
                 is_failover,
+                keeps_local_offsets,
             } => {
                 let verb = if is_failover {
                     "began the failover of"
@@ -130,6 +131,7 @@ impl Mirrors {
                     LinkCommand::Promote {
                         topics,
                         is_failover,
+                        keeps_local_offsets,
                     },
                 )
             }

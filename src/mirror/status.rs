@@ -70,10 +70,14 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
             status.leader = partition.leader.0;
             status
         });
+        let blocking = mirror
+            .drain_request()
+            .and_then(|it| shared.sync.blocking_groups.get(&it));
         topics.push(TopicStatus {
             name: topic.name.to_string(),
             state: stage(mirror.phase),
             lag: None,
+            blocking_groups: blocking.cloned().unwrap_or_default(),
             partitions: partitions.collect(),
         });
     }

@@ -1,6 +1,6 @@
 //! Follows the source's topics, groups, ACLs and quotas. The active broker with the lowest id does it for the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
@@ -29,6 +29,8 @@ pub(super) struct SyncStatus {
     pub security_notes: Vec<Note>,
     pub groups: GroupsStatus,
     pub waiting_for: Vec<String>,
+    /// By the request of the promotion that they hold up.
+    pub blocking_groups: BTreeMap<i64, BTreeSet<String>>,
     /// The source's high watermarks of promoted partitions.
     pub source_ends: BTreeMap<PartitionKey, Offset>,
 }

@@ -17,9 +17,11 @@ use super::runtime::ShardsHandle;
 use super::watermarks::ask_leaders;
 use crate::base::{NodeId, Offset, TimestampMs};
 use crate::cluster::links::Seal;
-use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit};
+use crate::coordinator::messages::{
+    CommitRequest, FetchedTopic, Membership, OffsetToCommit, TopicPartitions,
+};
 use crate::coordinator::records::{LINKED_OFFSET_EPOCH, LinkedKey};
-use crate::coordinator::{GroupError, Reply, Request};
+use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::io::executor;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
@@ -41,8 +43,9 @@ pub(crate) struct LinkedOffsets {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LinkedOutcome {
     Stored,
-    /// The group has members here, or has committed some of these partitions itself.
-    InUse,
+    /// The group has other offsets for these partitions, and keeps them: it has members here, has committed them itself, or is
+    /// a share group here.
+    InUse(Vec<PartitionKey>),
     Failed(String),
 }
 
@@ -200,6 +203,7 @@ impl Shard {
     /// For a group that this node coordinates.
     pub(super) async fn commit_linked(&self, linked: LinkedOffsets) -> LinkedOutcome {
         let image = self.image();
+        let (group, mut wanted) = (Text::from(linked.group), Vec::new());
         let mut offsets = Vec::with_capacity(linked.offsets.len());
         for (key, offset, metadata) in linked.offsets {
             let Some((topic, _)) = image.partition(key) else {
@@ -213,6 +217,9 @@ impl Shard {
                 .mirror(topic.id)
                 .is_some_and(|it| it.is_fetching())
             {
+                if offset != Offset::UNKNOWN {
+                    wanted.push((key, topic.name.clone(), offset));
+                }
                 offsets.push(OffsetToCommit {
                     topic: topic.name.clone(),
                     partition: key.partition,
@@ -224,7 +231,7 @@ impl Shard {
         }
         let request = Request::CommitOffsets(CommitRequest {
             membership: Membership {
-                group: linked.group.into(),
+                group: group.clone(),
                 generation: -1,
                 member: "".into(),
                 instance: None,
@@ -244,8 +251,43 @@ impl Shard {
         };
         match error {
             None => LinkedOutcome::Stored,
-            Some(GroupError::Subscribed | GroupError::UnknownMember) => LinkedOutcome::InUse,
+            Some(GroupError::Subscribed | GroupError::UnknownMember | GroupError::UnknownGroup) => {
+                self.compare_linked(group, wanted).await
+            }
             Some(error) => LinkedOutcome::Failed(error.to_string()),
+        }
+    }
+
+    /// A group that is in use may have the source's offsets all the same.
+    async fn compare_linked(
+        &self,
+        group: Text,
+        mut wanted: Vec<(PartitionKey, Text, Offset)>,
+    ) -> LinkedOutcome {
+        let topics = wanted.iter().map(|(key, topic, _)| TopicPartitions {
+            topic: topic.clone(),
+            partitions: vec![key.partition],
+        });
+        let request = Request::FetchOffsets {
+            group,
+            member: None,
+            topics: Some(topics.collect()),
+            must_be_stable: false,
+        };
+        let Reply::FetchOffsets(Ok(fetched)) = self.coordinate(request).await.await else {
+            return LinkedOutcome::Failed(GroupError::NotAvailable.to_string());
+        };
+        for FetchedTopic { topic, partitions } in fetched {
+            for (partition, committed) in partitions {
+                let offset = committed.ok().flatten().map(|it| it.offset);
+                wanted.retain(|it| {
+                    (it.0.partition, &it.1, Some(it.2)) != (partition, &topic, offset)
+                });
+            }
+        }
+        match wanted.is_empty() {
+            true => LinkedOutcome::Stored,
+            false => LinkedOutcome::InUse(wanted.into_iter().map(|it| it.0).collect()),
         }
     }
 

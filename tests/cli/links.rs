@@ -212,7 +212,7 @@ fn a_migration_keeps_batches_transactions_settings_and_offsets() {
     write(source, "t", &Batch::of(&["last"]));
     commit(source, "g", "t", 12);
     assert_has(
-        &output(target, "link promote l --yes"),
+        &output(target, "link promote l --yes --keep-local-offsets"),
         &["2 topics with 3 partitions", "group own"],
     );
 
@@ -458,6 +458,45 @@ fn offsets_that_the_source_deletes_go_here_too_unless_the_group_has_committed_he
     output(&pair.source, "group delete-offsets emptied --topic t --yes");
     pair.target.start_again();
     await_offsets(&pair.target, [-1, -1, 2, 1]);
+}
+
+#[test]
+fn groups_in_use_here_with_other_offsets_cancel_the_promotion_of_their_topic() {
+    let pair = Pair::start(&["t", "other"]);
+    let (source, target) = (&pair.source, &pair.target);
+    for topic in ["t", "other"] {
+        write(source, topic, &Batch::of(&["a", "b"]));
+    }
+    for (group, topic) in [
+        ("ahead", "t"),
+        ("joined", "t"),
+        ("level", "t"),
+        ("unrelated", "other"),
+    ] {
+        commit(source, group, topic, 1);
+    }
+    let wire = &mut target.wire();
+    groups::find_coordinator(wire, "joined");
+    let request = groups::join_request("joined", "", "t").with_session_timeout_ms(300_000);
+    let joined = groups::join(wire, 9, request);
+    assert_eq!(groups::sync(wire, &joined, "joined").error_code, 0);
+    pair.create("");
+    for (group, topic, offset) in [
+        ("ahead", "t", 2),
+        ("level", "t", 1),
+        ("unrelated", "other", 2),
+    ] {
+        commit(target, group, topic, offset);
+    }
+    assert_has(
+        &refusal(target, "link promote l --yes --topic t"),
+        &[
+            "cancelled",
+            "the source's: ahead, joined;",
+            "--keep-local-offsets",
+        ],
+    );
+    assert_eq!(pair.status()["topics"][1]["state"], "copying");
 }
 
 #[test]

@@ -36,6 +36,9 @@ pub(super) struct PromoteArgs {
     /// Cancel the promotion if the source has not come to rest by then [default: no limit]
     #[arg(long, value_name = "SECONDS", value_parser = parse_timeout)]
     max_wait: Option<Duration>,
+    /// Promote although groups that have members or commits here keep other offsets than the source's
+    #[arg(long)]
+    keep_local_offsets: bool,
     /// Do not ask
     #[arg(long, short = 'y')]
     yes: bool,
@@ -84,7 +87,7 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         question,
         "nothing was promoted",
     )?;
-    let after = carry_out(selection, cluster, false, args.max_wait)?;
+    let after = carry_out(selection, cluster, Some(args))?;
     if selection.json {
         return print_json(&after);
     }
@@ -120,7 +123,7 @@ pub(super) fn failover(args: &FailoverArgs) -> Result<(), Failure> {
         question,
         "nothing was changed",
     )?;
-    let after = carry_out(selection, cluster, true, None)?;
+    let after = carry_out(selection, cluster, None)?;
     match selection.json {
         true => print_json(&after),
         false => print_losses(&before, &after),
@@ -137,13 +140,14 @@ fn unpromoted(link: &LinkStatus) -> String {
     )
 }
 
-/// Returns the status once all nodes that answer have the topics as promoted.
+/// Returns the status once all nodes that answer have the topics as promoted. Without `promotion`, it is a failover.
 fn carry_out(
     selection: &Selection,
     mut cluster: Cluster,
-    is_failover: bool,
-    max_wait: Option<Duration>,
+    promotion: Option<&PromoteArgs>,
 ) -> Result<LinkStatus, Failure> {
+    let (is_failover, max_wait) = (promotion.is_none(), promotion.and_then(|it| it.max_wait));
+    let keeps_local_offsets = promotion.is_some_and(|it| it.keep_local_offsets);
     let (name, topics) = (selection.name.clone(), selection.topics.clone());
     let (addresses, connector) = (cluster.addresses()?, cluster.connector().clone());
     api::change::<Vec<String>>(
@@ -152,6 +156,7 @@ fn carry_out(
             name,
             topics,
             is_failover,
+            keeps_local_offsets,
         },
     )?;
     let (started, mut cluster) = (Instant::now(), Some(cluster));
@@ -189,6 +194,15 @@ fn carry_out(
                     "the promotion was cancelled with `link resume`",
                 ));
             }
+        }
+        let blocking = link.topics.iter().flat_map(|it| &it.blocking_groups);
+        let blocking = Vec::from_iter(BTreeSet::from_iter(blocking.cloned()));
+        let is_blocked = !blocking.is_empty() && !is_failover && !keeps_local_offsets;
+        if is_blocked && cancel(selection, &mut connected)? {
+            return Err(Failure::run(format!(
+                "the promotion is cancelled, and the link goes on copying: these groups have members or commits here, and other offsets than the source's: {}; stop them and delete them here with `ringmain group delete`, or give --keep-local-offsets",
+                listed(&blocking)
+            )));
         }
         let is_stopped = link.partitions().any(|(topic, it)| {
             topic.state == Stage::Draining && it.state == PartitionState::Stopped

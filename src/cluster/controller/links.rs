@@ -29,6 +29,7 @@ pub(crate) enum LinkCommand {
     Promote {
         topics: Vec<String>,
         is_failover: bool,
+        keeps_local_offsets: bool,
     },
     /// Clears stops, and ends a drain.
     Resume {
@@ -88,7 +89,8 @@ pub(crate) fn decide(
         LinkCommand::Promote {
             topics,
             is_failover,
-        } => draft.promote(topics, *is_failover)?,
+            keeps_local_offsets,
+        } => draft.promote(topics, *is_failover, *keeps_local_offsets)?,
         LinkCommand::Resume { topics, skips, now } => draft.resume(topics, *skips, *now)?,
         LinkCommand::Abort(topics) => draft.abort(topics)?,
         LinkCommand::Delete => draft.delete()?,
@@ -208,7 +210,12 @@ impl LinkDraft<'_> {
         Ok(())
     }
 
-    fn promote(&mut self, topics: &[String], is_failover: bool) -> Decided<()> {
+    fn promote(
+        &mut self,
+        topics: &[String],
+        is_failover: bool,
+        keeps_local_offsets: bool,
+    ) -> Decided<()> {
         let request = self.image.version();
         for (topic, stored) in select(self.image, self.name, topics)? {
             self.note(topic);
@@ -225,7 +232,10 @@ impl LinkDraft<'_> {
             if let Some(mirror) = self.mirror(topic.id) {
                 mirror.phase = match is_failover {
                     true => Phase::Sealed,
-                    false => Phase::Draining { request },
+                    false => Phase::Draining {
+                        request,
+                        keeps_local_offsets,
+                    },
                 };
             }
         }
@@ -303,7 +313,7 @@ impl LinkDraft<'_> {
     fn seal_drained(&mut self, request: i64, topics: &BTreeMap<TopicId, usize>) {
         let (image, mut draining) = (self.image, BTreeMap::new());
         for (id, mirror) in image.links().mirrors_of(self.name) {
-            if mirror.phase == (Phase::Draining { request }) {
+            if mirror.drain_request() == Some(request) {
                 let topic = image.topic_by_id(id).filter(|_| mirror.stops.is_empty());
                 draining.insert(id, topic.map_or(0, |it| it.partitions.len()));
             }

@@ -371,8 +371,9 @@ impl Linked {
                 (Phase::Copying, _) => self.command(LinkCommand::Promote {
                     topics: Vec::new(),
                     is_failover,
+                    keeps_local_offsets: false,
                 }),
-                (Phase::Draining { request }, Some(high_watermark)) => {
+                (Phase::Draining { request, .. }, Some(high_watermark)) => {
                     let end = self.source.borrow().end;
                     let ends = Ends {
                         source_high_watermark: end,

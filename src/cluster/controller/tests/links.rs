@@ -57,6 +57,7 @@ impl Linked {
         self.run(LinkCommand::Promote {
             topics,
             is_failover,
+            keeps_local_offsets: false,
         });
     }
 
@@ -102,7 +103,7 @@ fn a_topic_is_promoted_when_each_present_leader_has_sealed() {
 fn a_drain_takes_in_what_the_source_adds_meanwhile() {
     let mut linked = Linked::new();
     linked.promote(false);
-    let Phase::Draining { request } = linked.phase("m") else {
+    let Phase::Draining { request, .. } = linked.phase("m") else {
         panic!("not draining");
     };
     linked.follow("m", 3);
@@ -137,6 +138,7 @@ fn only_the_present_leader_stops_a_partition_and_that_prevents_a_promotion() {
     let promote = LinkCommand::Promote {
         topics: Vec::new(),
         is_failover: false,
+        keeps_local_offsets: false,
     };
     for (epoch, is_stopped) in [(3, false), (0, true)] {
         let stop = Stop::Truncated { end: Offset(9) };
