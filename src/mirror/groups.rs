@@ -26,6 +26,7 @@ use crate::storage::log_manager::PartitionKey;
 /// With their metadata, they fit one message between nodes.
 const OFFSETS_PER_COMMIT: usize = 100;
 const COMMITS_AT_A_TIME: usize = 256;
+const SHARE: &str = "share";
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct GroupsStatus {
@@ -48,6 +49,20 @@ pub(super) struct SourceGroup {
     pub offsets: Result<Vec<SourceOffset>, String>,
 }
 
+impl SourceGroup {
+    /// What does not carry over of a group of its type.
+    pub fn note(&self) -> Option<Note> {
+        let reason = match self.kind.as_deref()?.to_ascii_lowercase().as_str() {
+            SHARE => {
+                "it is a share group, whose progress is not copied; it starts anew here, by default at the end of each partition, so let it finish at the source first"
+            }
+            "streams" => "its offsets are copied, but it must use group.protocol=classic here",
+            _ => return None,
+        };
+        Some(Note::new("group", &self.name, reason))
+    }
+}
+
 /// Hands out the groups one by one. A broker that fails is an error once the others have been asked.
 pub(super) fn read(
     source: &mut Source,
@@ -63,9 +78,13 @@ pub(super) fn read(
                 if !matcher.matches(&group.name) {
                     continue;
                 }
-                let offsets = source.try_ask(&broker.address, |it| {
-                    it.source_group_offsets(&group.name, must_be_stable)
-                })?;
+                let offsets = match &group.kind {
+                    // OffsetFetch is not for share groups.
+                    Some(kind) if kind.eq_ignore_ascii_case(SHARE) => Ok(Vec::new()),
+                    _ => source.try_ask(&broker.address, |it| {
+                        it.source_group_offsets(&group.name, must_be_stable)
+                    })?,
+                };
                 take(SourceGroup {
                     is_active: !matches!(group.state.as_deref(), None | Some("Empty" | "Dead")),
                     offsets: offsets.or_else(none_if_unknown),
@@ -214,6 +233,7 @@ impl<'a> Pass<'a> {
     }
 
     fn add(&mut self, group: SourceGroup) {
+        self.status.notes.extend(group.note());
         let offsets = match group.offsets {
             Ok(offsets) => offsets,
             Err(reason) => {

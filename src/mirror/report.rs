@@ -186,29 +186,15 @@ fn add_groups(source: &mut Source, (link, survey): (&Link, &Survey), report: &mu
     let mut copied = BTreeSet::new();
     copied.extend(survey.topics.iter().map(|it| it.name.as_str()));
     let read = groups::read(source, (survey, link), false, &mut |group| {
-        let mut note = |reason: &str| {
-            report
-                .not_copied
-                .push(Note::new("group", &group.name, reason))
-        };
-        match group
-            .kind
-            .as_deref()
-            .map(str::to_ascii_lowercase)
-            .as_deref()
-        {
-            Some("share") => return note("the state of a share group cannot be read"),
-            Some("streams") => {
-                note("its offsets are copied, but it must use group.protocol=classic here")
-            }
-            _ => {}
-        }
+        report.not_copied.extend(group.note());
         match &group.offsets {
             Ok(offsets) if offsets.iter().any(|it| copied.contains(it.topic.as_str())) => {
                 report.groups.push(group.name.clone());
             }
             Ok(_) => {}
-            Err(reason) => note(reason),
+            Err(reason) => report
+                .not_copied
+                .push(Note::new("group", &group.name, reason)),
         }
     });
     report

@@ -11,7 +11,7 @@ use crate::support::batch::{self, Batch, Received};
 use crate::support::calls::{self, EARLIEST, LATEST, code};
 use crate::support::transactions::{self, Session};
 use crate::support::waiting::{wait_equal, wait_for, wait_until};
-use crate::support::{Broker, Settings, groups};
+use crate::support::{Broker, Settings, groups, share};
 
 const SETTINGS: &str = "\
 \"ringmain.commit.log.bytes\" = 16777216
@@ -497,6 +497,26 @@ fn groups_in_use_here_with_other_offsets_cancel_the_promotion_of_their_topic() {
         ],
     );
     assert_eq!(pair.status()["topics"][1]["state"], "copying");
+}
+
+#[test]
+fn a_share_group_is_named_as_not_copied_and_holds_up_no_other() {
+    let pair = Pair::start(&["t"]);
+    let (source, target) = (&pair.source, &pair.target);
+    write(source, "t", &Batch::of(&["a", "b"]));
+    commit(source, "g", "t", 1);
+    wait_equal("a share group", 0, || {
+        let request = share::reset_request("queue", "t", &[1]);
+        source.wire().call(0, &request).error_code
+    });
+    let note = "group queue: it is a share group";
+    assert_has(&pair.create("--dry-run"), &[note, "offsets of 1 group: g"]);
+    pair.create("");
+    pair.await_status(note);
+    pair.await_status("1 group, last copied");
+    wait_equal("the offset", (0, 1), || {
+        groups::committed(&mut target.wire(), "g", "t", 0)
+    });
 }
 
 #[test]
