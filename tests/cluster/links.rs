@@ -2,8 +2,10 @@
 
 use serde_json::json;
 
-use crate::harness::{Cluster, wait_equal, wait_until};
-use crate::support::calls::LATEST;
+use crate::harness::network::Network;
+use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
+use crate::support::calls::{self, LATEST};
+use crate::support::skip;
 
 #[test]
 fn a_link_outlives_kills_on_both_sides_and_during_its_promotion() {
@@ -57,4 +59,44 @@ fn a_link_outlives_kills_on_both_sides_and_during_its_promotion() {
             .contains("the same on both sides: 4 batches")
     );
     target.stop_and_compare(&[]);
+}
+
+#[test]
+fn a_link_leaves_a_source_leader_that_is_cut_off_from_its_cluster() {
+    let network = match Network::enter(3) {
+        Ok(network) => network,
+        Err(reason) => return skip::unsupported(&skip::current_test(), &reason),
+    };
+    let mut source =
+        Cluster::configure(3, Some(&network), &[("broker.session.timeout.ms", "3000")]);
+    let single = [
+        ("default.replication.factor", "1"),
+        ("min.insync.replicas", "1"),
+    ];
+    let mut target = Cluster::configure(1, None, &single);
+    for cluster in [&mut source, &mut target] {
+        cluster.revive();
+        cluster.wait_healthy();
+    }
+    source.create("t", &[1, 2, 3], &[]);
+    source.write("t", "before");
+    target.run(&format!("link create l --source {}", source.bootstrap()));
+    wait_equal("the copy", 1, || target.offset("t", LATEST));
+
+    // The link still reaches it, and asks it first.
+    for other in [2, 3] {
+        network.filter(1, other, "drop");
+        network.filter(other, 1, "drop");
+    }
+    wait_for("a write to the next leader", || {
+        let topic = calls::describe_topic(&mut source[2].wire(), "t");
+        let leader = topic.partitions[0].leader_id.0;
+        let code = (leader > 1).then(|| source[leader].produce("t", -1, 10_000, "after"));
+        (code == Some(0)).then_some(()).ok_or((leader, code))
+    });
+    target.run("link promote l --yes");
+    let mut copied = target.read("t");
+    // A write that has timed out may be there too.
+    copied.dedup();
+    assert_eq!(copied, ["before", "after"]);
 }
