@@ -79,6 +79,9 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
             active(&before)
         )
     };
+    if args.yes && !before.groups_active_at_source.is_empty() {
+        tell(active(&before).trim_start());
+    }
     for note in before.not_copied.iter().filter(|it| it.kind == "group") {
         tell(&format!("group {}: {}", note.name, note.reason));
     }

@@ -168,8 +168,13 @@ fn print(results: &[Verified], differing: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let mut line = format!(
-        "the same on both sides: {} batches in {}",
+        "the same on both sides: {} {} in {}",
         grouped(total.batches),
+        if total.batches == 1 {
+            "batch"
+        } else {
+            "batches"
+        },
         counted(results.len() as u64, "partition")
     );
     if total.compacted_batches > 0 {
