@@ -11,7 +11,7 @@ use crate::support::batch::{self, Batch, Received};
 use crate::support::calls::{self, EARLIEST, LATEST, code};
 use crate::support::transactions::{self, Session};
 use crate::support::waiting::{wait_equal, wait_for, wait_until};
-use crate::support::{Broker, Settings, groups};
+use crate::support::{Broker, Settings, groups, share};
 
 const SETTINGS: &str = "\
 \"ringmain.commit.log.bytes\" = 16777216
@@ -212,7 +212,7 @@ fn a_migration_keeps_batches_transactions_settings_and_offsets() {
     write(source, "t", &Batch::of(&["last"]));
     commit(source, "g", "t", 12);
     assert_has(
-        &output(target, "link promote l --yes"),
+        &output(target, "link promote l --yes --keep-local-offsets"),
         &["2 topics with 3 partitions", "group own"],
     );
 
@@ -365,6 +365,34 @@ fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
 }
 
 #[test]
+fn a_skipped_gap_with_fewer_offsets_than_open_transactions_leaves_none_open() {
+    let mut pair = Pair::start(&["t"]);
+    begin(&pair.source, "x", "t", "deleted");
+    let session = begin(&pair.source, "y", "t", "deleted");
+    pair.create("");
+    pair.await_copy("t");
+    pair.target.kill();
+    let source = &pair.source;
+    let ended = transactions::end(&mut source.wire(), 3, "y", session, true);
+    assert_eq!(ended.error_code, 0);
+    wait_equal("the marker", 3, || offset(source, "t", LATEST));
+    write(source, "t", &Batch::of(&["kept"]));
+    output(source, "topic delete-records t --before 3 --yes");
+    pair.target.start_again();
+    pair.await_status("the source has deleted offsets 2 to 2");
+    output(&pair.target, "link resume l --skip");
+    let await_record = |pair: &Pair| {
+        pair.await_copy("t");
+        wait_equal("the records", "kept\n".to_owned(), || {
+            output(&pair.target, "consume t --read-committed")
+        });
+    };
+    await_record(&pair);
+    pair.target.kill_and_restart();
+    await_record(&pair);
+}
+
+#[test]
 fn a_transaction_that_commits_offsets_holds_up_only_the_promotion_of_their_topic() {
     let pair = Pair::start(&["first", "second"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -409,6 +437,86 @@ fn a_transaction_that_commits_offsets_holds_up_only_the_promotion_of_their_topic
             (0, expected)
         );
     }
+}
+
+#[test]
+fn offsets_that_the_source_deletes_go_here_too_unless_the_group_has_committed_here() {
+    let mut pair = Pair::start(&["t"]);
+    write(&pair.source, "t", &Batch::of(&["a", "b"]));
+    let names = ["deleted", "emptied", "own", "kept"];
+    names.iter().for_each(|it| commit(&pair.source, it, "t", 1));
+    pair.create("");
+    let await_offsets = |target: &Broker, expected: [i64; 4]| {
+        wait_equal("the offsets", expected.map(|it| (0, it)), || {
+            names.map(|it| groups::committed(&mut target.wire(), it, "t", 0))
+        });
+    };
+    await_offsets(&pair.target, [1; 4]);
+    commit(&pair.target, "own", "t", 2);
+    pair.target.kill();
+    output(&pair.source, "group delete deleted own --yes");
+    output(&pair.source, "group delete-offsets emptied --topic t --yes");
+    pair.target.start_again();
+    await_offsets(&pair.target, [-1, -1, 2, 1]);
+}
+
+#[test]
+fn groups_in_use_here_with_other_offsets_cancel_the_promotion_of_their_topic() {
+    let pair = Pair::start(&["t", "other"]);
+    let (source, target) = (&pair.source, &pair.target);
+    for topic in ["t", "other"] {
+        write(source, topic, &Batch::of(&["a", "b"]));
+    }
+    for (group, topic) in [
+        ("ahead", "t"),
+        ("joined", "t"),
+        ("level", "t"),
+        ("unrelated", "other"),
+    ] {
+        commit(source, group, topic, 1);
+    }
+    let wire = &mut target.wire();
+    groups::find_coordinator(wire, "joined");
+    let request = groups::join_request("joined", "", "t").with_session_timeout_ms(300_000);
+    let joined = groups::join(wire, 9, request);
+    assert_eq!(groups::sync(wire, &joined, "joined").error_code, 0);
+    pair.create("");
+    for (group, topic, offset) in [
+        ("ahead", "t", 2),
+        ("level", "t", 1),
+        ("unrelated", "other", 2),
+    ] {
+        commit(target, group, topic, offset);
+    }
+    assert_has(
+        &refusal(target, "link promote l --yes --topic t"),
+        &[
+            "cancelled",
+            "the source's: ahead, joined;",
+            "--keep-local-offsets",
+        ],
+    );
+    assert_eq!(pair.status()["topics"][1]["state"], "copying");
+}
+
+#[test]
+fn a_share_group_is_named_as_not_copied_and_holds_up_no_other() {
+    let pair = Pair::start(&["t"]);
+    let (source, target) = (&pair.source, &pair.target);
+    write(source, "t", &Batch::of(&["a", "b"]));
+    commit(source, "g", "t", 1);
+    wait_equal("a share group", 0, || {
+        let request = share::reset_request("queue", "t", &[1]);
+        source.wire().call(0, &request).error_code
+    });
+    let note = "group queue: it is a share group";
+    assert_has(&pair.create("--dry-run"), &[note, "offsets of 1 group: g"]);
+    pair.create("");
+    pair.await_status(note);
+    pair.await_status("1 group, last copied");
+    wait_equal("the offset", (0, 1), || {
+        groups::committed(&mut target.wire(), "g", "t", 0)
+    });
 }
 
 #[test]
@@ -478,6 +586,13 @@ fn mistakes_are_refused_with_advice_and_without_secrets() {
         (
             format!(
                 "link create a --source {source} --command-config {}",
+                file.display()
+            ),
+            "expects no SASL",
+        ),
+        (
+            format!(
+                "link create a --source {source} --target-config {}",
                 file.display()
             ),
             "expects no SASL",

@@ -6,10 +6,13 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use super::report::print_notes;
-use super::status::{ago, causes, time_left};
-use super::{Selection, insist, listed, parse_time};
+use super::status::{ago, causes, causes_in, time_left};
+use super::{Selection, listed};
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, counted, print_json, print_line, print_lines, tell};
+use crate::cli::options::parse_timeout;
+use crate::cli::output::{
+    Column, Consent, Listing, confirm, counted, print_json, print_line, print_lines, tell,
+};
 use crate::client::Cluster;
 use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage};
 
@@ -31,8 +34,11 @@ pub(super) struct PromoteArgs {
     #[command(flatten)]
     selection: Selection,
     /// Cancel the promotion if the source has not come to rest by then [default: no limit]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_time)]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_timeout)]
     max_wait: Option<Duration>,
+    /// Promote although groups that have members or commits here keep other offsets than the source's
+    #[arg(long)]
+    keep_local_offsets: bool,
     /// Do not ask
     #[arg(long, short = 'y')]
     yes: bool,
@@ -73,11 +79,18 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
             active(&before)
         )
     };
+    if args.yes && !before.groups_active_at_source.is_empty() {
+        tell(active(&before).trim_start());
+    }
     for note in before.not_copied.iter().filter(|it| it.kind == "group") {
         tell(&format!("group {}: {}", note.name, note.reason));
     }
-    insist(args.yes, question, "nothing was promoted")?;
-    let after = carry_out(selection, cluster, false, args.max_wait)?;
+    confirm(
+        Consent::required_unless(args.yes),
+        question,
+        "nothing was promoted",
+    )?;
+    let after = carry_out(selection, cluster, Some(args))?;
     if selection.json {
         return print_json(&after);
     }
@@ -108,8 +121,12 @@ pub(super) fn failover(args: &FailoverArgs) -> Result<(), Failure> {
             unpromoted(&before)
         )
     };
-    insist(args.yes, question, "nothing was changed")?;
-    let after = carry_out(selection, cluster, true, None)?;
+    confirm(
+        Consent::required_unless(args.yes),
+        question,
+        "nothing was changed",
+    )?;
+    let after = carry_out(selection, cluster, None)?;
     match selection.json {
         true => print_json(&after),
         false => print_losses(&before, &after),
@@ -126,13 +143,14 @@ fn unpromoted(link: &LinkStatus) -> String {
     )
 }
 
-/// Returns the status once all nodes that answer have the topics as promoted.
+/// Returns the status once all nodes that answer have the topics as promoted. Without `promotion`, it is a failover.
 fn carry_out(
     selection: &Selection,
     mut cluster: Cluster,
-    is_failover: bool,
-    max_wait: Option<Duration>,
+    promotion: Option<&PromoteArgs>,
 ) -> Result<LinkStatus, Failure> {
+    let (is_failover, max_wait) = (promotion.is_none(), promotion.and_then(|it| it.max_wait));
+    let keeps_local_offsets = promotion.is_some_and(|it| it.keep_local_offsets);
     let (name, topics) = (selection.name.clone(), selection.topics.clone());
     let (addresses, connector) = (cluster.addresses()?, cluster.connector().clone());
     api::change::<Vec<String>>(
@@ -141,6 +159,7 @@ fn carry_out(
             name,
             topics,
             is_failover,
+            keeps_local_offsets,
         },
     )?;
     let (started, mut cluster) = (Instant::now(), Some(cluster));
@@ -178,6 +197,15 @@ fn carry_out(
                     "the promotion was cancelled with `link resume`",
                 ));
             }
+        }
+        let blocking = link.topics.iter().flat_map(|it| &it.blocking_groups);
+        let blocking = Vec::from_iter(BTreeSet::from_iter(blocking.cloned()));
+        let is_blocked = !blocking.is_empty() && !is_failover && !keeps_local_offsets;
+        if is_blocked && cancel(selection, &mut connected)? {
+            return Err(Failure::run(format!(
+                "the promotion is cancelled, and the link goes on copying: these groups have members or commits here, and other offsets than the source's: {}; stop them and delete them here with `ringmain group delete`, or give --keep-local-offsets",
+                listed(&blocking)
+            )));
         }
         let is_stopped = link.partitions().any(|(topic, it)| {
             topic.state == Stage::Draining && it.state == PartitionState::Stopped
@@ -289,9 +317,7 @@ fn print_losses(before: &LinkStatus, after: &LinkStatus) -> Result<(), Failure> 
         "groups go on from the offsets that were copied {}; to make lost results again, rewind them with `ringmain group reset-offsets`",
         ago(before.groups_synced_ms)
     ))?;
-    let mut stops = causes(before);
-    stops.retain(|it| it.starts_with("stopped"));
-    stops
+    causes_in(before, |it| it == PartitionState::Stopped)
         .iter()
         .try_for_each(|it| print_line(&format!("was {it}")))?;
     let mut notes = before.not_copied.clone();
