@@ -178,8 +178,6 @@ fn create_topic(
         )));
     }
     let overrides = overrides_of(topic, context)?;
-    tier::check_change(&topic.name, &Overrides::new(), &overrides)
-        .map_err(|reason| ControllerErrorKind::InvalidConfig.with(reason))?;
     let id = loop {
         let id = (context.new_topic_id)();
         if image.topic_by_id(id).is_none() {
