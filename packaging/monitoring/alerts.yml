@@ -140,6 +140,13 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} falls behind in {{ $labels.topic }}"
           description: "Check with `ringmain group describe` that its consumers run, and add some if they are busy."
+      - alert: RingmainDeliveryLimitReached
+        expr: sum by (job, group) (increase(ringmain_share_group_exhausted_records_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Share group {{ $labels.group }} has given up records at its delivery limit"
+          description: "Check why its members release records or let locks expire, and its dead-letter topic if it has one."
       - alert: RingmainUploadLag
         expr: ringmain_tier_upload_lag_seconds > 900
         labels:

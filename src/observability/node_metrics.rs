@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use super::share::ShareMetrics;
 use super::snapshot::DiskSpace;
 use super::tier::TierMetrics;
 use super::traffic::TrafficTotals;
@@ -19,6 +20,7 @@ pub(crate) struct NodeMetrics {
     history_bytes: AtomicU64,
     tier: Arc<TierMetrics>,
     links: Mutex<BTreeMap<String, LinkMetrics>>,
+    shares: ShareMetrics,
 }
 
 /// This node's part of one link.
@@ -37,6 +39,10 @@ pub(crate) struct LinkMetrics {
 impl NodeMetrics {
     pub fn links(&self) -> MutexGuard<'_, BTreeMap<String, LinkMetrics>> {
         lock(&self.links)
+    }
+
+    pub fn shares(&self) -> &ShareMetrics {
+        &self.shares
     }
 
     pub fn tier(&self) -> &Arc<TierMetrics> {

@@ -1,5 +1,11 @@
 //! What happens to the records of share groups.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
+
+use crate::base::sync::lock;
+
 /// In records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
@@ -10,4 +16,83 @@ pub(crate) struct Counts {
     pub rejected: u64,
     pub expired: u64,
     pub exhausted: u64,
+}
+
+/// One group's counters on this node. All its share-partitions add to them, on any core.
+#[derive(Debug, Default)]
+pub(crate) struct GroupCounters {
+    pub(super) delivered: AtomicU64,
+    pub(super) redelivered: AtomicU64,
+    pub(super) rejected: AtomicU64,
+    pub(super) expired: AtomicU64,
+    pub(super) exhausted: AtomicU64,
+}
+
+impl GroupCounters {
+    pub fn add(&self, counts: &Counts) {
+        for (counter, records) in [
+            (&self.delivered, counts.delivered),
+            (&self.redelivered, counts.redelivered),
+            (&self.rejected, counts.rejected),
+            (&self.expired, counts.expired),
+            (&self.exhausted, counts.exhausted),
+        ] {
+            // An idle member does not take the cache line from other cores.
+            if records > 0 {
+                counter.fetch_add(records, Relaxed);
+            }
+        }
+    }
+}
+
+/// A group's counters last as long as one of its share-partitions is loaded on this node.
+#[derive(Debug, Default)]
+pub(crate) struct ShareMetrics(Mutex<BTreeMap<Arc<str>, Weak<GroupCounters>>>);
+
+impl ShareMetrics {
+    pub fn counters_of(&self, group: &Arc<str>) -> Arc<GroupCounters> {
+        let mut groups = lock(&self.0);
+        if let Some(counters) = groups.get(group).and_then(Weak::upgrade) {
+            return counters;
+        }
+        if groups.len().is_power_of_two() {
+            groups.retain(|_, it| it.strong_count() > 0);
+        }
+        let counters = Arc::new(GroupCounters::default());
+        groups.insert(Arc::clone(group), Arc::downgrade(&counters));
+        counters
+    }
+
+    /// Sorted by id.
+    pub(super) fn groups(&self) -> Vec<(Arc<str>, Arc<GroupCounters>)> {
+        let groups = lock(&self.0);
+        let loaded = groups
+            .iter()
+            .filter_map(|(id, it)| Some((Arc::clone(id), it.upgrade()?)));
+        loaded.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_groups_partitions_share_counters_that_end_with_the_last_of_them() {
+        let (metrics, id) = (ShareMetrics::default(), Arc::<str>::from("workers"));
+        let counts = Counts {
+            redelivered: 2,
+            ..Counts::default()
+        };
+        let last = metrics.counters_of(&id);
+        last.add(&counts);
+        metrics.counters_of(&id).add(&counts);
+        assert_eq!(metrics.groups()[0].1.redelivered.load(Relaxed), 4);
+        drop(last);
+        assert!(metrics.groups().is_empty());
+        for number in 0..100 {
+            metrics.counters_of(&Arc::from(number.to_string()));
+        }
+        assert_eq!(lock(&metrics.0).len(), 1);
+    }
 }

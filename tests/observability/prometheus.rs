@@ -127,6 +127,7 @@ fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
     cluster.create("orders", &[1, 2, 3], &[]);
     let _workload = Workload::start(&cluster.bootstrap(), "orders");
     fall_behind(&cluster, "a \"group\"\\\n<b>");
+    cluster.run("consume backlog --share-group workers --from start --follow --count 1");
     cluster.create("small", &[1, 2, 3], &[("max.message.bytes", "100")]);
     assert_ne!(cluster[1].produce("small", -1, 10_000, &"x".repeat(200)), 0);
     let source = Settings::default().start();
@@ -152,7 +153,10 @@ fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
         });
     }
     let lag = prometheus.query("ringmain_group_lag_records");
-    assert_eq!(lag[0]["metric"]["group"], "a \"group\"\\\n<b>");
+    assert!(
+        lag.iter()
+            .any(|it| it["metric"]["group"] == "a \"group\"\\\n<b>")
+    );
 
     let mut complained_of = BTreeSet::new();
     for node in &nodes {

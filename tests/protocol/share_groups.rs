@@ -86,6 +86,8 @@ fn a_record_has_one_holder_and_a_confirmed_acknowledgement_survives_a_kill() {
     );
     assert_eq!(two.take(1), [(1, 2)]);
     assert_eq!(queue.broker.metric("share_redelivered_records_total"), 1);
+    let series = format!("ringmain_share_group_redelivered_records_total{{group=\"{GROUP}\"}} 1\n");
+    assert!(queue.broker.admin_get("/metrics").1.contains(&series));
 
     queue.broker.kill_and_restart();
     find_coordinator(&mut queue.broker.wire(), GROUP);

@@ -6,6 +6,7 @@ mod links;
 mod process;
 mod requests;
 mod resources;
+mod shares;
 mod tier;
 mod topics;
 
@@ -66,7 +67,8 @@ impl prometheus_client::collector::Collector for Bounded {
             ),
             (
                 "groups",
-                groups::encode(&mut encoder, shards, limits.groups)?,
+                groups::encode(&mut encoder, shards, limits.groups)?
+                    + shares::encode(&mut encoder, node.shares(), limits.groups)?,
             ),
         ];
         gauges(

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -16,6 +17,7 @@ use crate::coordinator::memory::Charge;
 use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
 use crate::io::executor;
 use crate::io::local::{Gate, Notify, Semaphore};
+use crate::observability::share::GroupCounters;
 use crate::partition::replica::remote_reads::OffsetRequest;
 use crate::partition::share::lease::Leased;
 use crate::partition::share::window::AcknowledgeError;
@@ -59,6 +61,7 @@ pub(super) struct Hosted {
     gate: Rc<Gate>,
     watcher: Watcher,
     charge: RefCell<Charge>,
+    counters: Arc<GroupCounters>,
 }
 
 pub(super) fn isolation(config: &ShareConfig) -> Isolation {
@@ -104,6 +107,7 @@ impl Hosted {
                 id,
             },
             charge: RefCell::new(charge),
+            counters: shard.metrics().node().shares().counters_of(&group),
         });
         shard
             .shares()
@@ -137,6 +141,7 @@ impl Hosted {
             .set(HOSTED_BYTES + leased.window.bytes());
         drop(state);
         shard.metrics().count_share_records(&counts);
+        self.counters.add(&counts);
         if !is_clean {
             self.write_requested.notify_all();
         }

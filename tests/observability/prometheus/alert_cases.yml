@@ -75,6 +75,22 @@ tests:
               summary: Group growing falls behind in t
               description: Check with `ringmain group describe` that its consumers run, and add some if they are busy.
 
+  - name: records at the delivery limit alert, and earlier ones do not
+    interval: 1m
+    input_series:
+      - series: ringmain_share_group_exhausted_records_total{job="ringmain", instance="a", group="failing"}
+        values: 0+1x20
+      - series: ringmain_share_group_exhausted_records_total{job="ringmain", instance="a", group="repaired"}
+        values: 7+0x20
+    alert_rule_test:
+      - alertname: RingmainDeliveryLimitReached
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, group: failing }
+            exp_annotations:
+              summary: Share group failing has given up records at its delivery limit
+              description: Check why its members release records or let locks expire, and its dead-letter topic if it has one.
+
   - name: a core without idle time alerts
     interval: 1m
     input_series:
