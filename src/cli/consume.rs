@@ -48,7 +48,8 @@ With --group, offsets of printed records are committed at least every five secon
 --from applies only to partitions without a committed offset.
 
 With --share-group, each record goes to one member. A new share group starts at the end of the topic,
-unless --from or its share.auto.offset.reset says otherwise.
+unless --from or its share.auto.offset.reset says otherwise. Without --follow, the command ends when
+all records of its partitions are finished, or none has come for five seconds.
 
 In JSON, data that is not valid UTF-8 is printed as {\"base64\":\"...\"}. `ringmain produce --json`
 accepts the same format.")]

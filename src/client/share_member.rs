@@ -243,6 +243,16 @@ impl ShareMember {
         statuses.try_for_each(|it| check(it, || "cannot acknowledge records".to_owned()))
     }
 
+    /// Whether the coordinator knows all records of the member's partitions to be finished.
+    pub fn is_drained(&self, cluster: &mut Cluster) -> Result<bool, ClientError> {
+        let positions =
+            cluster.ask_coordinator(&self.group, |it| it.group_positions(&self.group))?;
+        Ok(self.assigned.iter().all(|&(id, index)| {
+            let topic = self.topics.iter().find(|it| it.id == id);
+            topic.is_none_or(|it| positions.lags.get(&(it.name.clone(), index)) == Some(&0))
+        }))
+    }
+
     /// Releases what is not accepted, and leaves the group.
     pub fn leave(mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         for mut session in std::mem::take(&mut self.sessions).into_values() {

@@ -2,6 +2,10 @@
 //!
 //! A record is accepted after it was written to standard output: after a failure records may come twice, none is lost.
 
+use std::time::{Duration, Instant};
+
+use kafka_protocol::ResponseError::NonEmptyGroup;
+
 use super::printing::Printing;
 use super::{ConsumeArgs, stretches_of};
 use crate::cli::Failure;
@@ -9,10 +13,12 @@ use crate::cli::output::tell;
 use crate::client::groups::GroupOffsets;
 use crate::client::retry::Retry;
 use crate::client::share_member::ShareMember;
-use crate::client::{Cluster, TopicInfo};
+use crate::client::{ClientError, Cluster, TopicInfo};
 
 /// Records that are locked at a time. A slow reader of the output has the lock duration for them.
 const RECORDS_PER_FETCH_MAX: u64 = 500;
+/// Without `--follow`, how long unfinished records are waited for. Their leader may be loading, or another member has them.
+const UNFINISHED_WAIT: Duration = Duration::from_secs(5);
 
 pub fn read_in_share_group(
     args: &ConsumeArgs,
@@ -67,11 +73,12 @@ fn set_missing_offsets(
     let known = cluster
         .ask_coordinator(group, |it| it.group_positions(group))?
         .offsets;
-    match starts.keys().all(|it| known.contains_key(it)) {
-        true => Ok(()),
-        false => Err(Failure::run(format!(
-            "{error}; --from needs a share group without other members"
-        ))),
+    match &error {
+        _ if starts.keys().all(|it| known.contains_key(it)) => Ok(()),
+        ClientError::Refused { code, .. } if *code == NonEmptyGroup.code() => Err(Failure::run(
+            format!("{error}; --from needs a share group without other members"),
+        )),
+        _ => Err(error.into()),
     }
 }
 
@@ -82,11 +89,11 @@ fn work(
     printing: &mut Printing,
 ) -> Result<(), Failure> {
     let patience = if args.follows() {
-        std::time::Duration::MAX
+        Duration::MAX
     } else {
         args.connect.timeout
     };
-    let mut retry = Retry::new(patience);
+    let (mut retry, mut idle_since) = (Retry::new(patience), None::<Instant>);
     while !printing.has_enough() {
         printing.check_signal()?;
         printing.flush()?;
@@ -98,7 +105,12 @@ fn work(
             Err(error) if error.is_passing() && retry.wait() => continue,
             Err(error) => return Err(error.into()),
         };
-        if deliveries.is_empty() && !args.follows() {
+        if !deliveries.is_empty() {
+            idle_since = None;
+        } else if !args.follows()
+            && (idle_since.get_or_insert_with(Instant::now).elapsed() >= UNFINISHED_WAIT
+                || member.is_drained(cluster)?)
+        {
             return Ok(());
         }
         retry = Retry::new(patience);
