@@ -24,7 +24,9 @@ pub(in crate::broker) async fn heartbeat(
 ) -> Result<ShareGroupHeartbeatResponse, Refusal> {
     check(&request)?;
     let (shard, group) = (call.broker.shard(), owned(&request.group_id));
-    store_feature(call.broker).await?;
+    if request.member_epoch == JOINS {
+        store_feature(call.broker, &group).await?;
+    }
     let config = shard.share_config(&group);
     let topics = request.subscribed_topic_names.map(|names| {
         let distinct: BTreeSet<String> = names.iter().map(|it| it.to_string()).collect();

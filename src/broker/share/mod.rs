@@ -7,7 +7,7 @@ pub(super) mod offsets;
 use super::Broker;
 use super::errors::{ResponseError, group_code};
 use crate::cluster::{FeatureChange, FeatureUpdate};
-use crate::coordinator::GroupError;
+use crate::coordinator::{GroupError, Text};
 use crate::protocol::versions::SHARE_VERSION;
 
 /// Kafka's limit, in UTF-16 units.
@@ -25,10 +25,19 @@ pub(super) fn check_served(broker: &Broker) -> Result<(), Refusal> {
 }
 
 /// Stores `share.version` before the first share group is, so that no earlier release can join and drop its records.
-async fn store_feature(broker: &Broker) -> Result<(), Refusal> {
+/// That cannot be undone, so a request for an id that the coordinator will refuse does not do it.
+async fn store_feature(broker: &Broker, group: &Text) -> Result<(), Refusal> {
     if broker.image().has_stored_feature(SHARE_VERSION.name) {
         return Ok(());
     }
+    let checked =
+        broker
+            .shard()
+            .inspect_share(group, |machine, id| match machine.share_group(id) {
+                Ok(_) => Ok(()),
+                Err(_) => machine.check_new_share_group(id),
+            });
+    checked.await.map_err(refusal)?;
     let update = FeatureUpdate {
         level: SHARE_VERSION.max,
         change: FeatureChange::Upgrade,

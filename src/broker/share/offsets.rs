@@ -146,9 +146,9 @@ pub(in crate::broker) async fn alter(
                 .with_partitions(partitions.collect()),
         );
     }
-    store_feature(broker).await?;
-    let starts: Vec<_> = starts.into_iter().collect();
     let group = owned(&request.group_id);
+    store_feature(broker, &group).await?;
+    let starts: Vec<_> = starts.into_iter().collect();
     let reset = broker
         .shard()
         .coordinate_share(&group, move |machine, id, _| {

@@ -64,7 +64,7 @@ impl GroupCoordinator {
     }
 
     /// Passes if the id is free, and a share group may take it.
-    fn check_new_share_group(&self, id: &Text) -> Outcome<()> {
+    pub(crate) fn check_new_share_group(&self, id: &Text) -> Outcome<()> {
         if id.trim().is_empty() || id.len() > GROUP_TEXT_BYTES_MAX {
             Err(GroupError::InvalidGroupId)
         } else if self.groups.contains_key(id) {
