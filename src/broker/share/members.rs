@@ -13,10 +13,10 @@ use crate::broker::authorization::Call;
 use crate::broker::errors::text;
 use crate::broker::members::{client_host, owned};
 use crate::cluster::MetadataImage;
-use crate::coordinator::Text;
 use crate::coordinator::consumer::Partitions;
 use crate::coordinator::share::messages::{Heartbeat, JOINS, LEAVES};
 use crate::coordinator::share::records::Member;
+use crate::coordinator::{GroupError, Text};
 
 pub(in crate::broker) async fn heartbeat(
     call: Call<'_>,
@@ -91,6 +91,9 @@ pub(in crate::broker) async fn describe(
     broker: &Broker,
     id: &GroupId,
 ) -> Result<describe::DescribedGroup, Refusal> {
+    if id.is_empty() {
+        return Err(refusal(GroupError::InvalidGroupId));
+    }
     let id = owned(id);
     let group = broker
         .shard()
