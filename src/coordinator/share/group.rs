@@ -73,7 +73,11 @@ impl ShareGroup {
         match record {
             ShareRecord::Group(epoch) => self.epoch = epoch,
             ShareRecord::Member(id, member) => {
-                replace(&mut self.members, id, member, bytes, member_bytes)
+                replace(&mut self.members, id, member, bytes, member_bytes);
+                // The members are charged for the target.
+                if self.members.is_empty() {
+                    self.target = Target::default();
+                }
             }
             ShareRecord::Partition(key, stored) => {
                 replace(&mut self.partitions, key, stored, bytes, partition_bytes)
