@@ -59,4 +59,28 @@ export const groups: Steps = {
     ]);
     assert.equal(next, "150");
   },
+
+  async "a share group shows its start offset and lag, and is reset and deleted"(tab, cluster) {
+    await cluster.ringmain("consume", "invoices", "--share-group", "workers", "--from", "start", "-f", "-n", "100");
+    await tab.go("/groups/detail?id=workers");
+    await tab.see("Share group");
+    await tab.see("Start offset");
+    await tab.see(/^100$/, tab.rows("Offsets"));
+    await tab.see(/^55$/, tab.rows("Offsets"));
+    await tab.screenshot("share-group");
+
+    await tab.click("Reset offsets");
+    await tab.select("Reset to", "Latest offset");
+    await tab.click("Preview");
+    await tab.see("Skips 55");
+    await tab.dialog.getByRole("checkbox").check();
+    await tab.click("Reset 1 offset");
+    await tab.see("Set 1 offset");
+    assert.equal(JSON.parse(await cluster.ringmain("group", "describe", "workers", "--json")).lag, 0);
+
+    await tab.click("Delete group");
+    await tab.see("share.auto.offset.reset", tab.dialog);
+    await tab.click("Delete");
+    await tab.see("3 groups");
+  },
 };

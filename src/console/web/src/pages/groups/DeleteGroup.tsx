@@ -8,8 +8,10 @@ import { Notice } from "../../ui/Notice";
 import { Code } from "../../ui/Text";
 import { toast } from "../../ui/Toasts";
 
-export function DeleteGroup({ group: { id, members }, onClose }: { group: Group; onClose(): void }) {
+export function DeleteGroup({ group: { id, protocol, members }, onClose }: { group: Group; onClose(): void }) {
   const isActive = members.length > 0;
+  const [state, setting] =
+    protocol === "share" ? ["acknowledgements", "share.auto.offset.reset"] : ["committed offsets", "auto.offset.reset"];
 
   async function remove() {
     await send("DELETE", groupApi(id));
@@ -27,8 +29,8 @@ export function DeleteGroup({ group: { id, members }, onClose }: { group: Group;
       onClose={onClose}
     >
       <p>
-        This deletes <Code value={id} /> and its committed offsets in all topics. A consumer that joins it later starts
-        where its <code>auto.offset.reset</code> says. It cannot be undone.
+        This deletes <Code value={id} /> and its {state} in all topics. A consumer that joins it later starts where its{" "}
+        <code>{setting}</code> says. It cannot be undone.
       </p>
       {isActive && (
         <Notice tone="warning">The group has {plural(members.length, "member")}. Stop its consumers first.</Notice>

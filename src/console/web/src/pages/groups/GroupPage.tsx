@@ -21,15 +21,14 @@ const TABS = { offsets: "Lag by partition", members: "Members" };
 function Summary({ group: { state, protocol, coordinator, members, offsets } }: { group: Group }) {
   const lags = offsets.map(({ lag }) => lag);
   const known = lags.filter((lag) => lag !== null).length;
+  const isShare = protocol === "share";
+  const unit = isShare ? "Unfinished records" : "Records";
   return (
     <Stats>
-      <Stat
-        label="Lag"
-        note={known < lags.length ? `In ${count(known)} of ${plural(lags.length, "partition")}` : "Records"}
-      >
+      <Stat label="Lag" note={known < lags.length ? `In ${count(known)} of ${plural(lags.length, "partition")}` : unit}>
         {known > 0 ? count(sum(lags)) : UNKNOWN}
       </Stat>
-      <Stat label="State" note={`Protocol: ${protocol}`}>
+      <Stat label="State" note={isShare ? "Share group" : `Protocol: ${protocol}`}>
         {state}
       </Stat>
       <Stat label="Members" note={coordinator !== null && `Coordinator: node ${coordinator}`}>
@@ -86,7 +85,7 @@ export function GroupPage({ id }: { id: string }) {
             <Summary group={group} />
             <LagChart id={id} />
             <Tabs current={tab} tabs={tabs} />
-            {tab === "offsets" ? <Offsets group={group} /> : <Members members={group.members} />}
+            {tab === "offsets" ? <Offsets group={group} /> : <Members group={group} />}
           </>
         )}
       </Loaded>

@@ -38,11 +38,12 @@ const COLUMNS: Column<Member>[] = [
   },
 ];
 
-export function Members({ members }: { members: Member[] }) {
+export function Members({ group: { protocol, members } }: { group: Group }) {
+  const columns = COLUMNS.filter(({ title }) => protocol !== "share" || title !== "Instance ID");
   return (
     <Card>
       {members.length > 0 ? (
-        <PagedTable label="Members" columns={COLUMNS} rows={members} rowKey={({ id }) => id} />
+        <PagedTable label="Members" columns={columns} rows={members} rowKey={({ id }) => id} />
       ) : (
         <Empty title="No members">No consumer of this group is running.</Empty>
       )}

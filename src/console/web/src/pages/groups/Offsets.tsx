@@ -18,19 +18,40 @@ function Committed({ row: { topic, partition, committed } }: { row: Row }) {
   );
 }
 
-export function Offsets({ group: { offsets, members } }: { group: Group }) {
+/** A partition of a share group can have several members. */
+function membersColumn(members: Group["members"]): Column<Row> {
+  const counts = new Map<string, number>();
+  for (const { topic, partitions } of members.flatMap(({ assignment }) => assignment)) {
+    for (const partition of partitions) {
+      const key = partitionKey({ topic, partition });
+      counts.set(key, (counts.get(key) ?? 0) + 1);
+    }
+  }
+  const of = (row: Row) => counts.get(partitionKey(row)) ?? 0;
+  return { title: "Members", kind: "number", sort: of, cell: (row) => count(of(row)) };
+}
+
+export function Offsets({ group: { protocol, offsets, members } }: { group: Group }) {
+  const isShare = protocol === "share";
   const highest = offsets.reduce((most, { lag }) => Math.max(most, lag ?? 0), 0);
   const clients = new Map<string | null, string>(members.map((member) => [member.id, member.client_id]));
   const columns: Column<Row>[] = [
     { title: "Topic", kind: "wide", sort: (row) => row.topic, cell: ({ topic }) => <TopicName name={topic} /> },
     { title: "Partition", kind: "number", sort: (row) => row.partition, cell: ({ partition }) => partition },
+    isShare
+      ? membersColumn(members)
+      : {
+          title: "Client",
+          sort: (row) => clients.get(row.member_id),
+          cell: ({ member_id: id }) =>
+            id === null ? <span class="muted">Unassigned</span> : <Name value={clients.get(id) ?? id} />,
+        },
     {
-      title: "Client",
-      sort: (row) => clients.get(row.member_id),
-      cell: ({ member_id: id }) =>
-        id === null ? <span class="muted">Unassigned</span> : <Name value={clients.get(id) ?? id} />,
+      title: isShare ? "Start offset" : "Committed",
+      kind: "number",
+      sort: (row) => row.committed,
+      cell: (row) => <Committed row={row} />,
     },
-    { title: "Committed", kind: "number", sort: (row) => row.committed, cell: (row) => <Committed row={row} /> },
     { title: "End offset", kind: "number", sort: (row) => row.end_offset, cell: (row) => count(row.end_offset) },
     {
       title: "Lag",
@@ -44,7 +65,7 @@ export function Offsets({ group: { offsets, members } }: { group: Group }) {
       {offsets.length > 0 ? (
         <PagedTable label="Offsets" columns={columns} rows={offsets} rowKey={partitionKey} defaultSort="topic" />
       ) : (
-        <Empty title="No committed offsets" />
+        <Empty title={isShare ? "No start offsets" : "No committed offsets"} />
       )}
     </Card>
   );

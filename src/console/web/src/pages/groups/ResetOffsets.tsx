@@ -50,6 +50,7 @@ export function ResetOffsets({ group, onChange, onClose }: { group: Group; onCha
   const rows = preview?.form === form ? preview.rows : undefined;
   // Without this step, a double click on Preview would execute the reset.
   const [confirmed, setConfirmed] = useState(false);
+  const isShare = group.protocol === "share";
   const edit = (part: Partial<Form>) => setForm({ ...form, ...part });
   const reset = (request: ResetRequest) => send<Reset>("POST", groupApi(group.id, "/reset"), request);
 
@@ -60,7 +61,7 @@ export function ResetOffsets({ group, onChange, onClose }: { group: Group; onCha
     }
     const offsets = rows.map(({ partition, target }) => ({ partition, offset: target }));
     await reset({ topic: form.topic, to: "offsets", offsets, execute: true });
-    toast(`Committed ${plural(offsets.length, "offset")} for the group`);
+    toast(`${isShare ? "Set" : "Committed"} ${plural(offsets.length, "offset")} for the group`);
     onChange();
     onClose();
   }
@@ -113,7 +114,11 @@ export function ResetOffsets({ group, onChange, onClose }: { group: Group; onCha
       )}
       {rows && <ResetPreview rows={rows} />}
       {rows && !active && (
-        <Checkbox label="Commit these offsets for the group" value={confirmed} onValue={setConfirmed} />
+        <Checkbox
+          label={isShare ? "Start here, and forget all later acknowledgements" : "Commit these offsets for the group"}
+          value={confirmed}
+          onValue={setConfirmed}
+        />
       )}
     </FormDialog>
   );
