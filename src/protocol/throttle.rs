@@ -55,7 +55,12 @@ mod tests {
 
     fn check<R: Encodable + Default>(api: ApiKey, throttled: &R) -> ApiKey {
         let range = find(api as i16).unwrap();
-        for api_version in range.served_min..=range.max {
+        // `kafka-protocol` lacks their version 2, which begins as version 1 does.
+        let max = match api {
+            ApiKey::ShareFetch | ApiKey::ShareAcknowledge => 1,
+            _ => range.max,
+        };
+        for api_version in range.served_min..=max {
             let header = RequestHeader {
                 api_key: api as i16,
                 api_version,
@@ -134,6 +139,13 @@ mod tests {
             AlterClientQuotas AlterClientQuotasResponse
             DescribeUserScramCredentials DescribeUserScramCredentialsResponse
             AlterUserScramCredentials AlterUserScramCredentialsResponse
+            ShareGroupHeartbeat ShareGroupHeartbeatResponse
+            ShareGroupDescribe ShareGroupDescribeResponse
+            ShareFetch ShareFetchResponse
+            ShareAcknowledge ShareAcknowledgeResponse
+            DescribeShareGroupOffsets DescribeShareGroupOffsetsResponse
+            AlterShareGroupOffsets AlterShareGroupOffsetsResponse
+            DeleteShareGroupOffsets DeleteShareGroupOffsetsResponse
         };
         for row in APIS {
             assert_eq!(
