@@ -259,6 +259,10 @@ fn explain(code: i16) -> (&'static str, &'static str) {
             "fewer replicas are in sync than min.insync.replicas demands",
             "`ringmain cluster status` says which are not",
         ),
+        23 => (
+            "it is a group of another type, or its members use another assignor",
+            "`ringmain group describe` shows which",
+        ),
         29 => (DENIED, "it needs an ACL on the topic, see `ringmain acl`"),
         30 => (DENIED, "it needs an ACL on the group, see `ringmain acl`"),
         31 => (DENIED, "it needs an ACL on the cluster, see `ringmain acl`"),
