@@ -13,10 +13,10 @@ use crate::broker::authorization::Call;
 use crate::broker::errors::text;
 use crate::broker::members::{client_host, owned};
 use crate::cluster::MetadataImage;
-use crate::coordinator::Text;
 use crate::coordinator::consumer::Partitions;
 use crate::coordinator::share::messages::{Heartbeat, JOINS, LEAVES};
 use crate::coordinator::share::records::Member;
+use crate::coordinator::{GroupError, Text};
 
 pub(in crate::broker) async fn heartbeat(
     call: Call<'_>,
@@ -24,7 +24,9 @@ pub(in crate::broker) async fn heartbeat(
 ) -> Result<ShareGroupHeartbeatResponse, Refusal> {
     check(&request)?;
     let (shard, group) = (call.broker.shard(), owned(&request.group_id));
-    store_feature(call.broker).await?;
+    if request.member_epoch == JOINS {
+        store_feature(call.broker, &group).await?;
+    }
     let config = shard.share_config(&group);
     let topics = request.subscribed_topic_names.map(|names| {
         let distinct: BTreeSet<String> = names.iter().map(|it| it.to_string()).collect();
@@ -89,6 +91,9 @@ pub(in crate::broker) async fn describe(
     broker: &Broker,
     id: &GroupId,
 ) -> Result<describe::DescribedGroup, Refusal> {
+    if id.is_empty() {
+        return Err(refusal(GroupError::InvalidGroupId));
+    }
     let id = owned(id);
     let group = broker
         .shard()
