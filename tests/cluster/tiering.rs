@@ -13,9 +13,11 @@ use crate::harness::disk::flip;
 use crate::harness::node::Node;
 use crate::harness::object_store::{ObjectStore, SECRET};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::share_groups;
 use crate::support::batch::{Batch, Received, now_ms};
 use crate::support::calls::{self, EARLIEST, FETCH_BY_NAME, MAX_TIMESTAMP, code};
 use crate::support::groups;
+use crate::support::share::{ACCEPT, RELEASE, start_offset};
 
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
@@ -170,6 +172,25 @@ fn any_offset_and_time_is_found_on_leaders_and_followers() {
     });
     cluster[1].kill();
     check(cluster.leader("t"));
+}
+
+#[test]
+fn a_share_group_gets_records_from_the_store_and_again_after_a_release() {
+    let (cluster, _store) = start(1, directory);
+    cluster.create("t", &[1], TIERED);
+    fill(&cluster, 7);
+    wait_local_start(&cluster, 18);
+    share_groups::start_at_zero(&cluster, "g", "t");
+    let mut member = share_groups::member(&cluster, "g", "one", "t");
+    assert_eq!(member.take(21), Vec::from_iter((0..21).map(|it| (it, 1))));
+    assert_eq!(bases(&member.batches), every_batch(0, 21));
+    assert_eq!(
+        member.acknowledge(&[(0, 3, ACCEPT), (4, 4, RELEASE), (5, 20, ACCEPT)]),
+        0
+    );
+    assert_eq!(member.take(1), [(4, 2)]);
+    assert_eq!(member.acknowledge(&[(4, 4, ACCEPT)]), 0);
+    assert_eq!(start_offset(&mut cluster[1].wire(), "g"), Some(21));
 }
 
 #[test]

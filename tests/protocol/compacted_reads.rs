@@ -37,7 +37,7 @@ fn put_large(wire: &mut Wire, key: &str) -> i64 {
     )
 }
 
-fn offsets(batches: &[Received]) -> Vec<i64> {
+pub fn offsets(batches: &[Received]) -> Vec<i64> {
     let records = batches.iter().flat_map(|batch| {
         batch
             .records

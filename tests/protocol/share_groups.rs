@@ -1,22 +1,32 @@
 //! Share groups on one node: locks, durability, limits, transactions and dead letters.
 
-use kafka_protocol::messages::{DeleteGroupsRequest, ListGroupsRequest};
+use std::process::Command;
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::{
+    CreateAclsRequest, DeleteGroupsRequest, ListGroupsRequest, ShareGroupDescribeRequest,
+};
 use uuid::Uuid;
 
-use crate::support::batch::Batch;
-use crate::support::calls::{create_topic, create_topic_with, fetch_all, pin, produce_ok};
+use crate::compacted_reads::offsets;
+use crate::quotas;
+use crate::support::batch::{Batch, now_ms};
+use crate::support::calls::{create_topic_with, describe_topic, fetch_all, pin, produce_ok, text};
 use crate::support::groups::{
     alter_configs_request, commit, find_coordinator, group_id, join_request,
 };
 use crate::support::share::{
-    ACCEPT, Member, REJECT, RELEASE, RENEW, fetch_request, heartbeat_request, offsets_request,
-    reset_request,
+    ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, fetch_request, heartbeat_request, reset_request,
+    start_offset,
 };
-use crate::support::waiting::{wait_equal, wait_until};
-use crate::support::{Broker, Settings, pair_of_cores, skip, transactions};
+use crate::support::waiting::{wait_equal, wait_for, wait_until};
+use crate::support::{Broker, Settings, pair_of_cores, skip, temp_dir, transactions};
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "jobs";
+const TRANSACTIONAL: i16 = 1 << 4;
+const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+const GROUP_AUTHORIZATION_FAILED: i16 = 30;
 const INVALID_REQUEST: i16 = 42;
 const NON_EMPTY_GROUP: i16 = 68;
 const GROUP_ID_NOT_FOUND: i16 = 69;
@@ -35,22 +45,34 @@ struct Queue {
 impl Queue {
     /// One batch of four records, and a group at offset 0.
     fn start(settings: &str, configs: &[(&str, Option<&str>)]) -> Self {
+        let queue = Self::empty(settings, &[]);
+        queue.append(&Batch::of(&["a", "b", "c", "d"]));
+        queue.configure(GROUP, configs);
+        assert_eq!(queue.reset(0), 0);
+        queue
+    }
+
+    /// A topic without records, and a coordinator without the group.
+    fn empty(settings: &str, topic_configs: &[(&str, &str)]) -> Self {
         let broker = Settings::default()
             .config(&format!("{CONFIG}{settings}"))
             .start();
         let wire = &mut broker.wire();
-        let topic = create_topic(wire, TOPIC, 1);
-        produce_ok(wire, TOPIC, 0, Batch::of(&["a", "b", "c", "d"]).build());
+        let topic = create_topic_with(wire, TOPIC, 1, topic_configs);
         find_coordinator(wire, GROUP);
-        assert_eq!(
-            wire.call(1, &alter_configs_request(GROUP, configs))
-                .responses[0]
-                .error_code,
-            0
-        );
-        let queue = Self { broker, topic };
-        assert_eq!(queue.reset(0), 0);
-        queue
+        Self { broker, topic }
+    }
+
+    fn append(&self, batch: &Batch) {
+        produce_ok(&mut self.broker.wire(), TOPIC, 0, batch.build());
+    }
+
+    fn configure(&self, group: &str, configs: &[(&str, Option<&str>)]) {
+        let response = self
+            .broker
+            .wire()
+            .call(1, &alter_configs_request(group, configs));
+        assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     }
 
     fn member(&self, id: &str) -> Member {
@@ -65,8 +87,7 @@ impl Queue {
     }
 
     fn start_offset(&self) -> i64 {
-        let response = self.broker.wire().call(0, &offsets_request(GROUP));
-        response.groups[0].topics[0].partitions[0].start_offset
+        start_offset(&mut self.broker.wire(), GROUP).expect("a start offset")
     }
 }
 
@@ -186,7 +207,6 @@ fn expired_and_rejected_records_reach_the_dead_letter_topic() {
 
 #[test]
 fn read_committed_skips_aborted_records_and_markers() {
-    const TRANSACTIONAL: i16 = 1 << 4;
     let queue = Queue::start("", &[("share.isolation.level", Some("read_committed"))]);
     assert_eq!(queue.reset(4), 0);
     let (wire, mut member) = (&mut queue.broker.wire(), queue.member("one"));
@@ -291,4 +311,208 @@ fn locks_move_with_their_partition_to_another_core() {
         assert_eq!(one.acknowledge(&[(offset, offset, ACCEPT)]), 0);
     }
     assert_eq!(queue.start_offset(), 3);
+}
+
+#[test]
+fn read_uncommitted_delivers_open_transactions_but_no_markers() {
+    let queue = Queue::start("", &[]);
+    assert_eq!(queue.reset(4), 0);
+    let (wire, mut member) = (&mut queue.broker.wire(), queue.member("one"));
+    transactions::find_coordinator(wire, "writer");
+    let session = transactions::producer(wire, "writer");
+    assert_eq!(transactions::add(wire, "writer", session, TOPIC, &[0]), 0);
+    let mut batch = Batch::of(&["x"]).producer(session.0, session.1, 0);
+    batch.attributes |= TRANSACTIONAL;
+    queue.append(&batch);
+    assert_eq!(member.take(1), [(4, 1)]);
+    assert_eq!(
+        transactions::end(wire, 3, "writer", session, false).error_code,
+        0
+    );
+    transactions::await_state(wire, "writer", "CompleteAbort");
+    queue.append(&Batch::of(&["y"]));
+    assert_eq!(member.take(1), [(6, 1)]);
+    assert_eq!(member.acknowledge(&[(4, 4, ACCEPT), (6, 6, ACCEPT)]), 0);
+    assert_eq!(queue.start_offset(), 7);
+}
+
+#[test]
+fn the_start_offset_passes_what_compaction_has_removed() {
+    let queue = Queue::empty(
+        "log.cleaner.backoff.ms = 100\nlog.segment.bytes = 1048576\n",
+        &[
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ],
+    );
+    queue.append(&Batch::of(&["a", "b", "c", "d"]));
+    // No two of these fit one segment.
+    for key in ["key-1", "key-1", "key-3", "last"] {
+        queue.append(&Batch::keyed(key, Some(vec![b'x'; 600_000])));
+    }
+    let kept = vec![0, 2, 5, 6, 7];
+    wait_equal("compaction", kept.clone(), || {
+        offsets(&fetch_all(&mut queue.broker.wire(), TOPIC, 0, 0))
+    });
+    assert_eq!(queue.reset(0), 0);
+    let mut member = queue.member("one");
+    // Only the member sees the gaps within a batch.
+    assert_eq!(member.take(7), delivered(&[0, 1, 2, 3, 5, 6, 7], 1));
+    assert_eq!(offsets(&member.batches), kept);
+    let ranges = [
+        (0, 0, ACCEPT),
+        (1, 1, GAP),
+        (2, 2, ACCEPT),
+        (3, 3, GAP),
+        (5, 7, ACCEPT),
+    ];
+    assert_eq!(member.acknowledge(&ranges), 0);
+    assert_eq!(queue.start_offset(), 8);
+}
+
+#[test]
+fn a_new_group_starts_where_its_config_says() {
+    let queue = Queue::empty("", &[]);
+    queue.append(&Batch::of(&["old"]).timestamp(now_ms() - 7_200_000));
+    queue.append(&Batch::of(&["new"]));
+    let wire = &mut queue.broker.wire();
+    for (group, config, start) in [
+        ("earliest", Some("earliest"), 0),
+        ("three-hours", Some("by_duration:PT3H"), 0),
+        ("an-hour", Some("by_duration:PT1H"), 1),
+        ("default", None, 2),
+    ] {
+        find_coordinator(wire, group);
+        queue.configure(group, &[("share.auto.offset.reset", config)]);
+        assert_eq!(
+            wire.call(1, &heartbeat_request(group, "one", 0, TOPIC))
+                .error_code,
+            0
+        );
+        let mut member = Member::new(queue.broker.wire(), group, "one", queue.topic);
+        wait_equal(group, (Ok(()), Some(start)), || {
+            (member.fetch().map(drop), start_offset(wire, group))
+        });
+    }
+}
+
+#[test]
+fn the_record_limit_is_exact_or_ends_with_a_batch() {
+    let queue = Queue::start("", &[]);
+    queue.append(&Batch::of(&["e", "f"]));
+    let mut member = queue.member("one");
+    for (is_exact, expected) in [(true, &[0][..]), (false, &[1, 2, 3]), (true, &[4])] {
+        let records = wait_for("records", || match member.fetch_at_most(1, is_exact) {
+            Ok(records) if !records.is_empty() => Ok(records),
+            other => Err(other),
+        });
+        assert_eq!(records, delivered(expected, 1));
+    }
+    assert_eq!(queue.member("two").take(1), [(5, 1)]);
+}
+
+#[test]
+fn a_renewal_starts_a_lock_again_unless_the_group_forbids_it() {
+    let queue = Queue::start("", &[]);
+    let (mut one, mut two) = (queue.member("one"), queue.member("two"));
+    one.take(4);
+    assert_eq!(two.fetch(), Ok(vec![]));
+    assert_eq!(two.renew(1), Err(INVALID_RECORD_STATE));
+    assert_eq!(one.renew(0), Ok(vec![]));
+    // A shorter duration shows which lock was renewed, and leaves the test no deadline to miss.
+    queue.configure(GROUP, &[("share.record.lock.duration.ms", Some("1000"))]);
+    assert_eq!(one.renew(1), Ok(vec![]));
+    assert_eq!(two.take(1), [(1, 2)]);
+    queue.configure(GROUP, &[("share.renew.acknowledge.enable", Some("false"))]);
+    wait_until("a refusal", || one.renew(2).is_err());
+    assert_eq!(one.acknowledge(&[(0, 0, ACCEPT), (3, 3, ACCEPT)]), 0);
+}
+
+#[test]
+fn a_member_over_its_quota_locks_no_records() {
+    let queue = Queue::empty("quota.window.num = 1\n", &[]);
+    (0..2).for_each(|_| queue.append(&Batch::sized(1, 200_000)));
+    assert_eq!(queue.reset(0), 0);
+    quotas::set(&queue.broker, "user", "consumer_byte_rate", 1000.0);
+    let (mut one, mut two) = (queue.member("one"), queue.member("two"));
+    assert_eq!(one.take(1), [(0, 1)]);
+    assert!(one.throttle_ms > 120_000, "{}", one.throttle_ms);
+    assert_eq!(two.fetch(), Ok(vec![]));
+    assert!(two.throttle_ms > 0);
+}
+
+/// The request table compares the other refusals with Kafka's.
+#[test]
+fn an_open_session_loses_its_rights() {
+    const READ: i8 = 3;
+    const DENY: i8 = 2;
+    let queue = Queue::start(
+        "authorizer.class.name = \"org.apache.kafka.metadata.authorizer.StandardAuthorizer\"\n\
+         allow.everyone.if.no.acl.found = true\n",
+        &[],
+    );
+    let deny_reading = |resource_type: i8, name: &str| {
+        let acl = AclCreation::default()
+            .with_resource_type(resource_type)
+            .with_resource_name(text(name))
+            .with_principal(text("User:ANONYMOUS"))
+            .with_host(text("*"))
+            .with_operation(READ)
+            .with_permission_type(DENY);
+        let request = CreateAclsRequest::default().with_creations(vec![acl]);
+        assert_eq!(
+            queue.broker.wire().call(3, &request).results[0].error_code,
+            0
+        );
+    };
+    let mut member = queue.member("one");
+    member.take(4);
+    deny_reading(2, TOPIC);
+    wait_equal("a refusal", Err(TOPIC_AUTHORIZATION_FAILED), || {
+        member.fetch()
+    });
+    assert_eq!(
+        member.acknowledge(&[(0, 3, ACCEPT)]),
+        TOPIC_AUTHORIZATION_FAILED
+    );
+    deny_reading(3, GROUP);
+    wait_equal("a refusal", GROUP_AUTHORIZATION_FAILED, || {
+        member.acknowledge(&[(0, 3, ACCEPT)])
+    });
+    assert_eq!(queue.broker.metric("share_accepted_records_total"), 0);
+}
+
+/// `tests/fixtures/share/record` says what it holds.
+#[test]
+fn stored_state_of_the_first_format_is_loaded() {
+    let fixture = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/share/state-1.tar.gz"
+    );
+    let home = temp_dir();
+    let mut tar = Command::new("tar");
+    tar.args(["-xzmf", fixture, "-C"]).arg(home.path());
+    assert!(tar.status().unwrap().success());
+    let config = format!("{CONFIG}errors.deadletterqueue.auto.create.topics.enable = true\n");
+    let broker = Settings::default()
+        .config(&config)
+        .data_dir(&home.path().join("data"))
+        .start();
+    let wire = &mut broker.wire();
+    let topic = describe_topic(wire, TOPIC).topic_id;
+    let queue = Queue { broker, topic };
+    wait_equal("the start offset", Some(1), || start_offset(wire, GROUP));
+    let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group_id(GROUP)]);
+    let members = wire.call(1, &request).groups.remove(0).members;
+    assert_eq!(members.len(), 1);
+    assert_eq!(members[0].client_id.as_str(), "recorder");
+    assert_eq!(members[0].assignment.topic_partitions[0].partitions, [0]);
+
+    let mut member = queue.member("one");
+    assert_eq!(member.take(2), delivered(&[1, 5], 2));
+    assert_eq!(member.acknowledge(&[(1, 1, ACCEPT), (5, 5, ACCEPT)]), 0);
+    wait_equal("the start offset", 6, || queue.start_offset());
+    let letters = fetch_all(wire, "dlq.jobs", 0, 0);
+    let values: Vec<String> = letters.iter().flat_map(|it| it.values()).collect();
+    assert_eq!(values, ["rejected", "exhausted"]);
 }

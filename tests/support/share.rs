@@ -7,15 +7,18 @@ use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShar
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest,
-    ShareFetchRequest, ShareGroupHeartbeatRequest, share_acknowledge_request, share_fetch_request,
+    ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest, share_acknowledge_request,
+    share_fetch_request,
 };
 use uuid::Uuid;
 
+use super::batch::{Received, read_batches};
 use super::calls::{name, text};
 use super::groups::group_id;
 use super::waiting::wait_for;
-use super::wire::Wire;
+use super::wire::{Wire, decode_response, encode_request};
 
+pub const GAP: i8 = 0;
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
@@ -58,6 +61,13 @@ pub fn reset_request(group: &str, topic: &str, starts: &[i64]) -> AlterShareGrou
 pub fn offsets_request(group: &str) -> DescribeShareGroupOffsetsRequest {
     let group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group));
     DescribeShareGroupOffsetsRequest::default().with_groups(vec![group.with_topics(None)])
+}
+
+/// Of the group's first partition, once the coordinator has one.
+pub fn start_offset(wire: &mut Wire, group: &str) -> Option<i64> {
+    let response = wire.call(0, &offsets_request(group));
+    let topic = response.groups[0].topics.first()?;
+    Some(topic.partitions.first()?.start_offset)
 }
 
 pub fn fetch_request(
@@ -117,6 +127,10 @@ pub fn acquired(partition: &PartitionData) -> Vec<(i64, i16)> {
 pub struct Member {
     pub wire: Wire,
     pub epoch: i32,
+    /// Of all responses.
+    pub batches: Vec<Received>,
+    /// Of the last fetch.
+    pub throttle_ms: i32,
     group: String,
     id: String,
     topic: Uuid,
@@ -127,6 +141,8 @@ impl Member {
         Self {
             wire,
             epoch: 0,
+            batches: Vec::new(),
+            throttle_ms: 0,
             group: group.to_owned(),
             id: id.to_owned(),
             topic,
@@ -135,14 +151,59 @@ impl Member {
 
     /// One fetch, or the partition's error code.
     pub fn fetch(&mut self) -> Result<Vec<(i64, i16)>, i16> {
-        let request = fetch_request((&self.group, &self.id, self.epoch), self.topic, 0);
+        let request = self.next_fetch();
         let response = self.wire.call(1, &request);
+        self.handle(&response)
+    }
+
+    /// Without `is_exact`, the limit is rounded up to the end of a batch (KIP-1206).
+    pub fn fetch_at_most(&mut self, records: i32, is_exact: bool) -> Result<Vec<(i64, i16)>, i16> {
+        let request = self.next_fetch().with_max_records(records);
+        self.fetch_in_version_2(&request, [is_exact.into(), 0])
+    }
+
+    /// Renews one lock, with a fetch that must acquire nothing (KIP-1222).
+    pub fn renew(&mut self, offset: i64) -> Result<Vec<(i64, i16)>, i16> {
+        let mut request = self.next_fetch().with_max_wait_ms(0).with_min_bytes(0);
+        (request.max_bytes, request.max_records) = (0, 0);
+        let batch = share_fetch_request::AcknowledgementBatch::default()
+            .with_first_offset(offset)
+            .with_last_offset(offset)
+            .with_acknowledge_types(vec![RENEW]);
+        request.topics[0].partitions[0].acknowledgement_batches = vec![batch];
+        self.fetch_in_version_2(&request, [0, 1])
+    }
+
+    fn next_fetch(&self) -> ShareFetchRequest {
+        fetch_request((&self.group, &self.id, self.epoch), self.topic, 0)
+    }
+
+    /// `kafka-protocol` lacks that version. It adds ShareAcquireMode and IsRenewAck behind BatchSize.
+    fn fetch_in_version_2(
+        &mut self,
+        request: &ShareFetchRequest,
+        added: [u8; 2],
+    ) -> Result<Vec<(i64, i16)>, i16> {
+        let mut frame = encode_request(1, 0, request).to_vec();
+        frame[3] = 2;
+        let header_bytes = 11 + usize::from(frame[9]);
+        let at = header_bytes + (1 + self.group.len()) + (1 + self.id.len()) + 24;
+        let frame = [&frame[..at], &added[..], &frame[at..]].concat();
+        self.wire.send_frame(&frame).expect("the request is sent");
+        let frame = self.wire.read_frame().expect("a response");
+        self.handle(&decode_response::<ShareFetchRequest>(1, 0, frame))
+    }
+
+    fn handle(&mut self, response: &ShareFetchResponse) -> Result<Vec<(i64, i16)>, i16> {
         assert_eq!(response.error_code, 0, "{response:?}");
         self.epoch += 1;
+        self.throttle_ms = response.throttle_time_ms;
         let partition = &response.responses[0].partitions[0];
-        match partition.error_code {
-            0 => Ok(acquired(partition)),
-            code => Err(code),
+        let records = partition.records.clone().unwrap_or_default();
+        self.batches.extend(read_batches(records));
+        match (partition.error_code, partition.acknowledge_error_code) {
+            (0, 0) => Ok(acquired(partition)),
+            (0, code) | (code, _) => Err(code),
         }
     }
 

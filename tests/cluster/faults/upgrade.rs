@@ -8,8 +8,10 @@ use kafka_protocol::messages::ElectLeadersRequest;
 use super::workload::{EVENTS, Worker};
 use super::{SETTINGS, check_committed_offsets, check_end_state, start_clients, wait_for_progress};
 use crate::harness::{Cluster, wait_equal};
+use crate::share_groups::{member, start_at_zero};
 use crate::support::broker_binary;
-use crate::support::calls::alter_brokers;
+use crate::support::calls::{alter_brokers, code};
+use crate::support::share::{ACCEPT, heartbeat_request, reset_request};
 
 /// The leaders of the last two are the coordinators.
 const TOPICS: [&str; 3] = [EVENTS, "__consumer_offsets", "__transaction_state"];
@@ -48,6 +50,7 @@ fn clients_lose_nothing_during_a_rolling_upgrade() {
             // An upgraded node takes over from a released one, and the other way round.
             for target in [id, 3] {
                 hand_everything_to(&mut cluster, target, clients);
+                check_share_groups_are_refused(&cluster, id);
             }
         }
         spread_leaders(&mut cluster, clients);
@@ -56,7 +59,29 @@ fn clients_lose_nothing_during_a_rolling_upgrade() {
             cluster.create(&format!("step-{id}-via-{via}"), &replicas, &[]);
         }
     }
+    check_share_groups_work(&cluster);
     check_end_state(&mut cluster, writers, readers);
+}
+
+/// A released node would drop their records.
+fn check_share_groups_are_refused(cluster: &Cluster, upgraded: i32) {
+    let wire = &mut cluster[upgraded].wire();
+    let codes = [
+        wire.call(1, &heartbeat_request("queue", "one", 0, EVENTS))
+            .error_code,
+        wire.call(0, &reset_request("queue", EVENTS, &[0]))
+            .error_code,
+    ];
+    assert_eq!(codes, [code::UNSUPPORTED_VERSION; 2]);
+}
+
+fn check_share_groups_work(cluster: &Cluster) {
+    cluster.create("jobs", &[1, 2, 3], &[]);
+    cluster.write("jobs", "job");
+    start_at_zero(cluster, "queue", "jobs");
+    let mut one = member(cluster, "queue", "one", "jobs");
+    assert_eq!(one.take(1), [(0, 1)]);
+    assert_eq!(one.acknowledge(&[(0, 0, ACCEPT)]), 0);
 }
 
 fn settle(cluster: &mut Cluster, clients: &Worker) {
