@@ -55,7 +55,7 @@ class Tools:
     floor: Path = Path()
     client: Path = Path()
 
-    def install(self, with_client: bool) -> None:
+    def install_kafka(self) -> None:
         manifest = HERE / "pom.xml"
         jars = self.target / "java"
         copy = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
@@ -63,6 +63,9 @@ class Tools:
         run_or_fail(lambda: install(jars, manifest, command, is_exclusive=True))
         quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
         self.java = ["java", quiet, "-cp", f"{jars}/*"]
+
+    def install(self, with_client: bool) -> None:
+        self.install_kafka()
         self.floor = self.compile("floor.rs", "rustc", "--edition=2024", "-O")
         if with_client:
             libraries = ("-lrdkafka", "-lpthread")
