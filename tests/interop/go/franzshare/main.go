@@ -1,10 +1,10 @@
-// A member of a share group, with the record limit. It releases or rejects the first delivery of a record with that
-// value, and accepts the rest. Arguments: bootstrap, topic, group, the number of deliveries.
+// A member of a share group, as `queues.py` describes it.
 package main
 
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"strconv"
 
@@ -14,23 +14,48 @@ import (
 )
 
 func main() {
-	client := wire.Must(kgo.NewClient(kgo.SeedBrokers(os.Args[1]), kgo.ConsumeTopics(os.Args[2]),
-		kgo.ShareGroup(os.Args[3]), kgo.ShareMaxRecords(2), kgo.ShareMaxRecordsStrict()))
-	defer client.Close()
-	statuses := map[string]kgo.AckStatus{"RELEASE:1": kgo.AckRelease, "REJECT:1": kgo.AckReject}
-	for left := wire.Must(strconv.Atoi(os.Args[4])); left > 0; {
+	mode := os.Args[4]
+	options := []kgo.Opt{kgo.SeedBrokers(os.Args[1]), kgo.ConsumeTopics(os.Args[2]), kgo.ShareGroup(os.Args[3]),
+		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) { wire.Check(results.Error()) })}
+	// With the record limit it does not fetch ahead, so a holder does not get its own records again.
+	if mode != "implicit" {
+		options = append(options, kgo.ShareMaxRecords(2), kgo.ShareMaxRecordsStrict())
+	}
+	client := wire.Must(kgo.NewClient(options...))
+	for left := wire.Must(strconv.Atoi(os.Args[5])); left > 0; {
 		fetches := client.PollFetches(context.Background())
 		wire.Check(fetches.Err())
-		for _, record := range fetches.Records() {
-			delivery := fmt.Sprintf("%s:%d", record.Value, record.DeliveryCount())
-			status, found := statuses[delivery]
-			if !found {
-				status = kgo.AckAccept
-			}
-			record.Ack(status)
-			fmt.Println(delivery)
-			left--
+		if mode == "explicit" && fetches.NumRecords() > 2 {
+			panic("more records than the limit")
 		}
+		for _, record := range fetches.Records() {
+			fmt.Println(record.Partition, record.Offset, record.DeliveryCount(), string(record.Value))
+			left--
+			if mode == "explicit" {
+				acknowledge(client, record)
+			}
+		}
+	}
+	if mode == "hold" {
+		wire.Must(io.ReadAll(os.Stdin))
+		return
+	}
+	// Only a poll accepts implicitly, and closing would release the last records.
+	client.MarkAcks(kgo.AckAccept)
+	wire.Check(client.FlushAcks(context.Background()))
+	client.Close()
+}
+
+func acknowledge(client *kgo.Client, record *kgo.Record) {
+	status := kgo.AckAccept
+	switch value := string(record.Value); {
+	case value == "POISON", value == "RELEASE" && record.DeliveryCount() == 1:
+		status = kgo.AckRelease
+	case value == "REJECT":
+		status = kgo.AckReject
+	case value == "RENEW":
+		record.Ack(kgo.AckRenew)
 		wire.Check(client.FlushAcks(context.Background()))
 	}
+	record.Ack(status)
 }
