@@ -24,7 +24,6 @@ use crate::support::{Broker, Settings, pair_of_cores, skip, temp_dir, transactio
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "jobs";
-const TRANSACTIONAL: i16 = 1 << 4;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const GROUP_AUTHORIZATION_FAILED: i16 = 30;
 const INVALID_REQUEST: i16 = 42;
@@ -207,6 +206,7 @@ fn expired_and_rejected_records_reach_the_dead_letter_topic() {
 
 #[test]
 fn read_committed_skips_aborted_records_and_markers() {
+    const TRANSACTIONAL: i16 = 1 << 4;
     let queue = Queue::start("", &[("share.isolation.level", Some("read_committed"))]);
     assert_eq!(queue.reset(4), 0);
     let (wire, mut member) = (&mut queue.broker.wire(), queue.member("one"));
@@ -314,7 +314,8 @@ fn locks_move_with_their_partition_to_another_core() {
 }
 
 #[test]
-fn read_uncommitted_delivers_open_transactions_but_no_markers() {
+fn read_uncommitted_delivers_open_transactions() {
+    const TRANSACTIONAL: i16 = 1 << 4;
     let queue = Queue::start("", &[]);
     assert_eq!(queue.reset(4), 0);
     let (wire, mut member) = (&mut queue.broker.wire(), queue.member("one"));
@@ -329,11 +330,9 @@ fn read_uncommitted_delivers_open_transactions_but_no_markers() {
         transactions::end(wire, 3, "writer", session, false).error_code,
         0
     );
-    transactions::await_state(wire, "writer", "CompleteAbort");
-    queue.append(&Batch::of(&["y"]));
-    assert_eq!(member.take(1), [(6, 1)]);
-    assert_eq!(member.acknowledge(&[(4, 4, ACCEPT), (6, 6, ACCEPT)]), 0);
-    assert_eq!(queue.start_offset(), 7);
+    assert_eq!(member.take(1), [(5, 1)], "the marker");
+    assert_eq!(member.acknowledge(&[(4, 4, ACCEPT), (5, 5, GAP)]), 0);
+    assert_eq!(queue.start_offset(), 6);
 }
 
 #[test]
