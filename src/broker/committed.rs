@@ -102,8 +102,10 @@ pub async fn offset_commit(
             transaction: None,
         });
         match broker.shard().commit_offsets(commit).await {
-            // Before version 9 there was no code for it.
-            Reply::CommitOffsets(Err(GroupError::UnknownGroup)) if version < 9 => {
+            // Before version 9 there was no code for it. Without a generation, only a share group's id gets it.
+            Reply::CommitOffsets(Err(GroupError::UnknownGroup))
+                if version < 9 && request.generation_id_or_member_epoch >= 0 =>
+            {
                 Err(ResponseError::IllegalGeneration)
             }
             Reply::CommitOffsets(Err(GroupError::StaleMemberEpoch)) if version < 9 => {

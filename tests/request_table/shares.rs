@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::support::batch::Batch;
 use crate::support::calls::{name, produce_ok};
-use crate::support::groups::{commit, find_coordinator, group_id};
+use crate::support::groups::{commit, commit_request, find_coordinator, group_id};
 use crate::support::share::{
     ACCEPT, Member, RENEW, Range, acknowledge_request, fetch_request, heartbeat_request,
     offsets_request, reset_request,
@@ -38,6 +38,9 @@ pub fn ask(table: &mut Table) {
     ] {
         ask_each(table, row, group, topic);
     }
+    table.ask("a share group", 2..=9, |_, _| {
+        commit_request(&group, (-1, ""), topic, &[(0, 1)])
+    });
     for (row, member, epoch) in [
         ("no member id", "", 0),
         ("a long member id", &"m".repeat(37), 0),
