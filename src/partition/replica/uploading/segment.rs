@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::Step;
 use crate::base::Offset;
 use crate::base::compact::SortCompact;
-use crate::io::disk::Disk;
+use crate::io::disk::{Disk, Extent};
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
 use crate::partition::replica::bytes_of;
@@ -18,6 +18,8 @@ use crate::tier::store::{Store, Upload};
 
 /// What the core reads and checks between two pauses.
 const READ_BYTES: u64 = 256 << 10;
+/// Smaller pieces of the log are joined.
+const UNCOPIED_BYTES_MIN: usize = 8 << 10;
 
 /// An object, as far as it is uploaded.
 struct Scan {
@@ -107,8 +109,19 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// Through the log, since the backlog may have the only copy.
     async fn read(&self, from: Offset, end: Offset) -> Result<Bytes, String> {
         let found = self.replica.log.read(from, READ_BYTES, end, true).await;
-        let found = found.map_err(|error| error.to_string())?;
-        let bytes = bytes_of::<D>(found.extents).await;
+        let mut extents = found.map_err(|error| error.to_string())?.extents;
+        let stands_alone = match &extents[..] {
+            [_] => true,
+            [Extent::Memory(first), ..] => {
+                first.len() >= UNCOPIED_BYTES_MIN && ends_with_batch(first)
+            }
+            _ => false,
+        };
+        // A copy would fault in fresh memory on the core, and produces would wait for that.
+        let bytes = match stands_alone {
+            true => extents.swap_remove(0).bytes::<D::File>().await,
+            false => bytes_of::<D>(extents).await,
+        };
         // A former leader may have been truncated meanwhile.
         self.tier()?;
         bytes.map_err(|error| error.to_string())
@@ -150,4 +163,14 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         pieces.retain(|it| !it.is_empty());
         Ok(pieces)
     }
+}
+
+fn ends_with_batch(mut bytes: &[u8]) -> bool {
+    while let Some(rest) = BatchView::header(bytes)
+        .ok()
+        .and_then(|it| bytes.get(it.len()..))
+    {
+        bytes = rest;
+    }
+    bytes.is_empty()
 }
