@@ -278,28 +278,30 @@ impl<D: Disk> Partition<D> {
 }
 
 /// Starts loading up to `count` ranges with these offsets. An object whose index is not there yet counts as one.
+/// Indexes are loaded twice as far, or an object's ranges would wait for two requests in a row.
 fn read_ahead<H: TierHost>(
     cache: &Cache<H>,
     place: &Place,
     objects: &[Object],
     offsets: std::ops::Range<Offset>,
-    mut count: usize,
+    count: usize,
 ) {
-    for object in objects.iter().take(RANGES_AHEAD + 1) {
+    let mut passed = 0;
+    for object in objects.iter().take(2 * RANGES_AHEAD + 1) {
         let mut next = object.base.max(offsets.start);
-        if count == 0 || next >= offsets.end {
+        if passed >= 2 * count || next >= offsets.end {
             return;
         }
         let Ok(Some(meta)) = cache.meta(place, object, Demand::Ahead) else {
-            count -= 1;
+            passed += 1;
             continue;
         };
-        for range in meta.ranges[meta.range_at(next)..].iter().take(count) {
-            if std::mem::replace(&mut next, range.end) < offsets.end {
+        for range in meta.ranges[meta.range_at(next)..].iter().take(2 * count) {
+            if std::mem::replace(&mut next, range.end) < offsets.end && passed < count {
                 // The reader that needs it learns of a failure.
                 let _ = cache.batches(place, object, *range, Demand::Ahead);
-                count -= 1;
             }
+            passed += 1;
         }
     }
 }
