@@ -283,10 +283,15 @@ impl Fetcher<'_> {
                 (
                     Some(Copying {
                         cursor: Some(cursor),
+                        assigned,
+                        news,
                         ..
                     }),
                     Ok(start),
-                ) => cursor.handle_appended(start),
+                ) => {
+                    cursor.handle_appended(start);
+                    news.has_skipped |= assigned.skips_once && cursor.is_following();
+                }
                 (Some(partition), Err(error)) => partition.fail_here(&error),
                 _ => {}
             }
@@ -325,7 +330,9 @@ impl Fetcher<'_> {
             }
         };
         partition.news.trouble = Some(None);
-        partition.news.has_skipped = partition.assigned.skips_once && cursor.is_following();
+        // A skip is used up only once it is in the log.
+        partition.news.has_skipped |=
+            append.is_none() && partition.assigned.skips_once && cursor.is_following();
         if cursor.fetch_offset() > former_offset {
             partition.served_in = self.round;
         }
