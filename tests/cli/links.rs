@@ -201,6 +201,10 @@ fn a_migration_keeps_batches_transactions_settings_and_offsets() {
     ] {
         assert_has(&refusal(target, line), &["POLICY_VIOLATION"]);
     }
+    for setting in ["cleanup.policy=compact", "retention.ms=1"] {
+        let line = format!("topic alter t --config {setting}");
+        assert_has(&refusal(target, &line), &["is a mirror", "from its source"]);
+    }
     commit(target, "own", "t", 9);
 
     pair.target.kill_and_restart();

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use crate::base::NodeId;
 use crate::base::compact::CollectCompact;
+use crate::base::text::shortened;
 use crate::config::tier;
 
 use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;
 use super::error::{ControllerError, ControllerErrorKind};
+use super::links::following::is_local_setting;
 use super::{ControllerContext, Decision, Reply, duplicates};
 
 /// Whose settings.
@@ -111,6 +113,9 @@ fn alter(
             let Some(overrides) = edited(&topic.overrides)? else {
                 return Ok(None);
             };
+            if image.links().unpromoted(topic.id).is_some() {
+                check_mirror_change(&topic.overrides, &overrides)?;
+            }
             (context.validate_topic_configs)(&overrides).map_err(invalid)?;
             tier::check_change(name, &topic.overrides, &overrides).map_err(invalid)?;
             Ok(Some(MetadataRecord::TopicConfigsReplaced {
@@ -128,6 +133,18 @@ fn alter(
         ConfigResource::BrokerDefault => {
             alter_broker(edited(image.broker_default_overrides())?, None, context)
         }
+    }
+}
+
+/// The link could undo a change only while it reaches the source, and compaction would alter the copy until then.
+fn check_mirror_change(before: &Overrides, after: &Overrides) -> Result<(), ControllerError> {
+    let mut names = before.keys().chain(after.keys());
+    match names.find(|it| !is_local_setting(it) && before.get(*it) != after.get(*it)) {
+        Some(name) => Err(ControllerErrorKind::PolicyViolation.with(format!(
+            "The topic is a mirror, and takes `{}` from its source; change it there, or promote the topic first.",
+            shortened(name)
+        ))),
+        None => Ok(()),
     }
 }
 
