@@ -152,8 +152,13 @@ impl<D: Disk> Partition<D> {
         if open.len() as i64 <= until.0 - end.0 {
             return self.abort(&open, LINK_COORDINATOR_EPOCH, now);
         }
-        // Consumers would take their records for committed.
+        // Consumers would take their records for committed, so the marker waits until those are deleted.
         self.follow_start(end.min(self.high_watermark()))?;
+        if self.earliest_offset() < end {
+            return Err(PartitionError::Storage(
+                "the records before the skipped offsets are being deleted".to_owned(),
+            ));
+        }
         self.abort(&open[..1], GAP_COORDINATOR_EPOCH, now)
     }
 
