@@ -69,7 +69,7 @@ impl SourceMetadata {
     }
 }
 
-fn check_topic(topic: &TopicInfo, id: TopicId) -> Result<(), Trouble> {
+pub(super) fn check_topic(topic: &TopicInfo, id: TopicId) -> Result<(), Trouble> {
     match ResponseError::try_from_code(topic.error_code) {
         Some(ResponseError::UnknownTopicOrPartition) => Err(Trouble::lasting(
             "the topic was deleted at the source; keep the copy with `link failover --topic`, or delete it with `link abort --topic`",

@@ -8,6 +8,7 @@ use kafka_protocol::ResponseError;
 
 use super::Host;
 use super::api::Note;
+use super::directory::check_topic;
 use super::draining::Drained;
 use super::source::{Source, explain};
 use super::topics::{Matcher, Survey};
@@ -318,12 +319,18 @@ impl<'a> Pass<'a> {
             return Ok(());
         }
         // Offsets also vanish with a topic that was deleted or hidden since the survey, whose copy is to stay whole.
+        // All brokers are asked, since a group's coordinator may be the only one that knows it yet.
         let topics = Vec::from_iter(BTreeSet::from_iter(deleted.iter().map(|it| it.1)));
-        let metadata = source.metadata(Some(&topics))?;
-        deleted.retain(|(_, topic, _)| {
-            let before = survey.info_of(topic);
-            before.is_some_and(|it| metadata.mirrored_topic(topic, it.id).is_ok())
-        });
+        for broker in &survey.info.brokers {
+            let info = source.ask(&broker.address, |it| it.metadata(Some(&topics)))?;
+            let is_unchanged = |topic: &&TopicInfo| {
+                let before = survey.info_of(&topic.name);
+                before.is_some_and(|it| check_topic(topic, it.id).is_ok())
+            };
+            let unchanged = info.topics.iter().filter(is_unchanged);
+            let names = BTreeSet::from_iter(unchanged.map(|it| it.name.as_str()));
+            deleted.retain(|it| names.contains(it.1));
+        }
         for run in deleted.chunk_by(|a, b| a.0 == b.0) {
             let offsets = run.iter().map(|it| (it.2, Offset::UNKNOWN, String::new()));
             self.queue(run[0].0, &Vec::from_iter(offsets));
