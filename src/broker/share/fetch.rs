@@ -314,6 +314,8 @@ struct Pass {
     /// There are records or an error, or the call is satisfied.
     is_due: bool,
     is_pending: bool,
+    /// Extends [`PENDING_WAIT`]. The lease that a fetch has asked for would be too old for the next one.
+    lease_wait: Duration,
     /// The leading partitions that had nothing, and the next one if it had records. They go to the back.
     served_count: usize,
 }
@@ -369,7 +371,7 @@ impl Fetch<'_> {
             let pass = self.acquire(call, &keys, &mut parked, partitions).await;
             let is_pending = pass.is_pending && bytes_min.is_none();
             let deadline = match is_pending {
-                true => pending_until.max(began + wait),
+                true => (pending_until + pass.lease_wait).max(began + wait),
                 false => began + wait,
             };
             let left = deadline.saturating_sub(monotonic_now());
@@ -426,7 +428,7 @@ impl Fetch<'_> {
     ) -> Pass {
         let shard = self.broker.shard();
         let (mut rest, mut is_done, mut is_pending) = (keys.to_vec(), false, false);
-        let mut empty = Vec::new();
+        let (mut empty, mut lease_wait) = (Vec::new(), Duration::ZERO);
         while let Some(owner) = rest
             .first()
             .map(|it| shard.owner_of(*it))
@@ -448,6 +450,7 @@ impl Fetch<'_> {
                     Ok(acquired) => {
                         call.deduct(&acquired);
                         is_pending |= acquired.is_pending;
+                        lease_wait = lease_wait.max(acquired.lease_wait);
                         parked.keys.extend(acquired.is_watched.then_some(key));
                         if !acquired.ranges.is_empty() {
                             shard.partitions().count_traffic(key, |traffic| {
@@ -479,6 +482,7 @@ impl Fetch<'_> {
         Pass {
             is_due: is_done || call.is_satisfied(),
             is_pending,
+            lease_wait,
             served_count: leading + usize::from(next.is_some_and(|it| !it.acquired.is_empty())),
         }
     }

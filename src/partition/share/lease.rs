@@ -26,6 +26,7 @@ pub(crate) struct Leased {
     committed_serial: u64,
     /// The last write that was begun.
     sent_serial: u64,
+    sent_at: Duration,
     /// When the last committed write was sent.
     confirmed_at: Option<Duration>,
     /// When the former leader's lease ends.
@@ -56,6 +57,7 @@ impl Leased {
             serial: 1,
             committed_serial: 0,
             sent_serial: 0,
+            sent_at: Duration::ZERO,
             confirmed_at: None,
             usable_at: if has_predecessor { now + LEASE } else { now },
         }
@@ -100,6 +102,7 @@ impl Leased {
         }
         // A retry may have other contents, so it gets a number of its own.
         self.sent_serial = self.request_write();
+        self.sent_at = now;
         let request = StateRequest {
             fence: self.fence,
             write: Some((self.serial, self.window.snapshot())),
@@ -118,10 +121,10 @@ impl Leased {
         self.confirmed_at = self.confirmed_at.max(Some(write.sent_at));
     }
 
-    /// Whether a write that was sent at `since` or later is committed. If not, one is requested.
+    /// Whether a write that was sent at `since` or later is committed. If none is in flight either, one is requested.
     pub fn confirm_since(&mut self, since: Duration) -> bool {
         let is_confirmed = self.confirmed_at.is_some_and(|it| it >= since);
-        if !is_confirmed && self.is_clean() {
+        if !is_confirmed && (self.is_clean() || self.sent_at < since) {
             self.request_write();
         }
         is_confirmed

@@ -25,8 +25,8 @@ use crate::shard::partitions::wake;
 /// Reads of one partition in one call. If they only pass aborted records, a wakeup continues that.
 const READS_MAX: usize = 8;
 
-/// How long a fetch waits for the lease of the partition whose turn it is. A slow member's acknowledgements renew only
-/// the lease of its last partition, which would get every turn.
+/// How long a fetch waits for the lease of the partition whose turn it is, beyond the time of a write. A slow member's
+/// acknowledgements renew only the lease of its last partition, which would get every turn.
 const TURN_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Locks records of the partitions, in their order and within one budget.
@@ -60,6 +60,8 @@ pub(crate) struct Acquired {
     pub is_pending: bool,
     /// It has records, and only waits for its lease.
     pub keeps_turn: bool,
+    /// How long its lease is expected to take, if it waits for that.
+    pub lease_wait: Duration,
     /// The watcher is registered.
     pub is_watched: bool,
 }
@@ -231,7 +233,9 @@ impl Acquire {
             }
             if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now())) != Some(true)
             {
-                acquired.keeps_turn = monotonic_now() < self.asked_at + TURN_PATIENCE;
+                acquired.lease_wait = hosted.write_time.get().min(config.write_timeout);
+                acquired.keeps_turn =
+                    monotonic_now() < self.asked_at + acquired.lease_wait + TURN_PATIENCE;
                 acquired.is_pending = true;
                 return Ok(());
             }

@@ -53,6 +53,8 @@ pub(super) struct Hosted {
     pub reading: Semaphore,
     pub reads: Reads,
     pub used_at: Cell<Duration>,
+    /// How long the last committed write took.
+    pub write_time: Cell<Duration>,
     /// Members that found nothing, the longest waiting first.
     pub waiting: RefCell<VecDeque<Watcher>>,
     /// A write was committed, or it has ended.
@@ -99,6 +101,7 @@ impl Hosted {
             reading: Semaphore::new(1),
             reads: Reads::default(),
             used_at: Cell::new(monotonic_now()),
+            write_time: Cell::default(),
             waiting: RefCell::default(),
             committed: Notify::new(),
             write_requested: Notify::new(),
@@ -341,9 +344,11 @@ impl Hosted {
                 requested.await;
                 continue;
             };
+            let sent_at = monotonic_now();
             // Boxed, so that an idle share-partition keeps no room for it.
             match Box::pin(shard.access_share_state(&self.group, self.key, request)).await {
                 StateResponse::Written => {
+                    self.write_time.set(monotonic_now().saturating_sub(sent_at));
                     self.state
                         .borrow_mut()
                         .iter_mut()

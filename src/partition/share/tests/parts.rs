@@ -47,6 +47,19 @@ fn a_leader_delivers_after_its_predecessors_lease_and_within_its_own() {
     assert!(!leased.may_deliver(later, later) && !leased.is_clean());
 }
 
+#[test]
+fn a_request_does_not_wait_behind_a_write_that_is_too_old_for_it() {
+    let mut leased = loaded(None);
+    leased.begin_write(NOW).unwrap();
+    assert!(!leased.may_deliver(NOW + LEASE, NOW + LEASE) && !leased.has_unsent());
+    let later = NOW + 2 * LEASE;
+    assert!(!leased.may_deliver(later, later) && leased.has_unsent());
+    let (write, _) = leased.begin_write(later).unwrap();
+    assert!(!leased.may_deliver(later, later) && !leased.has_unsent());
+    leased.end_write(write);
+    assert!(leased.may_deliver(later, later + 4 * LEASE));
+}
+
 /// KAFKA-18084 and KAFKA-19476.
 #[test]
 fn a_change_during_a_write_or_a_move_is_confirmed_only_by_a_later_write() {
