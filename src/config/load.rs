@@ -381,6 +381,9 @@ impl Loading {
                 let interval = config.settings.static_entries.get(flush::BROKER_KEY);
                 let warning = interval.and_then(|it| flush::warning(flush::BROKER_KEY, it));
                 self.warn_of(flush::BROKER_KEY, warning);
+                for (key, warning) in super::share::out_of_bounds(&config.settings) {
+                    self.warn_of(&key, Some(warning));
+                }
                 Ok((config, self.warnings))
             }
             Ok(_) => Err(ConfigError {

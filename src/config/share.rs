@@ -79,6 +79,37 @@ impl ShareConfig {
     }
 }
 
+/// Warnings about the broker's defaults that lie outside their bounds, each with the key that was set. Kafka refuses
+/// them, but earlier releases have started with them.
+pub(super) fn out_of_bounds(settings: &BrokerSettings) -> Vec<(String, String)> {
+    let reader = Reader(|name: &str| settings.value(name));
+    let mut warnings = Vec::new();
+    for name in [
+        "session.timeout.ms",
+        "heartbeat.interval.ms",
+        "record.lock.duration.ms",
+        "delivery.count.limit",
+        "partition.max.record.locks",
+    ] {
+        let [key, min, max] = ["", "min.", "max."].map(|it| format!("group.share.{it}{name}"));
+        let value = reader.integer(&key);
+        let (side, bound) = if value < reader.integer(&min) {
+            ("below", min)
+        } else if value > reader.integer(&max) {
+            ("above", max)
+        } else {
+            continue;
+        };
+        let warning = format!(
+            "`{key}` ({value}) is {side} `{bound}` ({}); it applies all the same, but Kafka would refuse it: change one of them",
+            reader.integer(&bound)
+        );
+        let is_set = settings.is_explicit(&key);
+        warnings.push((if is_set { key } else { bound }, warning));
+    }
+    warnings
+}
+
 #[cfg(test)]
 impl ShareConfig {
     pub fn with(overrides: &[(&str, &str)]) -> Self {
@@ -95,6 +126,21 @@ impl ShareConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_default_outside_its_bounds_is_reported_at_the_key_that_was_set() {
+        for (key, value, count) in [
+            ("group.share.record.lock.duration.ms", "15000", 0),
+            ("group.share.record.lock.duration.ms", "14999", 1),
+            ("group.share.partition.max.record.locks", "4001", 1),
+            ("group.share.max.session.timeout.ms", "44999", 1),
+        ] {
+            let entries = Entries::from([(key.to_owned(), value.to_owned())]);
+            let warnings = out_of_bounds(&BrokerSettings::from_static(entries));
+            assert_eq!(warnings.len(), count, "{key}={value}");
+            assert!(warnings.iter().all(|it| it.0 == key), "{warnings:?}");
+        }
+    }
 
     #[test]
     fn a_group_has_kafkas_defaults_under_its_own_configs() {
