@@ -1,6 +1,8 @@
 //! Share groups on one node: locks, durability, limits, transactions and dead letters.
 
 use std::process::Command;
+use std::time::Duration;
+use std::{fs, thread};
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{
@@ -18,12 +20,14 @@ use crate::support::groups::{
     alter_configs_request, commit, find_coordinator, group_id, join_request,
 };
 use crate::support::share::{
-    ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, fetch_request, heartbeat_request, reset_request,
-    start_offset,
+    ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, acknowledge_request, fetch_request,
+    heartbeat_request, reset_request, start_offset,
 };
 use crate::support::waiting::{wait_equal, wait_for, wait_until};
 use crate::support::wire::Wire;
-use crate::support::{Broker, Settings, pair_of_cores, skip, temp_dir, transactions};
+use crate::support::{
+    Broker, Settings, broker_binary, pair_of_cores, skip, temp_dir, transactions,
+};
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "jobs";
@@ -178,6 +182,94 @@ fn a_fetch_waits_for_min_bytes_without_locks() {
         let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
         partitions.any(|it| !it.acquired_records.is_empty())
     });
+}
+
+/// No partition runs dry, and each poll takes two requests.
+#[test]
+fn a_member_that_acknowledges_explicitly_reads_every_partition_even_if_it_is_slow() {
+    let queue = Queue::empty("", &[]);
+    let wire = &mut queue.broker.wire();
+    let topic = create_topic_with(wire, "pair", 2, &[]);
+    for partition in [0, 1] {
+        produce_ok(wire, "pair", partition, Batch::of(&["a"]).build());
+    }
+    let reset = wire.call(0, &reset_request(GROUP, "pair", &[0, 0]));
+    assert_eq!(reset.error_code, 0);
+    let (mut epoch, mut held) = (0, None::<(i32, i64)>);
+    // The slow member's leases end during its work.
+    for (work_ms, wanted) in [(0, 5), (600, 1)] {
+        let mut counts = [0; 2];
+        wait_for("records of both partitions", || {
+            if let Some((partition, offset)) = held.take() {
+                produce_ok(wire, "pair", partition, Batch::of(&["a"]).build());
+                thread::sleep(Duration::from_millis(work_ms));
+                let ranges = [(offset, offset, ACCEPT)];
+                let request = acknowledge_request((GROUP, "one", epoch), topic, partition, &ranges);
+                assert_eq!(
+                    wire.call(1, &request).responses[0].partitions[0].error_code,
+                    0
+                );
+                epoch += 1;
+            }
+            let mut request = fetch_request((GROUP, "one", epoch), topic, 0).with_max_records(1);
+            let second = request.topics[0].partitions[0]
+                .clone()
+                .with_partition_index(1);
+            request.topics[0].partitions.push(second);
+            let response = wire.call(1, &request);
+            assert_eq!(response.error_code, 0);
+            epoch += 1;
+            for partition in response.responses.iter().flat_map(|it| &it.partitions) {
+                if let Some(range) = partition.acquired_records.first() {
+                    held = Some((partition.partition_index, range.first_offset));
+                    counts[partition.partition_index as usize] += 1;
+                }
+            }
+            counts
+                .iter()
+                .all(|it| *it >= wanted)
+                .then_some(())
+                .ok_or(counts)
+        });
+    }
+}
+
+#[test]
+fn the_command_drains_a_topic_right_after_a_restart() {
+    let mut queue = Queue::start("", &[]);
+    let mut member = queue.member("one");
+    member.take(4);
+    assert_eq!(member.acknowledge(&[(0, 0, ACCEPT)]), 0);
+    queue.broker.kill_and_restart();
+    find_coordinator(&mut queue.broker.wire(), GROUP);
+    let output = Command::new(broker_binary())
+        .args(["consume", TOPIC, "--share-group", GROUP])
+        .env("RINGMAIN_BOOTSTRAP", queue.broker.bootstrap())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "b\nc\nd\n");
+}
+
+/// No request tells a stored level from one that is only offered.
+#[test]
+fn a_refused_heartbeat_does_not_store_the_feature() {
+    let queue = Queue::empty("", &[]);
+    let is_stored = || {
+        let log = fs::read(queue.broker.data_dir().join("metadata/quorum.log")).unwrap();
+        String::from_utf8_lossy(&log).contains("share.version")
+    };
+    let wire = &mut queue.broker.wire();
+    find_coordinator(wire, "plain");
+    assert_eq!(commit(wire, "plain", (-1, ""), TOPIC, (0, 1)), 0);
+    for (group, epoch) in [(GROUP, 3), (GROUP, -1), ("plain", 0)] {
+        let response = wire.call(1, &heartbeat_request(group, "one", epoch, TOPIC));
+        assert_eq!(response.error_code, GROUP_ID_NOT_FOUND, "{group} {epoch}");
+        assert!(!is_stored(), "{group} {epoch}");
+    }
+    let response = wire.call(1, &heartbeat_request(GROUP, "one", 0, TOPIC));
+    assert_eq!(response.error_code, 0);
+    assert!(is_stored());
 }
 
 #[test]
