@@ -241,7 +241,8 @@ impl Hosted {
         if self.state.borrow().is_some() {
             return Ok(());
         }
-        let fence = Fence {
+        // Each attempt has its own, or one that arrives after a reset would let this leader write again.
+        let next_fence = || Fence {
             leader_epoch: self.leader_epoch,
             broker_epoch: shard
                 .partitions()
@@ -252,13 +253,14 @@ impl Hosted {
         // Before the load, so that `latest` misses nothing that is produced meanwhile.
         let config = shard.share_config(&self.group);
         let latest = known_end(&self.replica(shard)?, &config);
-        let stored = loop {
+        let (fence, stored) = loop {
+            let fence = next_fence();
             let request = StateRequest { fence, write: None };
             match shard
                 .access_share_state(&self.group, self.key, request)
                 .await
             {
-                StateResponse::Loaded(stored) => break stored,
+                StateResponse::Loaded(stored) => break (fence, stored),
                 StateResponse::Fenced => return Err(PartitionError::NotLeader.into()),
                 StateResponse::UnknownGroup => return Err(ShareError::UnknownGroup),
                 StateResponse::Written | StateResponse::Unavailable => {
