@@ -58,7 +58,7 @@ Examples:
   ringmain COMMAND --help                          # more examples, for each command
 
 Client commands take --bootstrap HOST:PORT or the RINGMAIN_BOOTSTRAP environment variable, and
---command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. They also work with Apache Kafka."
+--command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. Most also work with Apache Kafka."
 )]
 struct Cli {
     #[command(subcommand)]

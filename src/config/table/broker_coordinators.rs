@@ -57,8 +57,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The largest write buffer that the group coordinator reuses, in bytes."],
     ["group.coordinator.rebalance.protocols", List, "classic,consumer,streams", EachOf(&["consumer",
       "classic", "share", "streams"]), Medium, ReadOnly, Effective,
-      "Enabled group protocols: `classic` always, `consumer` (KIP-848) if listed. The others are \
-       not supported yet."],
+      "Enabled group protocols: `classic` always, `consumer` (KIP-848) if listed. Share groups follow \
+       the feature `share.version`, and `streams` is not supported yet."],
     ["group.coordinator.threads", Int, "4", AtLeast(1), High, ReadOnly, Inert(THREADS),
       "How many threads coordinate groups."],
     ["group.initial.rebalance.delay.ms", Int, "3000", Any, Medium, ReadOnly, Effective,
