@@ -48,8 +48,9 @@ impl Memory {
         }
         let start = NonNull::new(start.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
         let mut memory = Self { start, len_bytes };
-        for piece in memory.blocks().chunks_mut(RANDOM.len()) {
-            piece.copy_from_slice(&RANDOM[..piece.len()]);
+        // Pages are adjacent only if they are first touched in ascending order, and one large copy may run backwards.
+        for (block, random) in memory.blocks().iter_mut().zip(RANDOM.iter().cycle()) {
+            *std::hint::black_box(block) = *random;
         }
         Ok(memory)
     }

@@ -1,8 +1,9 @@
 //! The search for a device's best rates, over I/O size, queue depth and number of writers.
 //!
-//! Each shape gets a short trial. The fastest of many short trials is partly luck, so the two fastest
-//! run again in turn, several times, and the better mean counts. The best shape for durable writes then runs
-//! without a pause, and the best for plain writes once more after it. They show whether the rate was a burst.
+//! Each shape gets a short trial. Other users of the device can only slow a trial, and so can scattered memory. So the
+//! two fastest shapes run again in turn, each time from new memory, and the mean of a shape's fastest trials counts.
+//! The best shape for durable writes then runs without a pause, and the best for plain writes once more after it. They
+//! show whether the rate was a burst.
 //!
 //! The memory is of ordinary pages, as in other tools. On some virtual machines huge pages are much faster,
 //! and the broker has them for large batches, so the best shapes are also tried with those.
@@ -44,9 +45,12 @@ const STREAMING: [Shape; 7] = [
     shape(256, 16, 4),
     shape(1024, 16, 4),
 ];
-const DURABLE: [Shape; 5] = [
+/// Of two writers, one writes during the other's fsync. More tend to share their fsyncs and so to wait together.
+const DURABLE: [Shape; 7] = [
     shape(1024, 1, 1),
     shape(1024, 1, 4),
+    shape(1024, 4, 2),
+    shape(4096, 4, 2),
     shape(1024, 16, 1),
     shape(1024, 4, 4),
     shape(4096, 4, 4),
@@ -55,11 +59,11 @@ const FSYNCS: [Shape; 3] = [shape(4, 1, 1), shape(4, 1, 4), shape(4, 1, 16)];
 /// One at a time, so that the kernel merges none of them.
 const SMALL: [Shape; 1] = [shape(4, 1, 32)];
 
-const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
-
 /// So many shapes run again, for so many trials each.
 const FINALISTS: usize = 2;
 const FINAL_TRIALS: u32 = 5;
+/// So many of these count. One alone may have been a cache's burst.
+const COUNTED_TRIALS: usize = 2;
 /// The length of a trial that is not repeated, such as one with huge pages, in trials.
 const SINGLE_TRIALS: u32 = 2;
 /// The length of a sweep without its long write, in trials.
@@ -130,7 +134,6 @@ impl Scratch {
             scratch: self,
             plan,
             on_progress,
-            memory: Memory::new(2 * IN_FLIGHT_BYTES_MAX, false)?,
             position: 0,
             began: Instant::now(),
             trials: Vec::new(),
@@ -171,8 +174,6 @@ struct Runner<'a> {
     scratch: &'a Scratch,
     plan: SweepPlan,
     on_progress: &'a dyn Fn(f64),
-    /// Trials use its end. The kernel hands out recently freed pages first, and those are the least adjacent.
-    memory: Memory,
     /// Each trial continues where the last ended, so that a cache sees the whole file.
     position: u64,
     began: Instant,
@@ -194,15 +195,14 @@ impl Runner<'_> {
         self.rank(&mut round);
         if finalists > 0 {
             round.truncate(finalists);
-            for trial in &mut round {
-                (trial.transfer.bytes, trial.transfer.took) = (0, Duration::ZERO);
-            }
+            let mut repeats = vec![Vec::new(); round.len()];
             for _ in 0..FINAL_TRIALS {
-                for trial in &mut round {
-                    let more = self.run(access, trial.shape, time, false)?.transfer;
-                    trial.transfer.bytes += more.bytes;
-                    trial.transfer.took += more.took;
+                for (trial, repeats) in round.iter().zip(&mut repeats) {
+                    repeats.push(self.run(access, trial.shape, time, false)?.transfer);
                 }
+            }
+            for (trial, repeats) in round.iter_mut().zip(repeats) {
+                trial.transfer = sum_of_fastest(repeats);
             }
             self.rank(&mut round);
         }
@@ -234,13 +234,11 @@ impl Runner<'_> {
             depth: shape.depth,
         };
         let (file_bytes, core) = (self.scratch.written_bytes, self.plan.core);
-        let mut huge_pages = has_huge_pages
-            .then(|| Memory::new(shape.bytes_in_flight(), true))
-            .transpose()?;
-        let memory = huge_pages.as_mut().unwrap_or(&mut self.memory).blocks();
-        let buffers = memory.rchunks_exact_mut(shape.block_bytes * shape.depth / DISK_BLOCK_BYTES);
+        let mut memory = Memory::new(shape.bytes_in_flight(), has_huge_pages)?;
+        let blocks = shape.block_bytes * shape.depth / DISK_BLOCK_BYTES;
+        let buffers = memory.blocks().chunks_exact_mut(blocks);
         let file = &self.scratch.file;
-        let writers = (buffers.take(shape.writers)).map(|it| Ok((Device::new(file)?, it)));
+        let writers = buffers.map(|it| Ok((Device::new(file)?, it)));
         let writers = writers.collect::<io::Result<Vec<_>>>()?;
         let ready = Barrier::new(shape.writers);
         let (ready, position) = (&ready, self.position);
@@ -288,14 +286,30 @@ impl Runner<'_> {
     }
 }
 
+fn sum_of_fastest(mut transfers: Vec<Transfer>) -> Transfer {
+    transfers.sort_compact_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
+    transfers.truncate(COUNTED_TRIALS);
+    Transfer {
+        bytes: transfers.iter().map(|it| it.bytes).sum(),
+        took: transfers.iter().map(|it| it.took).sum(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
+    fn disturbed_trials_do_not_count_and_one_burst_counts_half() {
+        let took = Duration::from_secs(1);
+        let transfers = [20, 100, 140, 90, 5].map(|bytes| Transfer { bytes, took });
+        assert_eq!(sum_of_fastest(transfers.into()).bytes_per_second(), 120.0);
+    }
+
+    #[test]
     fn every_shape_fits_64_mebibytes_and_the_ring() {
         for shape in STREAMING.iter().chain(&DURABLE).chain(&FSYNCS) {
-            assert!(shape.bytes_in_flight() <= IN_FLIGHT_BYTES_MAX, "{shape:?}");
+            assert!(shape.bytes_in_flight() <= 64 << 20, "{shape:?}");
             assert!(shape.depth <= super::super::DEPTH_MAX, "{shape:?}");
         }
     }
