@@ -42,6 +42,8 @@ use crate::shard::share::calls::{Acknowledge, Acquire, StopWaiting};
 /// How long a fetch waits at least for records that exist, while their state is being loaded or confirmed.
 const PENDING_WAIT: Duration = Duration::from_secs(1);
 
+const DEADLINE_STEP_MAX: Duration = Duration::from_millis(25);
+
 type Partitions = BTreeMap<PartitionKey, PartitionResponse>;
 
 /// Resolves when the acknowledgements are on their way, so they count even if the client leaves.
@@ -273,6 +275,13 @@ fn wait_of(limits: FetchLimits) -> Duration {
     Duration::from_millis(limits.wait_ms_max.try_into().unwrap_or(0))
 }
 
+/// At most a twentieth of `wait` early, on a grid. Idle members then time out together, in one wakeup of the core.
+fn shared_deadline(began: Duration, wait: Duration) -> Duration {
+    let (deadline, step) = (began + wait, (wait / 20).min(DEADLINE_STEP_MAX));
+    let excess = deadline.as_nanos().checked_rem(step.as_nanos());
+    deadline - Duration::from_nanos(excess.unwrap_or(0) as u64)
+}
+
 fn status((error, message): Refusal) -> Status {
     Status {
         code: error.code(),
@@ -346,6 +355,7 @@ impl Fetch<'_> {
         keys.rotate_left(first);
         let mut parked = Parked::new(&self.broker.shard, group);
         let (began, mut asked_at) = (monotonic_now(), monotonic_now());
+        let waits_until = shared_deadline(began, wait);
         let mut pending_until = began + PENDING_WAIT;
         let bytes_min = usize::try_from(self.limits.bytes_min).unwrap_or(0);
         let mut bytes_min =
@@ -371,8 +381,8 @@ impl Fetch<'_> {
             let pass = self.acquire(call, &keys, &mut parked, partitions).await;
             let is_pending = pass.is_pending && bytes_min.is_none();
             let deadline = match is_pending {
-                true => (pending_until + pass.lease_wait).max(began + wait),
-                false => began + wait,
+                true => (pending_until + pass.lease_wait).max(waits_until),
+                false => waits_until,
             };
             let left = deadline.saturating_sub(monotonic_now());
             // Only one member is woken when a write is committed, and only if there are records.
@@ -526,5 +536,22 @@ impl Drop for Parked {
             );
             executor::spawn_local(async move { drop(shard.fan_out(call, keys).await) }).detach();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn close_deadlines_coincide_and_none_is_late() {
+        let ms = Duration::from_millis;
+        let deadline = |began, wait| shared_deadline(ms(began), ms(wait));
+        assert_eq!(
+            [1001, 1024, 1025].map(|it| deadline(it, 500)),
+            [1500, 1500, 1525].map(ms)
+        );
+        assert_eq!(deadline(1001, 60_000), ms(61_000));
+        assert_eq!(deadline(1001, 0), ms(1001));
     }
 }
