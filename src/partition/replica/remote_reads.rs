@@ -22,7 +22,7 @@ use crate::tier::manifest::{BatchRange, Batches, Manifest, Meta, Object};
 use crate::tier::store::StoreError;
 
 /// For a reader that has gone on from one range to the next. Any other gets one.
-const RANGES_AHEAD: usize = 8;
+const RANGES_AHEAD: usize = 16;
 
 /// What a consumer asks of one partition.
 #[derive(Debug, Clone, Copy)]
