@@ -186,6 +186,7 @@ mod tests {
             let known = row.key.valid_versions();
             let max = match row.key {
                 ApiKey::ApiVersions => known.max, // has a codec of its own
+                ApiKey::ShareFetch | ApiKey::ShareAcknowledge => known.max, // likewise
                 key => crate::protocol::transcode::request_version(key as i16, row.max),
             };
             assert!(
