@@ -363,12 +363,10 @@ fn device_bytes(dir: &Path) -> Option<u64> {
 
 fn own_bytes(figures: &DiskFigures, sweep: &Sweep) -> u64 {
     let listed = figures.by_pieces.iter().flat_map(|it| [&it.1, &it.2]);
-    let swept = sweep.trials.iter().map(|it| &it.transfer);
-    let transfers = listed.chain(swept).chain(&sweep.windows);
-    let transfers = transfers.chain([&figures.write, &figures.read]);
+    let transfers = listed.chain([&figures.write, &figures.read]);
     let flushed = figures.flushed.iter();
     let flushed = flushed.map(|it| it.latency.len() * it.write_bytes as u64);
-    transfers.map(|it| it.bytes).chain(flushed).sum()
+    sweep.total_bytes + transfers.map(|it| it.bytes).chain(flushed).sum::<u64>()
 }
 
 /// The circumstances of a measurement.

@@ -212,6 +212,7 @@ mod tests {
         for (first, [plain, durable, late], windows, expected) in rows {
             let sweep = Sweep {
                 trials: Vec::new(),
+                total_bytes: 0,
                 read: trial(1000),
                 write: trial(plain),
                 late_write: trial(late),

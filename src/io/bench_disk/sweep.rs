@@ -94,6 +94,8 @@ pub(crate) struct Trial {
 pub(crate) struct Sweep {
     /// All but the long write, in the order in which they ran.
     pub trials: Vec<Trial>,
+    /// All that it has read and written, also in trials that do not count.
+    pub total_bytes: u64,
     pub read: Trial,
     /// Without any fsync, so a volatile cache may have taken it.
     pub write: Trial,
@@ -137,6 +139,7 @@ impl Scratch {
             position: 0,
             began: Instant::now(),
             trials: Vec::new(),
+            total_bytes: 0,
         };
         let read = runner.best(Access::Read, &STREAMING, FINALISTS)?;
         let huge_page_read = runner.again(read, true)?;
@@ -157,6 +160,7 @@ impl Scratch {
         let late_write = runner.again(write, false)?;
         Ok(Sweep {
             trials: runner.trials,
+            total_bytes: runner.total_bytes,
             read,
             write,
             late_write,
@@ -178,6 +182,7 @@ struct Runner<'a> {
     position: u64,
     began: Instant,
     trials: Vec<Trial>,
+    total_bytes: u64,
 }
 
 impl Runner<'_> {
@@ -274,6 +279,7 @@ impl Runner<'_> {
             bytes: parts.iter().map(|(_, it)| it.bytes).sum(),
             took: ended.zip(began).map_or(time, |(end, start)| end - start),
         };
+        self.total_bytes += transfer.bytes;
         self.position = (position + transfer.bytes / shape.writers as u64) % file_bytes;
         let total = self.plan.trial_time * TRIALS + self.plan.sustain_time;
         (self.on_progress)(self.began.elapsed().div_duration_f64(total).min(1.0));
