@@ -383,6 +383,9 @@ fn a_skipped_gap_with_fewer_offsets_than_open_transactions_leaves_none_open() {
     write(source, "t", &Batch::of(&["kept"]));
     output(source, "topic delete-records t --before 3 --yes");
     pair.target.start_again();
+    wait_equal("the stop", Some(1), || {
+        pair.status()["stopped_partitions"].as_u64()
+    });
     pair.await_status("the source has deleted offsets 2 to 2");
     output(&pair.target, "link resume l --skip");
     let await_record = |pair: &Pair| {

@@ -74,10 +74,9 @@ fn a_link_leaves_a_source_leader_that_is_cut_off_from_its_cluster() {
         ("min.insync.replicas", "1"),
     ];
     let mut target = Cluster::configure(1, None, &single);
-    for cluster in [&mut source, &mut target] {
-        cluster.revive();
-        cluster.wait_healthy();
-    }
+    source.revive();
+    source.wait_healthy();
+    target.revive();
     source.create("t", &[1, 2, 3], &[]);
     source.write("t", "before");
     target.run(&format!("link create l --source {}", source.bootstrap()));
