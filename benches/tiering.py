@@ -2,7 +2,8 @@
 """Tiered storage against its speed aims, with a MinIO on loopback. Each figure is a ratio within one run.
 
 Needs `minio`, which .ci/packages installs, curl 7.75 or later, and four times --mebibytes of disk.
-A real store has its own disks and CPUs. So while produces are timed, MinIO writes to memory and has idle priority.
+A real store has its own disks and CPUs. So while produces are timed, MinIO writes to memory and has idle
+priority.
 """
 
 import argparse
