@@ -276,6 +276,12 @@ impl TransactionCoordinator {
         (self.open.len(), oldest)
     }
 
+    pub(crate) fn is_ongoing(&self, transactional_id: &Text) -> bool {
+        self.ids
+            .get(transactional_id)
+            .is_some_and(Known::is_ongoing)
+    }
+
     pub fn list(&self) -> impl Iterator<Item = ListedTransaction> {
         self.ids.iter().map(|(id, known)| ListedTransaction {
             transactional_id: id.clone(),

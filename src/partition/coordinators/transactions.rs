@@ -213,6 +213,10 @@ impl Coordinators<Transactions> {
                 is_refused.then_some(TransactionError::NotAvailable)
             }
         };
+        // It looks like a retry, and is answered without a write. But unless epochs are bumped, it may be the end of a
+        // later transaction that a successor has begun.
+        let is_repeated_end = matches!((&request, &hosted), (Request::End(end), Some(hosted))
+            if !hosted.machine.borrow().is_ongoing(&end.transactional_id));
         match (hosted.clone(), error) {
             (Some(hosted), None) => {
                 let from = self.kind().waiting.borrow_mut().insert(sender);
@@ -228,7 +232,8 @@ impl Coordinators<Transactions> {
             let Ok(reply) = reply.await else {
                 return refusal;
             };
-            match hosted.filter(|_| is_final_refusal(&reply)) {
+            let is_unproven = is_repeated_end && matches!(reply, Reply::End(Ok(_)));
+            match hosted.filter(|_| is_unproven || is_final_refusal(&reply)) {
                 Some(hosted) if !this.confirm_leadership(&hosted).await => refusal,
                 _ => reply,
             }

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::clients::Load;
+use super::coordinators::{Call, Reply};
 use super::network::Kind;
 use super::plan::{Cleanup, Plan};
 use super::script::{assert_caught, plan};
 use super::seeds::outcome_of;
 use super::world::{CLIENTS, Cluster, Stop};
 use crate::base::NodeId;
+use crate::coordinator::transaction::messages::EndTransaction;
+use crate::coordinator::transaction::{self, Request};
 use crate::partition::coordinators::groups::OFFSETS_TOPIC;
 use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::partition::flaws::Flaw;
@@ -110,6 +113,42 @@ fn only_an_acknowledged_takeover_fences_a_producer() {
         "a fenced producer commits",
         take_over_a_transactional_id,
     );
+}
+
+/// It might be deposed, and the request be for a transaction that only its successor knows.
+#[test]
+fn a_coordinator_that_cannot_commit_confirms_no_repeated_end() {
+    let cluster = start(1);
+    let (load, world) = (Load::new(&cluster), Rc::clone(&cluster));
+    let producer = cluster.block_on(CLIENTS, async move {
+        let producer = load.init(&"a".into(), None, 1).await?;
+        let number = world.ledger.begin(Some("a".into()), producer, false);
+        load.write(number, &mut BTreeMap::new()).await?;
+        load.end(number, Commit).await
+    });
+    let leader = cluster.partition(cluster.key_of(TRANSACTIONS_TOPIC)).leader;
+    let is_confirmed = || {
+        let call = Call::Transaction(Request::End(EndTransaction {
+            transactional_id: "a".into(),
+            producer: producer.expect("it has committed"),
+            result: Commit,
+            bumps_epoch: false,
+            new_id: None,
+        }));
+        let world = Rc::clone(&cluster);
+        cluster.block_on(CLIENTS, async move {
+            let reply = world.call_coordinator((CLIENTS, leader), call, false);
+            let reply = world.clients.timeout(200, reply).await.flatten();
+            matches!(
+                reply,
+                Some(Reply::Transaction(transaction::Reply::End(Ok(_))))
+            )
+        })
+    };
+    cluster.run_for(1_000);
+    assert!(is_confirmed());
+    lose_leader(&cluster, TRANSACTIONS_TOPIC, || assert!(!is_confirmed()));
+    cluster.check_convergence();
 }
 
 #[test]
