@@ -198,7 +198,11 @@ impl Member {
         assert_eq!(response.error_code, 0, "{response:?}");
         self.epoch += 1;
         self.throttle_ms = response.throttle_time_ms;
-        let partition = &response.responses[0].partitions[0];
+        // Kafka leaves out a partition without news.
+        let Some(topic) = response.responses.first() else {
+            return Ok(Vec::new());
+        };
+        let partition = &topic.partitions[0];
         let records = partition.records.clone().unwrap_or_default();
         self.batches.extend(read_batches(records));
         match (partition.error_code, partition.acknowledge_error_code) {
