@@ -10,10 +10,13 @@ use crate::coordinator::consumer::Topic;
 
 pub(super) type Assignment = Vec<(TopicId, PartitionIndex)>;
 
-/// Each member is its topics and its former assignment. The result is in the members' order, and each part is sorted.
+/// A member's topics and its former assignment.
+type Subscriber<'a> = (&'a [String], &'a [(TopicId, PartitionIndex)]);
+
+/// The result is in the members' order, and each part is sorted.
 pub(super) fn assign(
     topics: &BTreeMap<String, Topic>,
-    members: &[(&[String], &[(TopicId, PartitionIndex)])],
+    members: &[Subscriber<'_>],
 ) -> Vec<Assignment> {
     let mut subscribers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (member, (names, _)) in members.iter().enumerate() {

@@ -48,11 +48,14 @@ pub(crate) enum ShareError {
     TimedOut,
 }
 
+/// `None` stands for all groups without configs of their own.
+type ConfigsByGroup = HashMap<Option<Text>, Rc<ShareConfig>>;
+
 #[derive(Default)]
 pub(crate) struct Shares {
     hosted: RefCell<HashMap<(Text, PartitionKey), Rc<Hosted>>>,
-    /// By group, for one version of the image. `None` stands for all groups without configs of their own.
-    configs: RefCell<(i64, HashMap<Option<Text>, Rc<ShareConfig>>)>,
+    /// For one version of the image.
+    configs: RefCell<(i64, ConfigsByGroup)>,
     kept_budget: reads::KeptBudget,
     pub(super) sessions: OnceCell<SharedSessions>,
     /// For creating dead-letter topics.
