@@ -30,8 +30,10 @@ struct Holding {
 }
 
 /// By partition and offset.
+type Holdings = BTreeMap<(i32, i64), Vec<Holding>>;
+
 #[derive(Clone, Default)]
-pub struct Queue(Arc<Mutex<BTreeMap<(i32, i64), Vec<Holding>>>>);
+pub struct Queue(Arc<Mutex<Holdings>>);
 
 fn call<R: Request>(client: &mut Client, version: i16, request: &R) -> Option<R::Response> {
     let mut body = client
