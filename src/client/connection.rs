@@ -11,6 +11,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes, encode_request_header_into_b
 use super::connector::Connector;
 use super::error::ClientError;
 use super::stream::Stream;
+use crate::protocol::transcode::outgoing_version;
 use crate::protocol::versions::response_header_is_flexible;
 use crate::protocol::wire::{Reader, WireError};
 
@@ -470,12 +471,7 @@ pub fn encode_request(
     client_id: &str,
     request: &impl Encodable,
 ) -> Result<Bytes, ClientError> {
-    // `kafka-protocol` lacks version 1, whose request is that of version 0.
-    let body_version = if api == ApiKey::DescribeShareGroupOffsets {
-        0
-    } else {
-        version
-    };
+    let body_version = outgoing_version(api as i16, version);
     encode_frame(api, version, correlation_id, client_id, |frame| {
         request
             .encode(frame, body_version)

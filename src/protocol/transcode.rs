@@ -127,6 +127,23 @@ pub(super) fn request_version(api_key: i16, version: i16) -> i16 {
     version - i16::from(find(api_key, version).is_some())
 }
 
+/// The version in which the crate encodes a request that is sent without a rewrite: its [`request_version`] if that has
+/// the same fields. Otherwise `version`, which the crate refuses.
+pub(crate) fn outgoing_version(api_key: i16, version: i16) -> i16 {
+    let known = request_version(api_key, version);
+    let is_same = known != version
+        && guard::request_fields(api_key).is_ok_and(|it| has_same_fields(it, known, version));
+    if is_same { known } else { version }
+}
+
+fn has_same_fields(fields: &[Field], older: i16, newer: i16) -> bool {
+    fields.iter().all(|field| match &field.shape {
+        _ if field.is_in(older) != field.is_in(newer) => false,
+        Shape::Array(inner) | Shape::Optional(inner) => has_same_fields(inner, older, newer),
+        _ => true,
+    })
+}
+
 /// The version in which the crate encodes a response.
 pub(super) fn response_version(api_key: i16, version: i16) -> i16 {
     match find(api_key, version) {
@@ -288,6 +305,24 @@ mod tests {
             body_start: 0,
         };
         encode_response(&header, response).unwrap()[9..].to_vec()
+    }
+
+    #[test]
+    fn an_outgoing_request_takes_the_version_before_only_if_no_field_differs() {
+        let lowered: Vec<ApiKey> = NEWER
+            .iter()
+            .filter(|(key, version, _)| outgoing_version(*key as i16, *version) != *version)
+            .map(|(key, ..)| *key)
+            .collect();
+        let expected = [
+            ApiKey::ListOffsets,
+            ApiKey::DescribeLogDirs,
+            ApiKey::DeleteGroups,
+            ApiKey::DescribeShareGroupOffsets,
+        ];
+        assert_eq!(lowered, expected);
+        let key = ApiKey::DescribeShareGroupOffsets as i16;
+        assert_eq!([0, 1, 2].map(|it| outgoing_version(key, it)), [0, 0, 2]);
     }
 
     #[test]
