@@ -5,6 +5,11 @@ use std::net::TcpStream;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::Encodable;
+
+use super::connection::{body_writer, encode_frame};
 use super::connector::Connector;
 use super::consumer::{Consumer, ConsumerOptions, Stretch};
 use super::error::is_retriable;
@@ -68,4 +73,17 @@ impl Client {
     pub fn into_stream(self) -> TcpStream {
         self.stream.into_socket()
     }
+}
+
+/// A whole request frame: length, header, body.
+#[deprecated(note = "use `Client::call`")]
+pub fn encode_request(
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    client_id: &str,
+    request: &impl Encodable,
+) -> Result<Bytes, ClientError> {
+    let put_body = body_writer(api, version, request);
+    encode_frame(api, version, correlation_id, client_id, put_body)
 }

@@ -19,6 +19,9 @@ mod link;
 mod login;
 mod throttle;
 
+#[allow(deprecated)]
+pub use super::compat::encode_request;
+
 /// The largest response that is read whole, in bytes: the metadata of about a million partitions.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -252,10 +255,7 @@ impl Client {
         version: i16,
         request: &impl Encodable,
     ) -> Result<Asked, ClientError> {
-        self.prepare_request()?;
-        let asked = self.send(api, version, request)?;
-        self.last_asked = Some((api, version));
-        Ok(asked)
+        self.ask_with(api, version, body_writer(api, version, request))
     }
 
     /// [`Self::call`] with a body that `kafka-protocol` cannot encode.
@@ -265,58 +265,39 @@ impl Client {
         version: i16,
         body: &[u8],
     ) -> Result<Bytes, ClientError> {
-        self.prepare_request()?;
-        let put_body = |frame: &mut BytesMut| {
+        let asked = self.ask_with(api, version, |frame| {
             frame.put_slice(body);
             Ok(())
-        };
-        let frame = encode_frame(
-            api,
-            version,
-            self.next_correlation_id,
-            self.client_id(),
-            put_body,
-        )?;
-        let asked = self.send_frame(api, version, &frame)?;
-        self.last_asked = Some((api, version));
+        })?;
         self.answer(&asked)
     }
 
-    fn prepare_request(&mut self) -> Result<(), ClientError> {
+    fn ask_with(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        put_body: impl FnOnce(&mut BytesMut) -> Result<(), String>,
+    ) -> Result<Asked, ClientError> {
         self.wait_while_throttled();
         if self.must_reauthenticate() {
             self.reauthenticate()?;
         }
-        Ok(())
+        let asked = self.send(api, version, put_body)?;
+        self.last_asked = Some((api, version));
+        Ok(asked)
     }
 
     fn send(
         &mut self,
         api: ApiKey,
         version: i16,
-        request: &impl Encodable,
-    ) -> Result<Asked, ClientError> {
-        let frame = encode_request(
-            api,
-            version,
-            self.next_correlation_id,
-            self.client_id(),
-            request,
-        )?;
-        self.send_frame(api, version, &frame)
-    }
-
-    /// The frame has the next correlation id.
-    fn send_frame(
-        &mut self,
-        api: ApiKey,
-        version: i16,
-        frame: &[u8],
+        put_body: impl FnOnce(&mut BytesMut) -> Result<(), String>,
     ) -> Result<Asked, ClientError> {
         let correlation_id = self.next_correlation_id;
+        let frame = encode_frame(api, version, correlation_id, self.client_id(), put_body)?;
         self.next_correlation_id = correlation_id.wrapping_add(1);
         self.in_flight += 1;
-        self.write_frame(frame)?;
+        self.write_frame(&frame)?;
         Ok(Asked {
             api,
             version,
@@ -463,23 +444,21 @@ impl Client {
     }
 }
 
-/// A whole request frame: length, header, body.
-pub fn encode_request(
+/// Appends a message of `kafka-protocol` to a frame.
+pub(super) fn body_writer(
     api: ApiKey,
     version: i16,
-    correlation_id: i32,
-    client_id: &str,
     request: &impl Encodable,
-) -> Result<Bytes, ClientError> {
-    let body_version = outgoing_version(api as i16, version);
-    encode_frame(api, version, correlation_id, client_id, |frame| {
+) -> impl FnOnce(&mut BytesMut) -> Result<(), String> {
+    move |frame: &mut BytesMut| {
         request
-            .encode(frame, body_version)
+            .encode(frame, outgoing_version(api as i16, version))
             .map_err(|error| error.to_string())
-    })
+    }
 }
 
-fn encode_frame(
+/// A whole request frame: length, header, body.
+pub(super) fn encode_frame(
     api: ApiKey,
     version: i16,
     correlation_id: i32,

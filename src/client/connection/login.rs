@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use super::Client;
+use super::{Client, body_writer};
 use crate::client::error::ClientError;
 use crate::protocol::wire::{Reader, WireError};
 
@@ -129,7 +129,7 @@ impl Client {
         version: i16,
         request: &impl Encodable,
     ) -> Result<Bytes, ClientError> {
-        let asked = self.send(api, version, request)?;
+        let asked = self.send(api, version, body_writer(api, version, request))?;
         loop {
             self.wait_while_throttled();
             let frame = self.read_frame()?;
