@@ -218,8 +218,11 @@ fn commits(table: &mut Table, topic: &str) {
     };
     /// A group in a transaction.
     fn reading(table: &mut Table) -> (String, Session, String) {
+        reading_as(table, "reads")
+    }
+    fn reading_as(table: &mut Table, group: &str) -> (String, Session, String) {
         let (id, session) = begin(table, "commits");
-        let group = table.name("reads");
+        let group = table.name(group);
         let request = AddOffsetsToTxnRequest::default()
             .with_transactional_id(transactional_id(&id))
             .with_producer_id(session.0.into())
@@ -228,8 +231,11 @@ fn commits(table: &mut Table, topic: &str) {
         assert_eq!(table.wire.call(3, &request).error_code, 0);
         (id, session, group)
     }
+    // `frame: not UTF-8` repeats this request with U+FFFD as the group's last letter. That group must be in another
+    // partition of the offsets topic, since a transaction that is open in a partition is not verified again. A letter
+    // with an even code ensures that: the two hashes then differ in parity, and the number of partitions is even.
     table.ask("of a group in the transaction", .., |table, _| {
-        let (id, session, group) = reading(table);
+        let (id, session, group) = reading_as(table, "reader");
         of(&id, session, &group, topic)
     });
     table.ask("of a group that is not in it", .., |table, _| {
