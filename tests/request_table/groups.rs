@@ -16,8 +16,8 @@ use kafka_protocol::messages::{
 use super::support::calls::{create_topic, delete_topic, name, text};
 use super::support::eventually;
 use super::support::groups::{
-    commit, commit_request, fetch_request, find_coordinator, group_id, heartbeat_request, join,
-    join_request, sync_request,
+    self, commit, commit_request, fetch_request, find_coordinator, group_id, heartbeat_request,
+    join, sync_request,
 };
 use super::table::Table;
 use super::tree::only;
@@ -38,11 +38,18 @@ pub fn ask(table: &mut Table) {
     deleting(table, topic);
 }
 
-/// A group with one member that has its assignment, and keeps it however slow the machine is.
+/// Of a member that stays however slow the machine is.
+fn join_request(group: &str, member: &str, topic: &str) -> JoinGroupRequest {
+    const TIMEOUT_MS: i32 = 1_000_000;
+    groups::join_request(group, member, topic)
+        .with_session_timeout_ms(TIMEOUT_MS)
+        .with_rebalance_timeout_ms(TIMEOUT_MS)
+}
+
+/// A group with one member that has its assignment.
 fn stable(table: &mut Table, group: &str, topic: &str) -> (String, JoinGroupResponse) {
-    const SESSION_MS: i32 = 1_000_000;
     let group = table.name(group);
-    let request = join_request(&group, "", topic).with_session_timeout_ms(SESSION_MS);
+    let request = join_request(&group, "", topic);
     let member = join(&mut table.wire, 9, request);
     assert_eq!(member.error_code, 0, "{member:?}");
     let synced = table.wire.call(5, &sync_request(&member, &group));

@@ -15,7 +15,7 @@ use crate::support::waiting::wait_equal;
 use crate::table::Table;
 
 pub fn ask(table: &mut Table) {
-    let topic = &table.topic("queue", 1);
+    let topic = &table.topic_with("queue", 1, &[("retention.ms", "-1")]);
     produce_ok(
         &mut table.wire,
         topic,

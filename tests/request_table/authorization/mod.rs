@@ -13,6 +13,10 @@ mod scenarios;
 mod topics;
 mod transactions;
 
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
 use ringmain::protocol::versions;
 
 use super::sasl::PASSWORD;
@@ -20,6 +24,7 @@ use super::support::batch::Batch;
 use super::support::calls::{init_producer_id, produce_ok};
 use super::support::groups::{Consumer, commit, find_coordinator};
 use super::support::transactions as producers;
+use super::support::wire::Wire;
 use super::table::{Table, served};
 use acls::{Acl, operation as op, resource};
 
@@ -78,7 +83,27 @@ struct World {
 
 pub fn ask(table: &mut Table) {
     table.log_in("admin");
-    let world = &set_up(table);
+    let (world, members) = set_up(table);
+    let admin = table.wire_of("admin");
+    thread::scope(|scope| {
+        // A panic drops the sender too.
+        let (_running, stopped) = mpsc::channel();
+        scope.spawn(move || keep_alive(admin, &members, &stopped));
+        ask_as_each_user(table, &world);
+    });
+}
+
+/// A run may outlast their session timeout, whose default is among the answers.
+fn keep_alive(mut wire: Wire, members: &[Consumer], stopped: &Receiver<()>) {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        for member in members {
+            assert_eq!(wire.call(1, &member.heartbeat()).error_code, 0);
+        }
+    }
+}
+
+fn ask_as_each_user(table: &mut Table, world: &World) {
     for user in ["nobody", "describer", "tenant"] {
         table.log_in(user);
         topics::ask(table, world);
@@ -93,7 +118,8 @@ pub fn ask(table: &mut Table) {
     scenarios::ask(table, world);
 }
 
-fn set_up(table: &mut Table) -> World {
+/// Also returns the members of the consumer groups.
+fn set_up(table: &mut Table) -> (World, Vec<Consumer>) {
     let [open, closed] =
         ["open", "closed"].map(|it| table.topic_with(it, 2, &[("retention.ms", "-1")]));
     let topics = Names::new(table, open, closed);
@@ -103,6 +129,7 @@ fn set_up(table: &mut Table) -> World {
     init_producer_id(wire, 4);
     find_coordinator(wire, &groups.open);
     producers::find_coordinator(wire, &transactions.open);
+    let mut members = Vec::new();
     for (topic, consumer_group) in [&topics.open, &topics.closed].iter().zip(&consumer_groups) {
         produce_ok(
             wire,
@@ -113,8 +140,11 @@ fn set_up(table: &mut Table) -> World {
         for group in [&groups.open, &groups.closed] {
             assert_eq!(commit(wire, group, (-1, ""), topic, (0, 1)), 0);
         }
-        let joining = Consumer::new("member", consumer_group).full_heartbeat(topic);
-        assert_eq!(wire.call(1, &joining).error_code, 0);
+        let mut member = Consumer::new("member", consumer_group);
+        let joined = wire.call(1, &member.full_heartbeat(topic));
+        assert_eq!(joined.error_code, 0);
+        member.obey(&joined);
+        members.push(member);
     }
     for id in [&transactions.open, &transactions.closed] {
         let session = producers::producer(wire, id);
@@ -146,12 +176,13 @@ fn set_up(table: &mut Table) -> World {
     }
     rights.push(Acl::prefixed("tenant", op::CREATE, resource::TOPIC, "new"));
     acls::grant(wire, &rights);
-    World {
+    let world = World {
         topics,
         groups,
         transactions,
         consumer_groups,
-    }
+    };
+    (world, members)
 }
 
 fn assert_all_asked(table: &Table, user: &str) {
