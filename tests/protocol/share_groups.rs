@@ -14,7 +14,8 @@ use crate::compacted_reads::offsets;
 use crate::quotas;
 use crate::support::batch::{Batch, now_ms};
 use crate::support::calls::{
-    create_topic_with, describe_topic, fetch_all, pin, produce_ok, produce_request, text,
+    alter_brokers, create_topic_with, describe_topic, fetch_all, name, pin, produce_ok,
+    produce_request, text,
 };
 use crate::support::groups::{
     alter_configs_request, commit, find_coordinator, group_id, join_request,
@@ -26,11 +27,13 @@ use crate::support::share::{
 use crate::support::waiting::{wait_equal, wait_for, wait_until};
 use crate::support::wire::Wire;
 use crate::support::{
-    Broker, Settings, broker_binary, pair_of_cores, skip, temp_dir, transactions,
+    Broker, Settings, broker_binary, pair_of_cores, skip, temp_dir, transactions, two_cores,
 };
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "jobs";
+const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const GROUP_AUTHORIZATION_FAILED: i16 = 30;
 const INVALID_REQUEST: i16 = 42;
@@ -270,6 +273,59 @@ fn a_refused_heartbeat_does_not_store_the_feature() {
     let response = wire.call(1, &heartbeat_request(GROUP, "one", 0, TOPIC));
     assert_eq!(response.error_code, 0);
     assert!(is_stored());
+}
+
+/// The Java client does not retry after GROUP_ID_NOT_FOUND.
+#[test]
+fn a_fetch_gets_no_error_while_the_offsets_topic_is_unknown() {
+    let broker = Settings::default().config(CONFIG).start();
+    let wire = &mut broker.wire();
+    let topic = create_topic_with(wire, TOPIC, 1, &[]);
+    let queue = Queue { broker, topic };
+    queue.append(&Batch::of(&["a"]));
+    let mut member = queue.member("one");
+    assert_eq!(member.fetch(), Ok(vec![]));
+    assert_eq!(
+        describe_topic(wire, "__consumer_offsets").error_code,
+        UNKNOWN_TOPIC_OR_PARTITION
+    );
+    find_coordinator(wire, GROUP);
+    assert_eq!(queue.reset(0), 0);
+    assert_eq!(member.take(1), [(0, 1)]);
+}
+
+#[test]
+fn without_memory_a_window_does_not_grow_to_the_end_of_a_batch() {
+    let mut queue = Queue::empty(
+        "group.share.session.timeout.ms = 600000\ngroup.share.max.session.timeout.ms = 600000\n",
+        &[],
+    );
+    // The budget is a core's.
+    let cores = two_cores();
+    queue.broker.set_cores(cores.split(',').next().unwrap());
+    queue.broker.restart();
+    let wire = &mut queue.broker.wire();
+    find_coordinator(wire, GROUP);
+    assert_eq!(queue.reset(0), 0);
+    let mut member = queue.member("one");
+    wait_equal("a share-partition", Ok(vec![]), || member.fetch());
+
+    // A subscription is charged twice, so this one takes over 1 MiB.
+    let names = (0..3000).map(|index| name(&format!("{index:0>200}")));
+    let large = heartbeat_request(GROUP, "large", 0, TOPIC)
+        .with_subscribed_topic_names(Some(names.collect()));
+    assert_eq!(wire.call(1, &large).error_code, 0);
+    assert_eq!(
+        alter_brokers(wire, &[""], "ringmain.coordinator.bytes", "1048576"),
+        [0]
+    );
+    wait_equal("a full budget", COORDINATOR_NOT_AVAILABLE, || {
+        let joined = wire.call(1, &heartbeat_request(GROUP, "probe", 0, TOPIC));
+        wire.call(1, &heartbeat_request(GROUP, "probe", -1, TOPIC));
+        joined.error_code
+    });
+    queue.append(&Batch::of(&["a", "b", "c", "d"]));
+    assert_eq!(member.take(1), [(0, 1)]);
 }
 
 #[test]

@@ -45,6 +45,19 @@ impl Topics for OneTopic {
     }
 }
 
+fn heartbeat(member: &str, epoch: i32) -> Heartbeat {
+    Heartbeat {
+        member: member.into(),
+        epoch,
+        client_id: String::new(),
+        client_host: String::new(),
+        rack: None,
+        topics: (epoch == 0).then(|| vec!["t".to_owned()]),
+        session_timeout_ms: 45_000,
+        members_max: 2,
+    }
+}
+
 struct Fixture {
     machine: GroupCoordinator,
     budget: Rc<MemoryBudget>,
@@ -83,16 +96,7 @@ impl Fixture {
     }
 
     fn beat(&mut self, member: &str, epoch: i32) -> Outcome<Beat> {
-        let request = Heartbeat {
-            member: member.into(),
-            epoch,
-            client_id: String::new(),
-            client_host: String::new(),
-            rack: None,
-            topics: (epoch == 0).then(|| vec!["t".to_owned()]),
-            session_timeout_ms: 45_000,
-            members_max: 2,
-        };
+        let request = heartbeat(member, epoch);
         self.machine
             .share_heartbeat(&self.group, &request, &mut Decision::default())
     }
@@ -216,6 +220,37 @@ fn only_the_last_load_writes_until_a_reset() {
     );
     it.fail_over();
     assert_eq!((it.machine.group_count(), it.budget.used_bytes()), (0, 0));
+}
+
+/// The target assignment is not stored, and only members are charged for it.
+#[test]
+fn an_empty_group_keeps_only_what_is_stored() {
+    let mut it = Fixture::new();
+    it.told("a", 0);
+    it.told("a", -1);
+    let contents = |it: &Fixture| format!("{:?}", it.machine.share_group("g").unwrap());
+    let before = contents(&it);
+    it.fail_over();
+    assert_eq!(before, contents(&it));
+}
+
+#[test]
+fn a_members_texts_are_limited_together() {
+    let mut it = Fixture::new();
+    let mut join = |topic_count: usize| {
+        let names = (0..topic_count).map(|index| format!("{index:0>1024}"));
+        let request = Heartbeat {
+            topics: Some(names.collect()),
+            ..heartbeat("a", 0)
+        };
+        let out = &mut Decision::default();
+        it.machine
+            .share_heartbeat(&it.group, &request, out)
+            .map(drop)
+    };
+    assert_eq!(join(1025), Err(GroupError::TooLong));
+    // The largest subscription exceeds only the fixture's budget.
+    assert_eq!(join(1024), Err(GroupError::NotAvailable));
 }
 
 #[test]
