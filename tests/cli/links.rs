@@ -11,7 +11,7 @@ use crate::support::batch::{self, Batch, Received};
 use crate::support::calls::{self, EARLIEST, LATEST, code};
 use crate::support::transactions::{self, Session};
 use crate::support::waiting::{wait_equal, wait_for, wait_until};
-use crate::support::{Broker, Settings, groups, share};
+use crate::support::{Broker, Settings, groups, share, temp_dir};
 
 const SETTINGS: &str = "\
 \"ringmain.commit.log.bytes\" = 16777216
@@ -370,11 +370,32 @@ fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
 
 #[test]
 fn a_skipped_gap_with_fewer_offsets_than_open_transactions_leaves_none_open() {
-    let mut pair = Pair::start(&["t"]);
+    skip_a_short_gap(Pair::start(&["t"]), false);
+}
+
+/// The first appends fail, since the log start of a tiered mirror moves only with the next check of retention.
+#[test]
+fn a_tiered_mirror_keeps_its_skip_until_the_records_before_the_gap_are_deleted() {
+    let store = temp_dir();
+    let tiering = format!(
+        "{SETTINGS}\"ringmain.tier.url\" = \"file://{}/tier\"\n\
+         \"remote.log.manager.task.interval.ms\" = 3000\n",
+        store.path().display()
+    );
+    let [source, target] =
+        [SETTINGS, tiering.as_str()].map(|it| Settings::default().config(it).start());
+    calls::create_topic(&mut source.wire(), "t", 1);
+    skip_a_short_gap(Pair { source, target }, true);
+}
+
+fn skip_a_short_gap(mut pair: Pair, is_tiered: bool) {
     begin(&pair.source, "x", "t", "deleted");
     let session = begin(&pair.source, "y", "t", "deleted");
     pair.create("");
     pair.await_copy("t");
+    if is_tiered {
+        output(&pair.target, "topic alter t -c remote.storage.enable=true");
+    }
     pair.target.kill();
     let source = &pair.source;
     let ended = transactions::end(&mut source.wire(), 3, "y", session, true);

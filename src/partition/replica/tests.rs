@@ -8,6 +8,7 @@ use super::*;
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TopicId};
 use crate::io::sim_disk::{SimDisk, SimRandom};
 use crate::io::sim_executor::SimExecutor;
+use crate::partition::mirror::MirrorAppend;
 use crate::partition::producers::verification::Opening;
 use crate::protocol::batch::{Attributes, BatchHeader, Compression};
 use crate::protocol::builder::BatchBuilder;
@@ -386,4 +387,59 @@ fn transactions_outlive_a_crash_at_any_moment_and_what_compaction_leaves_of_them
             }
         }
     }
+}
+
+/// One skipped offset has no room for two aborts. Its marker would show the records as committed.
+#[test]
+fn a_mirror_ends_the_transactions_of_a_gap_only_once_their_records_are_deleted() {
+    let world = World {
+        flush_messages: 1,
+        ..World::default()
+    };
+    let (disk, executor) = (SimDisk::new(1), SimExecutor::new(1));
+    let ended = executor.run(async {
+        disk.create_dir_all(Path::new("/data")).await.unwrap();
+        disk.sync_dir(Path::new("/")).await.unwrap();
+        let partition = world.open(&disk, &executor).await.unwrap();
+        for producer in 0..2 {
+            let entry = Entry {
+                producer,
+                sequence: 0,
+                kind: Kind::Record {
+                    key: 0,
+                    is_transactional: true,
+                },
+            };
+            world.append(&partition, entry).unwrap();
+        }
+        partition.replayed.borrow_mut().was_mirror = true;
+        let skip = || {
+            let append = MirrorAppend {
+                leader_epoch: LeaderEpoch(0),
+                from: Offset(2),
+                batches: Bytes::new(),
+                end: Offset(3),
+                missed_until: Offset(3),
+                source_start: Offset(3),
+            };
+            partition.append_mirrored(append, NOW)
+        };
+        let state = || {
+            let producers = partition.active_producers().into_iter();
+            let open = producers.filter(|it| it.transaction_first_offset.is_some());
+            (
+                partition.earliest_offset().0..partition.log_end().0,
+                open.count(),
+            )
+        };
+        // Records above the high watermark cannot be deleted.
+        assert_eq!(partition.high_watermark(), Offset::ZERO);
+        assert!(matches!(skip(), Err(PartitionError::Storage(_))));
+        assert_eq!(state(), (0..2, 2));
+        let flushed = partition.commit_wait(CommitTarget::SyncedRecords(Offset(2)), None);
+        partition.wait_for(flushed).await.unwrap();
+        assert_eq!(skip(), Ok(0));
+        assert_eq!(state(), (2..3, 0));
+    });
+    assert_eq!(ended, Some(()));
 }
