@@ -13,8 +13,11 @@ use crate::harness::node::{ADMIN_PORT, Node};
 use crate::harness::requests::{NO_LEADER, sorted};
 use crate::harness::{Cluster, PATIENCE, wait_equal};
 use crate::power::filesystem::is_unavailable;
+use crate::share_groups::{member, start_at_zero};
 use crate::support::batch::Batch;
 use crate::support::calls;
+use crate::support::groups::{alter_configs_request, own_configs};
+use crate::support::share::REJECT;
 use crate::support::skip::current_test;
 
 const PARTITIONS: i32 = 6;
@@ -204,6 +207,48 @@ fn a_hung_disk_holds_up_neither_the_other_disk_of_its_core_nor_the_shutdown() {
     assert_eq!(cluster.read(&healthy), ["a"]);
     writer.assert_consumed(&cluster);
     cluster.stop_and_compare(&[]);
+}
+
+#[test]
+fn a_dead_letter_waits_for_the_hung_disk_that_has_its_record() {
+    let settings = [
+        ("group.share.record.lock.duration.ms", "600000"),
+        ("group.share.max.record.lock.duration.ms", "600000"),
+        ("ringmain.log.dir.io.timeout.ms", "120000"),
+    ];
+    let Some(cluster) = start(2, &settings) else {
+        return;
+    };
+    let [_, jobs] = create_on_each_disk(&cluster, "jobs", &[2]);
+    cluster.create(
+        "dlq.jobs",
+        &[1],
+        &[("errors.deadletterqueue.group.enable", "true")],
+    );
+    cluster.write(&jobs, "poison");
+    let configs = [
+        ("errors.deadletterqueue.topic.name", Some("dlq.jobs")),
+        ("errors.deadletterqueue.copy.record.enable", Some("true")),
+    ];
+    let wire = &mut cluster[2].wire();
+    wire.call(1, &alter_configs_request("workers", &configs));
+    wait_equal("the group's configs", 2, || {
+        own_configs(wire, "workers").len()
+    });
+    start_at_zero(&cluster, "workers", &jobs);
+    let mut one = member(&cluster, "workers", "one", &jobs);
+    one.take(1);
+
+    cluster[2].second_disk().hang();
+    assert_eq!(produce(&cluster[2], &jobs), KafkaStorageError.code());
+    // It may time out while the offsets topic leaves that disk, and takes effect all the same.
+    one.acknowledge(&[(0, 0, REJECT)]);
+    cluster[2].wait_log(&["cannot read the records", "does not respond"]);
+    cluster[2].second_disk().heal();
+    assert!(cluster[2].wait_for_working_disk());
+    wait_equal("the letter", Some("poison".to_owned()), || {
+        cluster.read("dlq.jobs").into_iter().next()
+    });
 }
 
 #[test]

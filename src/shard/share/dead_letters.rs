@@ -131,18 +131,9 @@ impl Hosted {
         };
         let originals = match config.copies_records {
             false => Bytes::new(),
-            true => match self
-                .read(shard, first, Isolation::HighWatermark, READ_BYTES_MAX, true)
-                .await
-            {
-                Ok(read) if read.bytes.is_empty() && read.has_more => {
-                    return retry("waiting for the object store");
-                }
-                Ok(read) => read.bytes,
-                Err(PartitionError::OffsetOutOfRange { .. } | PartitionError::Storage(_)) => {
-                    Bytes::new()
-                }
-                Err(error) => return retry(&error.to_string()),
+            true => match self.read_originals(shard, first).await {
+                Ok(bytes) => bytes,
+                Err(reason) => return retry(&format!("cannot read the records: {reason}")),
             },
         };
         let letters = Letters {
@@ -174,6 +165,20 @@ impl Hosted {
             _ => shard.append_dead_letters(topic.key(index), &batch).await,
         };
         (appended, Some(end))
+    }
+
+    /// Empty only if compaction has removed them. Records that retention has removed soon leave the window.
+    async fn read_originals(&self, shard: &Shard, first: Offset) -> Result<Bytes, String> {
+        let replica = self.replica(shard).map_err(|it| it.to_string())?;
+        if first >= replica.visible_end(Isolation::HighWatermark) {
+            return Err("the new leader's high watermark is below them".to_owned());
+        }
+        let read = self.read(shard, first, Isolation::HighWatermark, READ_BYTES_MAX, true);
+        let read = read.await.map_err(|it| it.to_string())?;
+        match read.bytes.is_empty() && read.has_more {
+            true => Err("waiting for the object store".to_owned()),
+            false => Ok(read.bytes),
+        }
     }
 }
 

@@ -388,7 +388,9 @@ impl Hosted {
                 self.reads.forget();
             }
             // A member that still waits is woken by the end, and loads it again.
-            let is_in_use = !self.has_departed.get() && expiry.is_some();
+            let has_letters = self.with(shard, |it| it.window.archiving().next().is_some());
+            let is_in_use =
+                !self.has_departed.get() && (expiry.is_some() || has_letters == Some(true));
             if !is_in_use && now > self.used_at.get() + IDLE_MAX {
                 return PartitionError::NotLeader.into();
             }
