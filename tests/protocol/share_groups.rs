@@ -455,6 +455,16 @@ fn a_reset_needs_an_empty_group_and_reaches_an_idle_leader() {
 }
 
 #[test]
+fn a_reset_reaches_a_session_that_has_outlived_its_membership() {
+    let queue = Queue::start("", &[]);
+    let mut one = queue.member("one");
+    one.take(4);
+    assert_eq!(one.acknowledge(&[(0, 3, ACCEPT)]), 0);
+    assert_eq!(queue.reset(2), 0);
+    assert_eq!(one.take(2), delivered(&[2, 3], 1));
+}
+
+#[test]
 fn a_group_id_has_one_type() {
     let queue = Queue::start("", &[]);
     let wire = &mut queue.broker.wire();

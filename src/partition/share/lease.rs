@@ -17,6 +17,9 @@ use crate::coordinator::share::state::{Fence, Snapshot, StateRequest, StoredPart
 
 pub(crate) const LEASE: Duration = Duration::from_millis(500);
 
+/// How long a leader without records to deliver may miss a reset of its group.
+const RESET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Clone)]
 pub(crate) struct Leased {
     pub window: Window,
@@ -122,12 +125,17 @@ impl Leased {
     }
 
     /// Whether a write that was sent at `since` or later is committed. If none is in flight either, one is requested.
-    pub fn confirm_since(&mut self, since: Duration) -> bool {
+    fn confirm_since(&mut self, since: Duration) -> bool {
         let is_confirmed = self.confirmed_at.is_some_and(|it| it >= since);
         if !is_confirmed && (self.is_clean() || self.sent_at < since) {
             self.request_write();
         }
         is_confirmed
+    }
+
+    /// Whether the window can tell a request that there are no records. Only a write finds out that the group was reset.
+    pub fn is_current(&mut self, session_grown_at: Duration, asked_at: Duration) -> bool {
+        self.confirm_since(session_grown_at.max(asked_at.saturating_sub(RESET_CHECK_INTERVAL)))
     }
 
     /// Whether a request that has arrived at `asked_at` may acquire records.

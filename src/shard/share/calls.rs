@@ -45,7 +45,7 @@ pub(crate) struct Acquire {
     pub watcher: Watcher,
     /// When the request arrived, or was last woken by new records.
     pub asked_at: Duration,
-    /// The group was not reset after this.
+    /// The group may have been reset just before.
     pub session_grown_at: Duration,
     pub session_end: SessionEnd,
 }
@@ -207,7 +207,8 @@ impl Acquire {
                     sent_end.is_none_or(|end| end <= *next && !it.window.was_delivered(*next))
                 };
                 let next = next.filter(may_follow);
-                it.confirm_since(self.session_grown_at).then_some(next)
+                it.is_current(self.session_grown_at, self.asked_at)
+                    .then_some(next)
             });
             let Some(next) = next.flatten() else {
                 acquired.is_pending = true;
