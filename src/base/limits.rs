@@ -243,6 +243,9 @@ pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 /// SHARE_SESSION_LIMIT_REACHED.
 pub(crate) const SHARE_SESSION_PARTITIONS_MAX: usize = 500_000;
 
+/// Partitions in one share session, with the same error. Each of its fetches looks at all of them, however small it is.
+pub(crate) const SHARE_SESSION_SIZE_MAX: usize = 20_000;
+
 /// Memory for the configs of all groups, in bytes: they stay until they are deleted, with or without
 /// their group. Beyond it a change that adds to them gets POLICY_VIOLATION.
 pub(crate) const GROUP_CONFIGS_BYTES_MAX: usize = 64 << 20;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::window::Holder;
-use crate::base::limits::SHARE_SESSION_PARTITIONS_MAX;
+use crate::base::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSION_SIZE_MAX};
 use crate::coordinator::Text;
 use crate::protocol::share::{CLOSES_SESSION, OPENS_SESSION};
 use crate::storage::log_manager::PartitionKey;
@@ -65,7 +65,7 @@ pub(crate) enum SessionError {
     #[error("The share session epoch is invalid.")]
     InvalidEpoch,
     #[error(
-        "The broker has group.share.max.share.sessions sessions, or too many partitions in them."
+        "The broker has group.share.max.share.sessions sessions, or too many partitions in this one or in all."
     )]
     LimitReached,
 }
@@ -112,6 +112,9 @@ impl Sessions {
             (epoch, Some(session)) if epoch == session.epoch => session,
             _ => return Err(SessionError::InvalidEpoch),
         };
+        if request.added.len() > SHARE_SESSION_SIZE_MAX {
+            return Err(SessionError::LimitReached);
+        }
         let grows = (request.added.iter()).any(|it| session.partitions.binary_search(it).is_err());
         if grows || !request.forgotten.is_empty() {
             let mut all: BTreeSet<_> = session.partitions.iter().chain(request.added).collect();
@@ -121,7 +124,9 @@ impl Sessions {
             session.partitions = all.into_iter().copied().collect();
         }
         let partition_count = self.partition_count - former_count + session.partitions.len();
-        if partition_count > SHARE_SESSION_PARTITIONS_MAX {
+        if partition_count > SHARE_SESSION_PARTITIONS_MAX
+            || session.partitions.len() > SHARE_SESSION_SIZE_MAX
+        {
             return Err(SessionError::LimitReached);
         }
         self.partition_count = partition_count;

@@ -123,6 +123,32 @@ fn a_session_follows_its_epochs_and_ends_with_its_last_connection() {
     assert_ne!(ask(&mut sessions, "a", 0, 3), Ok(holder));
 }
 
+#[test]
+fn a_session_stops_growing_at_its_limit_and_goes_on() {
+    let (mut sessions, id) = (Sessions::default(), Text::from("g"));
+    let mut add = |epoch, partitions: std::ops::Range<i32>| {
+        let key = |partition| PartitionKey {
+            topic_id: TopicId::ZERO,
+            partition,
+        };
+        let request = SessionRequest {
+            group: &id,
+            member: &id,
+            epoch,
+            connection: 1,
+            added: &partitions.map(key).collect::<Vec<_>>(),
+            forgotten: &[],
+        };
+        sessions
+            .handle(&request, 1, NOW)
+            .map(|it| it.partitions.len())
+    };
+    assert_eq!(add(0, 0..20_001), Err(SessionError::LimitReached));
+    assert_eq!(add(0, 0..20_000), Ok(20_000));
+    assert_eq!(add(1, 20_000..20_001), Err(SessionError::LimitReached));
+    assert_eq!(add(1, 0..1), Ok(20_000));
+}
+
 /// Two records of a transaction.
 fn batch_at(offset: i64, producer: i64, value: &[u8]) -> Vec<u8> {
     let builder =
