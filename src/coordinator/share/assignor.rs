@@ -20,7 +20,7 @@ pub(super) fn assign(
 ) -> Vec<Assignment> {
     let mut subscribers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (member, (names, _)) in members.iter().enumerate() {
-        for name in *names {
+        for name in names.iter().filter(|it| topics.contains_key(*it)) {
             subscribers.entry(name).or_default().push(member);
         }
     }
@@ -31,21 +31,29 @@ pub(super) fn assign(
             classes.entry(subscribers).or_default().extend(partitions);
         }
     }
+    let mut places = HashMap::new();
+    for (class, (subscribers, partitions)) in classes.iter().enumerate() {
+        let own = partitions.iter().enumerate();
+        places.extend(own.map(|(place, it)| (it, (class, subscribers, place))));
+    }
+    // For each class, pairs of places among its subscribers and its partitions.
+    let mut formers = vec![Vec::new(); classes.len()];
+    for (member, (_, held)) in members.iter().enumerate() {
+        for &(class, subscribers, place) in held.iter().filter_map(|it| places.get(it)) {
+            formers[class].extend(subscribers.binary_search(&member).map(|it| (it, place)));
+        }
+    }
     let mut assignments = vec![Vec::new(); members.len()];
-    for (subscribers, partitions) in classes {
-        let places: HashMap<_, usize> = partitions.iter().zip(0..).collect();
-        // Pairs of places in `subscribers` and in `partitions`.
-        let former = subscribers.iter().enumerate().flat_map(|(place, member)| {
-            let held = members[*member].1.iter().filter_map(|it| places.get(it));
-            held.map(move |partition| (place, *partition))
-        });
+    for ((subscribers, partitions), former) in classes.iter().zip(formers) {
         if subscribers.len() > partitions.len() {
-            let chosen = spread(subscribers.len(), partitions.len(), former.collect());
+            let chosen = spread(subscribers.len(), partitions.len(), former);
             for (member, place) in subscribers.iter().zip(chosen) {
                 assignments[*member].push(partitions[place]);
             }
         } else {
-            let former = former.map(|(member, partition)| (partition, member));
+            let former = former
+                .into_iter()
+                .map(|(member, partition)| (partition, member));
             let chosen = spread(partitions.len(), subscribers.len(), former.collect());
             for (partition, place) in partitions.iter().zip(chosen) {
                 assignments[subscribers[place]].push(*partition);
@@ -92,6 +100,33 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+
+    #[test]
+    fn members_keep_only_partitions_of_topics_that_they_subscribe_to() {
+        let id = |number| TopicId(Uuid::from_u128(number));
+        let topic = |name: &str, number| {
+            (
+                name.to_owned(),
+                Topic {
+                    id: id(number),
+                    partition_count: 2,
+                },
+            )
+        };
+        let topics = [topic("a", 1), topic("b", 2)].into();
+        let names = ["a", "b", "absent"].map(str::to_owned);
+        let members: [Subscriber<'_>; 3] = [
+            (&names[..1], &[(id(1), 1), (id(2), 0)]),
+            (&names, &[(id(2), 1)]),
+            (&names[1..], &[]),
+        ];
+        let expected = [
+            vec![(id(1), 1)],
+            vec![(id(1), 0), (id(2), 1)],
+            vec![(id(2), 0)],
+        ];
+        assert_eq!(assign(&topics, &members), expected);
+    }
 
     proptest! {
         #[test]
