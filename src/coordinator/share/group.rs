@@ -6,7 +6,7 @@ use super::assignor::{Assignment, assign};
 use super::messages::{Beat, Description, Heartbeat, JOINS, LEAVES, Outcome, Position};
 use super::records::{Member, ShareRecord};
 use super::state::{StateRequest, StateResponse, StoredPartition, StoredRun};
-use crate::base::PartitionKey;
+use crate::base::{PartitionIndex, PartitionKey, TopicId};
 use crate::coordinator::consumer::{Topic, Topics};
 use crate::coordinator::{GroupError, Text};
 
@@ -204,7 +204,7 @@ impl ShareGroup {
         }
         let has_new_topics = known.is_none_or(|it| it.topics != member.topics);
         let mut records = Vec::new();
-        if self.retarget(id, &member, has_new_topics, topics) {
+        if self.retarget(id, &member, has_new_topics, topics, has_room)? {
             records.push(ShareRecord::Group(Some(self.target.epoch)));
         }
         if member.epoch != self.target.epoch {
@@ -225,18 +225,20 @@ impl ShareGroup {
         Ok((beat, records))
     }
 
-    /// Assigns again if members or topics have changed, with `member` in the place of what is stored of it.
+    /// Assigns again if members or topics have changed, with `member` in the place of what is stored of it. Without
+    /// memory for new partitions, an unchanged group keeps its assignment.
     fn retarget(
         &mut self,
         id: &Text,
         member: &Member,
         has_new_topics: bool,
         topics: &dyn Topics,
-    ) -> bool {
+        has_room: impl Fn(usize) -> bool,
+    ) -> Outcome<bool> {
         let is_current = !has_new_topics && self.epoch == Some(self.target.epoch);
         let version = Some(topics.version());
-        if std::mem::replace(&mut self.target.topics_version, version) == version && is_current {
-            return false;
+        if self.target.topics_version == version && is_current {
+            return Ok(false);
         }
         let mut members: BTreeMap<&Text, &Member> = self.members.iter().collect();
         members.insert(id, member);
@@ -246,7 +248,16 @@ impl ShareGroup {
             .filter_map(|name| Some((name.clone(), topics.find(name)?)));
         let found: BTreeMap<String, Topic> = found.collect();
         if is_current && found == self.target.topics {
-            return false;
+            self.target.topics_version = version;
+            return Ok(false);
+        }
+        let wanted: usize = found
+            .values()
+            .map(|it| it.partition_count.unsigned_abs() as usize)
+            .sum();
+        let added = wanted.saturating_sub(members.values().map(|it| it.assigned.len()).sum());
+        if !has_room(2 * added * size_of::<(TopicId, PartitionIndex)>()) {
+            return is_current.then_some(false).ok_or(GroupError::NotAvailable);
         }
         let former = members.iter().map(|(id, it)| {
             let assigned = self.target.assignments.get(*id).unwrap_or(&it.assigned);
@@ -264,7 +275,7 @@ impl ShareGroup {
             topics: found,
             assignments: members.into_keys().cloned().zip(assigned).collect(),
         };
-        true
+        Ok(true)
     }
 
     /// Every success has a record, whose commit proves that this node still coordinates the group.

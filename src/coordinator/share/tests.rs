@@ -235,6 +235,17 @@ fn an_empty_group_keeps_only_what_is_stored() {
 }
 
 #[test]
+fn an_assignment_grows_only_within_the_memory_budget() {
+    let mut it = Fixture::new();
+    assert_eq!(it.told("a", 0), (1, Some(2)));
+    it.machine.set_topics(Arc::new(OneTopic(30_000)));
+    assert_eq!(it.told("a", 1), (1, None));
+    assert_eq!(it.beat("b", 0), Err(GroupError::NotAvailable));
+    it.machine.set_topics(Arc::new(OneTopic(20_000)));
+    assert_eq!(it.told("a", 1), (2, Some(20_000)));
+}
+
+#[test]
 fn a_members_texts_are_limited_together() {
     let mut it = Fixture::new();
     let mut join = |topic_count: usize| {
