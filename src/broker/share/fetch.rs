@@ -529,13 +529,7 @@ impl Drop for Parked {
     fn drop(&mut self) {
         self.shard.router().unpark(self.watcher.id);
         let keys: Vec<_> = self.keys.iter().chain(&self.asked).copied().collect();
-        if !keys.is_empty() {
-            let (shard, call) = (
-                Rc::clone(&self.shard),
-                StopWaiting(self.group.clone(), self.watcher),
-            );
-            executor::spawn_local(async move { drop(shard.fan_out(call, keys).await) }).detach();
-        }
+        StopWaiting(self.group.clone(), self.watcher).send(&self.shard, keys);
     }
 }
 

@@ -228,7 +228,7 @@ impl Acquire {
                     .watch(self.watcher, [hosted.key].into_iter());
                 acquired.is_watched = true;
                 acquired.measured_bytes =
-                    hosted.measure(shard, from, isolation(config), enough).await;
+                    Box::pin(hosted.measure(shard, from, isolation(config), enough)).await;
                 hosted.wake_next(shard);
                 return Ok(());
             }
@@ -245,7 +245,8 @@ impl Acquire {
                 bytes_max: self.bytes_max.saturating_sub(acquired.bytes()),
                 at_least_one: self.is_first && acquired.records.is_empty(),
             };
-            let found = match hosted.find_batches(shard, from, wanted, config).await {
+            // Reads are boxed, so that an idle member's call is small.
+            let found = match Box::pin(hosted.find_batches(shard, from, wanted, config)).await {
                 Err(PartitionError::OffsetOutOfRange { .. })
                     if from < replica.earliest_offset() =>
                 {
@@ -297,6 +298,31 @@ impl Acquire {
 #[derive(Clone)]
 pub(crate) struct StopWaiting(pub Text, pub Watcher);
 
+impl StopWaiting {
+    /// Needs a task only for the partitions of other cores.
+    pub fn send(self, shard: &Rc<Shard>, mut keys: Vec<PartitionKey>) {
+        let others: Vec<_> = keys
+            .extract_if(.., |it| shard.owner_of(*it) != shard.id())
+            .collect();
+        self.apply(shard, &keys);
+        if !others.is_empty() {
+            let shard = Rc::clone(shard);
+            executor::spawn_local(async move { drop(shard.fan_out(self, others).await) }).detach();
+        }
+    }
+
+    fn apply(&self, shard: &Shard, keys: &[PartitionKey]) {
+        shard.partitions().unwatch(self.1, keys);
+        for hosted in keys
+            .iter()
+            .filter_map(|it| shard.shares().get(&self.0, *it))
+        {
+            hosted.waiting.borrow_mut().retain(|it| *it != self.1);
+            hosted.wake_next(shard);
+        }
+    }
+}
+
 impl PartitionCall for StopWaiting {
     const LANE: Lane = Lane::Read;
     type Item = PartitionKey;
@@ -307,13 +333,8 @@ impl PartitionCall for StopWaiting {
     }
 
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<()> {
-        shard.partitions().unwatch(self.1, &keys);
-        replies_now(keys.into_iter().map(|key| {
-            if let Some(hosted) = shard.shares().get(&self.0, key) {
-                hosted.waiting.borrow_mut().retain(|it| *it != self.1);
-                hosted.wake_next(shard);
-            }
-        }))
+        self.apply(shard, &keys);
+        replies_now(keys.iter().map(drop))
     }
 
     fn stopping() {}

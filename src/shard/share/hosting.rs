@@ -18,7 +18,7 @@ use crate::coordinator::memory::Charge;
 use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
 use crate::io::executor;
 use crate::io::local::{Gate, Notify, Semaphore};
-use crate::observability::share::GroupCounters;
+use crate::observability::share::{Counts, GroupCounters};
 use crate::partition::replica::remote_reads::OffsetRequest;
 use crate::partition::share::lease::Leased;
 use crate::partition::share::window::AcknowledgeError;
@@ -144,8 +144,10 @@ impl Hosted {
             .borrow_mut()
             .set(HOSTED_BYTES + leased.window.bytes());
         drop(state);
-        shard.metrics().count_share_records(&counts);
-        self.counters.add(&counts);
+        if counts != Counts::default() {
+            shard.metrics().count_share_records(&counts);
+            self.counters.add(&counts);
+        }
         if has_unsent {
             self.write_requested.notify_all();
         }
