@@ -26,15 +26,15 @@ def reserve_subnet():
 
 
 class Cluster:
-    """Three voters, and three replicas of every topic. Node 1 has `cores` cores, the others one.
+    """Three voters, and three replicas of every topic. Node 1 has `cores` cores, the others `other_cores`.
 
     `bootstrap` and `data` are those of node 1.
     """
 
     foreign = None
 
-    def __init__(self, binary, config="", cores=2, nodes=3, parent=None):
-        self.binary, self.cores, self.nodes = binary, cores, nodes
+    def __init__(self, binary, config="", cores=2, nodes=3, parent=None, other_cores=1):
+        self.binary, self.cores, self.other_cores, self.nodes = binary, cores, other_cores, nodes
         self.ids = range(1, nodes + 1)
         self.subnet, self.reservation = reserve_subnet()
         parent = parent or os.path.dirname(os.path.abspath(binary))
@@ -73,10 +73,17 @@ class Cluster:
             "ringmain.commit.log.bytes": 64 << 20,
         }
 
-    def command(self, node):
+    def live_bootstrap(self):
+        return f"{self.subnet}.{min(self.processes)}:{CLIENT}"
+
+    def cores_of(self, node):
         allowed = sorted(os.sched_getaffinity(0))
-        cores = allowed[: self.cores] if node == 1 else [allowed[node % len(allowed)]]
-        words = ["--config", self.path(node, ".toml"), "--cores", ",".join(map(str, cores))]
+        if node == 1:
+            return allowed[: self.cores]
+        return sorted({allowed[(node + it) % len(allowed)] for it in range(self.other_cores)})
+
+    def command(self, node):
+        words = ["--config", self.path(node, ".toml"), "--cores", ",".join(map(str, self.cores_of(node)))]
         return [self.binary, "serve", *words]
 
     def start(self):
@@ -129,11 +136,14 @@ class Cluster:
             self.terminate([node])
             self.start()
 
+    def kill(self, node):
+        self.processes[node].kill()
+        self.processes.pop(node).wait()
+
     def crash(self):
         """SIGKILL and a new start, for one node after another."""
         for node in self.ids:
-            self.processes[node].kill()
-            self.processes.pop(node).wait()
+            self.kill(node)
             self.start()
 
     def close(self, keep_log=False):

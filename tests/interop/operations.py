@@ -19,16 +19,17 @@ def tool(cluster, kafka, name, *words):
 
 
 def ringmain(cluster, *words):
-    command = [cluster.binary, *words, "--bootstrap", cluster.bootstrap]
+    command = [cluster.binary, *words, "--bootstrap", cluster.live_bootstrap()]
     return subprocess.run(command, capture_output=True, text=True, timeout=120)
 
 
 def metadata(cluster, topic):
-    return json.loads(kcat(cluster.bootstrap, "-LJ", "-t", topic, capture_output=True).stdout)
+    return json.loads(kcat(cluster.live_bootstrap(), "-LJ", "-t", topic, capture_output=True).stdout)
 
 
-def leader_and_replicas(cluster, topic):
-    [partition] = metadata(cluster, topic)["topics"][0]["partitions"]
+def leader_and_replicas(cluster, topic, index=0):
+    partitions = metadata(cluster, topic)["topics"][0]["partitions"]
+    [partition] = [it for it in partitions if it["partition"] == index]
     return partition["leader"], [it["id"] for it in partition["replicas"]]
 
 
@@ -96,11 +97,11 @@ def quorum_tool(cluster, kafka):
 class Client:
     """A process whose output goes to a file."""
 
-    def __init__(self, stack, path, command):
+    def __init__(self, stack, path, command, environment=None):
         self.path = path
         with open(path, "w") as output, open(f"{path}.log", "w") as errors:
             self.process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=output, stderr=errors, bufsize=0
+                command, stdin=subprocess.PIPE, stdout=output, stderr=errors, bufsize=0, env=environment
             )
         stack.enter_context(self.process)
         stack.callback(self.process.kill)
@@ -109,12 +110,21 @@ class Client:
         return self.path.read_text().split("\n")[:-1]
 
 
+def verifiable_producer(stack, cluster, kafka, topic, rate):
+    """Java's producer, writing numbers to all partitions."""
+    home = Path(cluster.home)
+    # The tool turns retries off; these are the producer's defaults.
+    (home / "producer").write_text("retries=2147483647\nenable.idempotence=true\n")
+    command = [*kafka.java, f"{TOOLS}.VerifiableProducer", "--bootstrap-server", cluster.bootstrap]
+    words = ["--topic", topic, "--throughput", str(rate), "--repeating-keys", "64"]
+    words += ["--command-config", home / "producer"]
+    return Client(stack, home / "VerifiableProducer", [*command, *words])
+
+
 def rolling_restart(cluster, kafka):
     """With Java and librdkafka, every record is acknowledged, stored once, and read by a group."""
     assert ringmain(cluster, "topic", "create", "rolled", "-p", "8").returncode == 0
     home, sent, stopped = Path(cluster.home), [], threading.Event()
-    # The tool turns retries off; these are the producer's defaults.
-    (home / "producer").write_text("retries=2147483647\nenable.idempotence=true\n")
 
     with contextlib.ExitStack() as stack:
 
@@ -150,15 +160,7 @@ def rolling_restart(cluster, kafka):
                 lambda: all(new > old + 100 for new, old in zip(counts(), before, strict=True)), "progress"
             )
 
-        java_producer = java(
-            "VerifiableProducer",
-            "--throughput",
-            "500",
-            "--repeating-keys",
-            "64",
-            "--command-config",
-            home / "producer",
-        )
+        java_producer = verifiable_producer(stack, cluster, kafka, "rolled", 500)
         kcat_producer = librdkafka("kcat-producer", "-P -t rolled -X enable.idempotence=true")
         groups = [
             java("consumer.ConsoleConsumer", "--group", "java", "--from-beginning"),

@@ -7,6 +7,13 @@ implicit  leaves the acknowledgements to the client
 explicit  does what the value says: RELEASE releases the first delivery and POISON each, REJECT rejects, RENEW
           renews and then accepts, and all else is accepted. Takes two records at a time, if the client can
 hold      acknowledges nothing, and stays connected until its input ends
+
+Two more modes take no DELIVERIES, run until they are killed, and go on after a failed acknowledgement. To
+each line they add ACCEPT, RENEW or FAILED, and when the poll began and the result came, in nanoseconds of
+CLOCK_MONOTONIC. They hold each poll's records for 20 ms, so that a fault meets locks:
+
+drain     accepts each record
+renew     takes ten records at a time, and renews each before it accepts it. Not librdkafka
 """
 
 import os

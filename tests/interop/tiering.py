@@ -1,4 +1,4 @@
-"""ListOffsets and the settings of tiered topics, through Kafka's admin client.
+"""ListOffsets and the settings of tiered topics, through Kafka's admin client; share groups on such a topic.
 
 The expected values are those of Kafka with its LocalTieredStorage. `either` marks the differences that
 docs/compatibility.md lists.
@@ -8,6 +8,7 @@ import contextlib
 import subprocess
 import time
 
+from queues import WORKERS, Queues
 from waiting import wait_for
 
 LATEST, EARLIEST, NEWEST, LOCAL, TIERED, PENDING = range(-1, -7, -1)
@@ -222,3 +223,32 @@ def settings(shell):
             shell.refused(f"alter set-{number} {ON}", reason)
     internal = shell.ask(f"create __consumer_offsets {ON}")
     assert internal.split(":")[0] == shell.either("ok", "InvalidConfigurationException"), internal
+
+
+def share_consumers(broker, kafka):
+    """Each client reads three segments that only the store has, and then a local one."""
+    queues, topic, groups = Queues(broker, kafka), "shared", []
+    values = ["RENEW" if offset % 25 == 7 else f"record-{offset}" for offset in range(200)]
+    with open_shell(broker, kafka) as shell:
+
+        def local_start():
+            return shell.listed(topic, LOCAL).split()[0]
+
+        shell.run(f"create {topic} {SEGMENTS} {ON} local.retention.ms=1")
+        for end in [50, 100, 150]:
+            queues.produce(topic, values[end - 50 : end])
+            wait_for(lambda end=end: local_start() == str(end), f"the local log to start at {end}")
+        shell.run(f"alter {topic} local.retention.ms")
+        # No cache has the records after this.
+        broker.restart()
+        queues.produce(topic, values[150:])
+        expected = [(0, offset, 1, value) for offset, value in enumerate(values)]
+        for mode in ["implicit", "explicit"]:
+            for client in WORKERS:
+                groups.append(f"{client}-{mode}")
+                queues.configure(groups[-1], "share.record.lock.duration.ms=60000")
+                got = queues.work(client, topic, groups[-1], mode, len(expected))
+                assert got == expected, (client, mode, got)
+        assert local_start() == "150", local_start()
+    queues.wait_lag(0, *groups, partitions=1)
+    print(f"  {', '.join(WORKERS)}: share groups on a tiered topic")

@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
@@ -12,12 +13,34 @@ def acknowledgement(value, count):
     return AcknowledgeType.REJECT if value == "REJECT" else AcknowledgeType.ACCEPT
 
 
-bootstrap, topic, group, mode, left = *sys.argv[1:5], int(sys.argv[5])
+def drain(consumer):
+    while True:
+        polled_at = time.monotonic_ns()
+        messages = consumer.poll(1)
+        time.sleep(0.02)
+        for message in messages:
+            assert message.error() is None, message.error()
+            consumer.acknowledge(message, AcknowledgeType.ACCEPT)
+        errors = consumer.commit_sync()
+        answered_at = time.monotonic_ns()
+        if any(errors.values()):
+            print(errors, file=sys.stderr)
+        confirmed = {it.partition for it, error in errors.items() if not error}
+        for it in messages:
+            delivery = it.partition(), it.offset(), it.delivery_count(), it.value().decode()
+            result = "ACCEPT" if it.partition() in confirmed else "FAILED"
+            print(*delivery, result, polled_at, answered_at, flush=True)
+
+
+bootstrap, topic, group, mode = sys.argv[1:5]
 config = {"bootstrap.servers": bootstrap, "group.id": group}
-if mode == "explicit":
+if mode in ("explicit", "drain"):
     config["share.acknowledgement.mode"] = mode
 with ShareConsumer(config) as consumer:
     consumer.subscribe([topic])
+    if mode == "drain":
+        drain(consumer)
+    left = int(sys.argv[5])
     while left > 0:
         for message in consumer.poll(1):
             assert message.error() is None, message.error()

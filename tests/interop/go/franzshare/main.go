@@ -15,8 +15,12 @@ import (
 
 func main() {
 	mode := os.Args[4]
-	options := []kgo.Opt{kgo.SeedBrokers(os.Args[1]), kgo.ConsumeTopics(os.Args[2]), kgo.ShareGroup(os.Args[3]),
-		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) { wire.Check(results.Error()) })}
+	options := []kgo.Opt{kgo.SeedBrokers(os.Args[1]), kgo.ConsumeTopics(os.Args[2]), kgo.ShareGroup(os.Args[3])}
+	if mode == "drain" || mode == "renew" {
+		drain(options, mode == "renew")
+	}
+	options = append(options,
+		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) { wire.Check(results.Error()) }))
 	// With the record limit it does not fetch ahead, so a holder does not get its own records again.
 	if mode != "implicit" {
 		options = append(options, kgo.ShareMaxRecords(2), kgo.ShareMaxRecordsStrict())

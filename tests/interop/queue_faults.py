@@ -1,0 +1,167 @@
+"""Share consumers drain a topic while nodes are killed, and partitions change their nodes and cores.
+
+The clients fetch ahead, so a poll may return a record that was delivered long before. A delivery after a
+confirmed accept therefore shows as a second confirmed accept, which only the record's holder can get.
+"""
+
+import contextlib
+import json
+import time
+from collections import defaultdict, namedtuple
+from pathlib import Path
+
+from operations import Client, leader_and_replicas, ringmain, tool, verifiable_producer
+from queues import Queues
+from waiting import wait_for
+
+TOPIC, GROUP = "jobs", "workers"
+ASSIGNMENT = ["1:2:3", "2:3:4", "3:4:1"]
+PARTITIONS = range(len(ASSIGNMENT))
+MEMBERS = [
+    ("java", "drain"),
+    ("java", "renew"),
+    ("franz-go", "drain"),
+    ("franz-go", "renew"),
+    ("librdkafka", "drain"),
+]
+# Only the test moves leaders and partitions, and the group's partition is known.
+CONFIG = """
+auto.leader.rebalance.enable = false
+ringmain.placement.interval.ms = 0
+offsets.topic.num.partitions = 1
+"""
+
+Acknowledgement = namedtuple("Acknowledgement", "member partition offset count value result polled answered")
+
+
+class Member(Client):
+    def __init__(self, stack, cluster, queues, client, mode):
+        worker = queues.worker(client, TOPIC, GROUP, mode)
+        self.name, self.history = f"{client}-{mode}", []
+        self.results = {"ACCEPT", "RENEW"} if mode == "renew" else {"ACCEPT"}
+        super().__init__(stack, Path(cluster.home, self.name), worker["args"], worker["env"])
+
+    def acknowledgements(self):
+        assert self.process.poll() is None, f"{self.name} has ended: {self.path}.log"
+        for it in map(str.split, self.lines()[len(self.history) :]):
+            self.history.append(Acknowledgement(self.name, *map(int, it[:3]), *it[3:5], *map(int, it[5:])))
+        return self.history
+
+
+class Run:
+    def __init__(self, cluster, kafka, members):
+        self.cluster, self.kafka, self.members = cluster, kafka, members
+
+    def history(self):
+        return [it for member in self.members for it in member.acknowledgements()]
+
+    def wait_for_flow(self, when):
+        """Each member and each partition has confirmations from polls that begin after this call."""
+        since = time.monotonic_ns()
+        wanted = {(it.name, result) for it in self.members for result in it.results}
+        wanted |= {(partition, "ACCEPT") for partition in PARTITIONS}
+
+        def missing():
+            recent = [it for it in self.history() if it.polled > since]
+            return wanted - {(source, it.result) for it in recent for source in (it.member, it.partition)}
+
+        wait_for(lambda: not missing(), lambda: f"records to flow {when}: {missing()}")
+
+    def placement(self, partition):
+        return leader_and_replicas(self.cluster, TOPIC, partition)
+
+    def kill_leader(self, topic, partition):
+        def leader():
+            return leader_and_replicas(self.cluster, topic, partition)[0]
+
+        node = leader()
+        self.cluster.kill(node)
+        wait_for(lambda: leader() in self.cluster.processes, f"another leader of {topic}-{partition}")
+        self.wait_for_flow(f"without node {node}, which led {topic}-{partition}")
+        self.cluster.start()
+        self.wait_for_flow(f"after node {node} has returned")
+
+    def reassign(self):
+        """Each partition loses its leader's replica, and gets one on the node that had none."""
+        targets = {}
+        for partition in PARTITIONS:
+            leader, replicas = self.placement(partition)
+            [spare] = set(self.cluster.ids) - set(replicas)
+            targets[partition] = [spare, *(it for it in replicas if it != leader)]
+        plan = Path(self.cluster.home, "plan.json")
+        moves = [{"topic": TOPIC, "partition": index, "replicas": it} for index, it in targets.items()]
+        plan.write_text(json.dumps({"version": 1, "partitions": moves}))
+        words = ["--reassignment-json-file", plan, "--execute"]
+        tool(self.cluster, self.kafka, "reassign.ReassignPartitionsCommand", *words)
+        wait_for(lambda: all(self.placement(it)[1] == targets[it] for it in PARTITIONS), "the new replicas")
+        self.wait_for_flow("after the reassignment")
+
+    def move_between_cores(self):
+        """Pins each leader and the coordinator to one core, the other, and the first: two moves or three."""
+        led = defaultdict(set)
+        for topic, partition in [("__consumer_offsets", 0), *((TOPIC, it) for it in PARTITIONS)]:
+            led[leader_and_replicas(self.cluster, topic, partition)[0]].add(f"{topic}-{partition}")
+
+        def moved(node, core, since_ms):
+            moves = json.loads(self.cluster.get(node, "/v1/status"))["moves"]
+            return {it["partition"] for it in moves if it["to_core"] == core and it["at_ms"] >= since_ms}
+
+        for step, place in enumerate([0, 1, 0]):
+            for node, names in led.items():
+                core, since_ms = self.cluster.cores_of(node)[place], time.time_ns() // 1_000_000
+                pins = "ringmain.placement.pinned=" + ",".join(f"{it}:{core}" for it in names)
+                done = ringmain(self.cluster, "config", "set", pins, "--broker", str(node))
+                assert done.returncode == 0, done
+                if step > 0:
+                    wait_for(
+                        lambda names=names, move=(node, core, since_ms): names <= moved(*move),
+                        f"{names} to move to core {core} of node {node}",
+                    )
+            self.wait_for_flow("after the moves between cores")
+
+    def is_drained(self):
+        done = ringmain(self.cluster, "group", "describe", GROUP, "--json")
+        assert done.returncode == 0, done
+        return [it["lag"] for it in json.loads(done.stdout)["partitions"]] == [0] * len(PARTITIONS)
+
+
+def drain_through_faults(cluster, kafka):
+    queues = Queues(cluster, kafka)
+    words = ["--create", "--topic", TOPIC, "--replica-assignment", ",".join(ASSIGNMENT)]
+    tool(cluster, kafka, "TopicCommand", *words)
+    # A fetch that a client drops counts as a delivery, and its locks may have to expire.
+    queues.configure(GROUP, "share.delivery.count.limit=10", "share.record.lock.duration.ms=15000")
+    with contextlib.ExitStack() as stack:
+        run = Run(cluster, kafka, [Member(stack, cluster, queues, *it) for it in MEMBERS])
+        producer = verifiable_producer(stack, cluster, kafka, TOPIC, 100)
+        run.wait_for_flow("at first")
+        # The leaders are still on three nodes, so at least two outlive their coordinator.
+        run.kill_leader("__consumer_offsets", 0)
+        run.move_between_cores()
+        run.reassign()
+        for partition in PARTITIONS:
+            run.kill_leader(TOPIC, partition)
+
+        assert producer.process.poll() is None, "the producer has ended"
+        producer.process.terminate()
+        producer.process.wait(120)
+        events = [it for it in map(json.loads, producer.lines()) if it["name"] == "producer_send_success"]
+        produced = {(it["partition"], it["offset"], it["value"]) for it in events}
+        assert {it[0] for it in produced} == set(PARTITIONS), f"{len(produced)} records were acknowledged"
+
+        def missing():
+            return produced - {(it.partition, it.offset, it.value) for it in run.history()}
+
+        wait_for(lambda: not missing(), lambda: f"{len(missing())} records, from {sorted(missing())[:10]}")
+        wait_for(run.is_drained, lambda: f"a lag of 0: {queues.offsets(GROUP)}")
+        queues.wait_lag(0, GROUP)
+        history = run.history()
+
+    accepts = defaultdict(list)
+    for it in history:
+        if it.result == "ACCEPT":
+            accepts[it.partition, it.offset].append(it)
+    repeated = [it for it in accepts.values() if len(it) > 1]
+    assert not repeated, f"{len(repeated)} records have two confirmed accepts: {repeated[:5]}"
+    failed = sum(it.result == "FAILED" for it in history)
+    print(f"  share consumers through faults: {len(produced)} records, {failed} failed acknowledgements")
