@@ -150,7 +150,9 @@ def drain_through_faults(cluster, kafka):
         assert {it[0] for it in produced} == set(PARTITIONS), f"{len(produced)} records were acknowledged"
 
         def missing():
-            return produced - {(it.partition, it.offset, it.value) for it in run.history()}
+            """An accept that failed may have taken effect. A record that was only renewed must come again."""
+            finished = (it for it in run.history() if it.result.endswith("ACCEPT"))
+            return produced - {(it.partition, it.offset, it.value) for it in finished}
 
         wait_for(lambda: not missing(), lambda: f"{len(missing())} records, from {sorted(missing())[:10]}")
         wait_for(run.is_drained, lambda: f"a lag of 0: {queues.offsets(GROUP)}")
@@ -163,5 +165,5 @@ def drain_through_faults(cluster, kafka):
             accepts[it.partition, it.offset].append(it)
     repeated = [it for it in accepts.values() if len(it) > 1]
     assert not repeated, f"{len(repeated)} records have two confirmed accepts: {repeated[:5]}"
-    failed = sum(it.result == "FAILED" for it in history)
+    failed = sum(it.result.startswith("FAILED") for it in history)
     print(f"  share consumers through faults: {len(produced)} records, {failed} failed acknowledgements")

@@ -9,8 +9,8 @@ explicit  does what the value says: RELEASE releases the first delivery and POIS
 hold      acknowledges nothing, and stays connected until its input ends
 
 Two more modes take no DELIVERIES, run until they are killed, and go on after a failed acknowledgement. To
-each line they add ACCEPT, RENEW or FAILED, and when the poll began and the result came, in nanoseconds of
-CLOCK_MONOTONIC. They hold each poll's records for 20 ms, so that a fault meets locks:
+each line they add ACCEPT or RENEW, with FAILED- before it unless it was confirmed, and when the poll began
+and the result came, in nanoseconds of CLOCK_MONOTONIC. They hold records for 20 ms, so faults meet locks:
 
 drain     accepts each record
 renew     takes ten records at a time, and renews each before it accepts it. Not librdkafka

@@ -72,7 +72,7 @@ public class ShareWorker {
             for (var record : records) {
                 String type = renewed.contains(record) ? "RENEW" : "ACCEPT";
                 System.out.println(record.partition() + " " + record.offset() + " " + record.deliveryCount().orElseThrow()
-                    + " " + record.value() + " " + (confirmed.contains(record.partition()) ? type : "FAILED")
+                    + " " + record.value() + " " + (confirmed.contains(record.partition()) ? "" : "FAILED-") + type
                     + " " + polledAt + " " + answeredAt);
             }
         }

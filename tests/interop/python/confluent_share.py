@@ -28,7 +28,7 @@ def drain(consumer):
         confirmed = {it.partition for it, error in errors.items() if not error}
         for it in messages:
             delivery = it.partition(), it.offset(), it.delivery_count(), it.value().decode()
-            result = "ACCEPT" if it.partition() in confirmed else "FAILED"
+            result = "ACCEPT" if it.partition() in confirmed else "FAILED-ACCEPT"
             print(*delivery, result, polled_at, answered_at, flush=True)
 
 

@@ -54,7 +54,7 @@ func drain(options []kgo.Opt, renews bool) {
 				result := strings.ToUpper(status.String())
 				_, isConfirmed := confirmed.Load(record.Partition)
 				if _, hasFailed := failed.Load(record.Partition); hasFailed || !isConfirmed {
-					result = "FAILED"
+					result = "FAILED-" + result
 				}
 				fmt.Println(record.Partition, record.Offset, record.DeliveryCount(), string(record.Value),
 					result, polledAt, answeredAt)
