@@ -56,6 +56,16 @@ impl From<CommitError> for PartitionError {
     }
 }
 
+pub(super) fn log_error(error: LogError) -> PartitionError {
+    match error {
+        // The replica is leaving, as after a reassignment. Nothing is wrong with the disk.
+        LogError::Closed => PartitionError::NotLeader,
+        LogError::StorageFull | LogError::Failed { .. } => {
+            PartitionError::Storage(error.to_string())
+        }
+    }
+}
+
 impl<D: Disk> Partition<D> {
     /// A wait in the current epoch. Call it with no await after the append.
     pub(crate) fn commit_wait(
@@ -106,11 +116,7 @@ impl<D: Disk> Partition<D> {
         leader_epoch: LeaderEpoch,
         flush: impl Future<Output = Result<(), LogError>>,
     ) -> Result<(), PartitionError> {
-        let flush = async {
-            flush
-                .await
-                .map_err(|error| PartitionError::Storage(error.to_string()))
-        };
+        let flush = async { flush.await.map_err(log_error) };
         if self.is_sole_replica() {
             return flush.await;
         }

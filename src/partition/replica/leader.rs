@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 
+use super::commit::log_error;
 use super::role::Role;
 use super::{Partition, Produced, saturated};
 use crate::base::{Offset, ProducerId, TimestampMs};
@@ -300,8 +301,7 @@ fn append_error(error: AppendError) -> PartitionError {
             bytes: len,
             segment_bytes,
         },
-        AppendError::OutOfOrder { .. } | AppendError::Log(_) => {
-            PartitionError::Storage(error.to_string())
-        }
+        AppendError::OutOfOrder { .. } => PartitionError::Storage(error.to_string()),
+        AppendError::Log(error) => log_error(error),
     }
 }

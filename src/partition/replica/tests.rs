@@ -443,3 +443,23 @@ fn a_mirror_ends_the_transactions_of_a_gap_only_once_their_records_are_deleted()
     });
     assert_eq!(ended, Some(()));
 }
+
+#[test]
+fn a_closed_log_sends_producers_to_another_leader() {
+    let (world, disk, executor) = (World::default(), SimDisk::new(1), SimExecutor::new(1));
+    let appended = executor.run(async {
+        disk.create_dir_all(Path::new("/data")).await.unwrap();
+        let partition = world.open(&disk, &executor).await.unwrap();
+        partition.log.close().await.unwrap();
+        let entry = Entry {
+            producer: 0,
+            sequence: 0,
+            kind: Kind::Record {
+                key: 0,
+                is_transactional: false,
+            },
+        };
+        world.append(&partition, entry)
+    });
+    assert_eq!(appended, Some(Err(PartitionError::NotLeader)));
+}
