@@ -48,6 +48,7 @@ def command(broker, kafka):
                 *kafka.java, "org.apache.kafka.tools.ProducerPerformance", "--topic", topic,
                 "--num-records", "1000000", "--record-size", "10", "--throughput", "100",
                 "--transactional-id", open_id, "--transaction-duration-ms", "600000",
+                "--command-property", "transaction.timeout.ms=900000",
                 "--bootstrap-server", broker.bootstrap,
             ],
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
