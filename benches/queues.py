@@ -156,16 +156,16 @@ class Bench:
         for name, value in figures.items():
             self.results.setdefault((case, name), collections.defaultdict(list))[system.name].append(value)
 
-    def round(self, systems: list[System]) -> None:
+    def round(self, systems: list[System], parts: set[str]) -> None:
         args = self.args
         for system in systems:
             with system.awake():
-                if "drain" in args.only and system.name != "baseline":
+                if "drain" in parts and system.name != "baseline":
                     for members in args.members:
                         self.record(f"{members} draining", system, self.drain(system, members))
-                if "idle" in args.only and system.name != "baseline":
+                if "idle" in parts and system.name != "baseline":
                     self.record(f"{args.idle_members} idle", system, self.idle(system))
-                if "consumers" in args.only and system.name != "kafka":
+                if "consumers" in parts and system.name != "kafka":
                     self.record("an ordinary consumer", system, self.consumer(system))
 
     def print_table(self) -> None:
@@ -202,10 +202,13 @@ def main() -> None:
         names.append("baseline")
     with contextlib.ExitStack() as stack:
         systems = [stack.enter_context(bench.start(name)) for name in names]
+        # First, because a drain fills the page cache, and the baseline is not drained.
+        for _ in range(args.rounds):
+            bench.round(systems, set(args.only) & {"consumers"})
         if "kafka" in names and "drain" in args.only:
             bench.warm_up(systems[1])
         for _ in range(args.rounds):
-            bench.round(systems)
+            bench.round(systems, set(args.only) - {"consumers"})
     bench.print_table()
 
 
