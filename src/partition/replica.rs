@@ -212,7 +212,7 @@ impl<D: Disk> Partition<D> {
         replayed.borrow_mut().finish_replay(range.end);
         {
             let producers = &mut replayed.borrow_mut().producers;
-            producers.forget_aborted_below(range.start);
+            producers.forget_aborted_below(log.lowest_recoverable_start());
             let open = producers.transactions().open();
             for first_offset in open.take_while(|first_offset| *first_offset < range.end) {
                 state.borrow_mut().transaction_began(first_offset);
@@ -528,8 +528,6 @@ impl<D: Disk> Partition<D> {
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         let start = self.state.borrow_mut().move_log_start(before)?;
         self.log.advance_log_start(start);
-        let mut replayed = self.replayed.borrow_mut();
-        replayed.producers.forget_aborted_below(start);
         Ok(start)
     }
 
@@ -636,7 +634,12 @@ impl<D: Disk> Partition<D> {
     /// # Errors
     /// The device failed.
     pub async fn remove_old_segments(&self, below: Offset) -> std::io::Result<usize> {
-        self.log.remove_old_segments(below).await
+        let removed = self.log.remove_old_segments(below).await?;
+        // Not sooner: a snapshot could then lack the aborts of records that a crash brings back.
+        let start = self.log.lowest_recoverable_start();
+        let mut replayed = self.replayed.borrow_mut();
+        replayed.producers.forget_aborted_below(start);
+        Ok(removed)
     }
 
     /// Ends, and renames the folder out of the way: its name is free when this resolves. The folder

@@ -99,7 +99,8 @@ impl<D: Disk> Partition<D> {
         // The one that recovery has made may have expired producers.
         self.log.renew_snapshot();
         replayed.epochs.truncate_from_end(range.end);
-        replayed.producers.forget_aborted_below(range.start);
+        let start = self.log.lowest_recoverable_start();
+        replayed.producers.forget_aborted_below(start);
         let open = replayed.producers.transactions().open();
         self.state
             .borrow_mut()

@@ -123,6 +123,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .await
     }
 
+    /// The lowest log start that recovery can find. A crash undoes a start that no checkpoint has yet.
+    pub(crate) fn lowest_recoverable_start(&self) -> Offset {
+        let state = self.inner.state.borrow();
+        let first = state.segments.front();
+        first.map_or(Offset::ZERO, |it| it.base.min(state.log_start))
+    }
+
     /// Whether segments lie whole below the log's start.
     pub fn has_old_segments(&self) -> bool {
         let state = self.inner.state.borrow();

@@ -257,6 +257,44 @@ fn dropped_below_rises_together_with_the_removal_whenever_the_power_fails() {
 }
 
 #[test]
+fn aborts_are_kept_until_no_crash_can_bring_their_records_back() {
+    // The log start and the number of aborts after a power loss.
+    let recovered = |delete: &dyn Fn(&Part) -> Offset, is_saved: bool| {
+        let disk = SimDisk::new(1);
+        live(&disk, async |node, _| {
+            let partition = &node.partition;
+            push(partition, 0, records(7..8, Some(1), Some(1))).await?;
+            push(partition, 0, marker(1, TransactionResult::Abort)).await?;
+            fill(partition, 1).await?;
+            let start = delete(partition);
+            if is_saved {
+                node.core().logs.write_checkpoint().await?;
+                assert!(partition.remove_old_segments(start).await? > 0);
+                assert_eq!(partition.aborted_transactions(), []);
+            }
+            // A rolled segment gets a snapshot.
+            fill(partition, 10).await
+        });
+        live(&disk.crash(1), async |Node { partition, .. }, _| {
+            let aborts = partition.aborted_transactions().len();
+            Ok((partition.log_start().0, aborts))
+        })
+    };
+    let delete = |partition: &Part| partition.delete_records(None).unwrap();
+    assert_eq!(recovered(&delete, false), Some((0, 1)));
+    assert_eq!(recovered(&delete, true), Some((18, 0)));
+
+    // Shows that recovery depends on that snapshot.
+    let forget_at_once = |partition: &Part| {
+        let start = delete(partition);
+        let mut replayed = partition.replayed.borrow_mut();
+        replayed.producers.forget_aborted_below(start);
+        start
+    };
+    assert_eq!(recovered(&forget_at_once, false), Some((0, 0)));
+}
+
+#[test]
 fn damaged_epochs_are_rebuilt_from_all_batches() {
     let disk = SimDisk::new(1);
     let epochs = |node: &Node| node.partition.replayed.borrow().epochs.clone();
