@@ -158,12 +158,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inner = &self.inner;
         let candidates = self.compactable(rules, stable_end, now).await?;
         let mark = inner.state.borrow().compaction;
-        let dirty_from = mark.dirty_from.max(self.log_start_offset());
-        let dirty = candidates.partition_point(|candidate| candidate.end <= dirty_from);
-        let (clean, dirty) = candidates.split_at(dirty);
+        let split_at = |dirty_from: Offset| {
+            candidates.split_at(candidates.partition_point(|it| it.end <= dirty_from))
+        };
+        let (clean, dirty) = split_at(mark.dirty_from.max(self.log_start_offset()));
         if !self.is_due(rules, clean, dirty, now).await? {
             return Ok(None);
         }
+        // A crash may bring back records below the log start, and the mark will call them clean.
+        let dirty_from = mark.dirty_from.max(self.lowest_recoverable_start());
+        let (_, dirty) = split_at(dirty_from);
         let keys = self.note_keys(dirty, dirty_from, rules.keys_max).await?;
         let rewritten = candidates.partition_point(|candidate| candidate.segment.base < keys.end);
         let rewritten = &candidates[..rewritten];

@@ -295,6 +295,25 @@ fn aborts_are_kept_until_no_crash_can_bring_their_records_back() {
 }
 
 #[test]
+fn compaction_cleans_the_records_that_a_crash_brings_back() {
+    let disk = SimDisk::new(1);
+    live(&disk, async |Node { partition, .. }, _| {
+        push(partition, 0, records(8..9, Some(1), None)).await?;
+        push(partition, 0, records(8..9, None, None)).await?;
+        fill(partition, 1).await?;
+        partition.delete_records(None)?;
+        fill(partition, 10).await?;
+        partition.compact(100, NOW).await?.unwrap();
+        Ok(())
+    });
+    let recovered = live(&disk.crash(1), async |Node { partition, .. }, _| {
+        Ok((partition.log_start().0, first_offset(partition).await?))
+    });
+    // The tombstone has replaced its key's value.
+    assert_eq!(recovered, Some((0, 1)));
+}
+
+#[test]
 fn damaged_epochs_are_rebuilt_from_all_batches() {
     let disk = SimDisk::new(1);
     let epochs = |node: &Node| node.partition.replayed.borrow().epochs.clone();
