@@ -298,6 +298,16 @@ impl Shard {
             false => self.writable(key, false),
         }
     }
+
+    /// A skip may wait for this. If the checkpoint fails, the skip is refused again and so repeats it.
+    async fn save_log_start(&self, key: PartitionKey) {
+        if let Ok(partition) = self.resting(key)
+            && let Some(start) = partition.unsaved_log_start()
+            && self.partitions().give_up_segments(&[key]).await.is_ok()
+        {
+            partition.log_start_saved(start);
+        }
+    }
 }
 
 /// A page of the copied offsets in a partition of the offsets topic.
@@ -399,6 +409,7 @@ impl PartitionCall for AppendMirrored {
             let (mut replies, mut waits) = (Vec::with_capacity(items.len()), Vec::new());
             for (key, append) in items {
                 let (from, bytes) = (append.from, append.batches.len() as u64);
+                let skips = append.missed_until > from;
                 replies.push(shard.resting(key).and_then(|partition| {
                     let records = partition.append_mirrored(append, TimestampMs::now())?;
                     shard.metrics().count_append(records, bytes);
@@ -413,6 +424,9 @@ impl PartitionCall for AppendMirrored {
                     ));
                     Ok(log_start)
                 }));
+                if skips && matches!(replies.last(), Some(Err(PartitionError::Storage(_)))) {
+                    shard.save_log_start(key).await;
+                }
                 executor::yield_if_needed().await;
             }
             // So the link stays one append ahead of the disk and the followers, and no more.

@@ -154,12 +154,27 @@ impl<D: Disk> Partition<D> {
         }
         // Consumers would take their records for committed, so the marker waits until those are deleted.
         self.follow_start(end.min(self.high_watermark()))?;
-        if self.earliest_offset() < end {
+        if !self.is_deleted_durably(end) {
             return Err(PartitionError::Storage(
                 "the records before the skipped offsets are being deleted".to_owned(),
             ));
         }
         self.abort(&open[..1], GAP_COORDINATOR_EPOCH, now)
+    }
+
+    /// Whether no crash and no election from the ISR brings back a record below `end`.
+    fn is_deleted_durably(&self, end: Offset) -> bool {
+        let followers = self.commit_wait(CommitTarget::LogStart(end), None);
+        let is_saved = self.unsaved_log_start().is_none()
+            && matches!(self.outcome_of(followers), Some(Ok(())));
+        // The controller has committed a tier's start.
+        self.earliest_offset() >= end && (is_saved || self.tier().is_some())
+    }
+
+    /// After a refused append: write a checkpoint, then call [`Partition::log_start_saved`].
+    pub(crate) fn unsaved_log_start(&self) -> Option<Offset> {
+        let saved = self.replication.state.borrow().saved_log_start;
+        Some(self.log_start()).filter(|start| *start > saved)
     }
 
     fn open_transactions(&self) -> Vec<ProducerSession> {

@@ -438,6 +438,10 @@ fn a_mirror_ends_the_transactions_of_a_gap_only_once_their_records_are_deleted()
         assert_eq!(state(), (0..2, 2));
         let flushed = partition.commit_wait(CommitTarget::SyncedRecords(Offset(2)), None);
         partition.wait_for(flushed).await.unwrap();
+        // A crash would still bring them back.
+        assert!(matches!(skip(), Err(PartitionError::Storage(_))));
+        assert_eq!(state(), (2..2, 2));
+        partition.log_start_saved(partition.unsaved_log_start().unwrap());
         assert_eq!(skip(), Ok(0));
         assert_eq!(state(), (2..3, 0));
     });
