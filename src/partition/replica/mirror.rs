@@ -166,7 +166,7 @@ impl<D: Disk> Partition<D> {
     fn is_deleted_durably(&self, end: Offset) -> bool {
         let followers = self.commit_wait(CommitTarget::LogStart(end), None);
         let is_saved = self.unsaved_log_start().is_none()
-            && matches!(self.outcome_of(followers), Some(Ok(())));
+            && (self.is_sole_replica() || matches!(self.outcome_of(followers), Some(Ok(()))));
         // The controller has committed a tier's start.
         self.earliest_offset() >= end && (is_saved || self.tier().is_some())
     }

@@ -50,6 +50,8 @@ impl ManagedLog<SimDisk> for Managed {
 enum Flaw {
     OldEntriesCount,
     OldCheckpointCounts,
+    /// As after a crash between a snapshot and the checkpoint that has a new log start.
+    StartUnsaved,
 }
 
 struct Core {
@@ -192,6 +194,9 @@ impl Node {
 }
 
 fn apply_flaw(flaw: Option<Flaw>, setup: &mut PartitionSetup) {
+    if let (Some(Flaw::StartUnsaved), Some(checkpoint)) = (flaw, &mut setup.checkpoint) {
+        checkpoint.log_start = Offset::ZERO;
+    }
     let snapshot = setup
         .checkpoint
         .as_mut()

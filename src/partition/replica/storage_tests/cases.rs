@@ -4,9 +4,17 @@ use super::*;
 use crate::storage::high_watermarks;
 
 fn live<T>(disk: &SimDisk, test: impl AsyncFnOnce(&Node, &SimExecutor) -> Outcome<T>) -> Option<T> {
+    live_with(None, disk, test)
+}
+
+fn live_with<T>(
+    flaw: Option<Flaw>,
+    disk: &SimDisk,
+    test: impl AsyncFnOnce(&Node, &SimExecutor) -> Outcome<T>,
+) -> Option<T> {
     let executor = SimExecutor::new(1);
     let lived = executor
-        .run(async { test(&Node::start(disk, &executor, 1, None).await?, &executor).await });
+        .run(async { test(&Node::start(disk, &executor, 1, flaw).await?, &executor).await });
     assert!(lived.is_some() || disk.has_crashed(), "it hangs");
     lived.map(Result::unwrap)
 }
@@ -272,10 +280,11 @@ fn aborts_are_kept_until_no_crash_can_bring_their_records_back() {
                 assert!(partition.remove_old_segments(start).await? > 0);
                 assert_eq!(partition.aborted_transactions(), []);
             }
-            // A rolled segment gets a snapshot.
-            fill(partition, 10).await
+            fill(partition, 10).await?;
+            Ok(node.core().logs.write_checkpoint().await?)
         });
-        live(&disk.crash(1), async |Node { partition, .. }, _| {
+        let flaw = (!is_saved).then_some(Flaw::StartUnsaved);
+        live_with(flaw, &disk.crash(1), async |Node { partition, .. }, _| {
             let aborts = partition.aborted_transactions().len();
             Ok((partition.log_start().0, aborts))
         })
@@ -306,7 +315,8 @@ fn compaction_cleans_the_records_that_a_crash_brings_back() {
         partition.compact(100, NOW).await?.unwrap();
         Ok(())
     });
-    let recovered = live(&disk.crash(1), async |Node { partition, .. }, _| {
+    let flaw = Some(Flaw::StartUnsaved);
+    let recovered = live_with(flaw, &disk.crash(1), async |Node { partition, .. }, _| {
         Ok((partition.log_start().0, first_offset(partition).await?))
     });
     // The tombstone has replaced its key's value.
