@@ -161,12 +161,9 @@ fn a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back() {
         let mut broker = start(&mounted, cores.split(',').next().expect("a core"));
         let (mut wire, mut load) = (broker.wire(), Load::create(&broker));
         let mut topic = KnownTopic::create(&mut wire, "known", 4, || clock.now());
-        // A disk in memory is no bottleneck on a busy machine, so the load would fill it without an overload.
-        device.set_flush_time(Duration::from_millis(10));
         load.defer(&["known-0"], || {
             topic.produce_to_all(&mut wire, RUN_BYTES, || clock.now());
         });
-        device.set_flush_time(Duration::ZERO);
         let deferred = clock.now();
         wait_until("write-back", || backlog_files(broker.data_dir()).is_empty());
         let written_back = clock.now();

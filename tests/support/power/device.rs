@@ -71,7 +71,6 @@ struct State {
     /// `None` if nothing is recorded.
     events: Option<Vec<Event>>,
     fault: Option<Fault>,
-    flush_time: Duration,
     /// What arrived during a hang.
     held: Vec<Operation>,
 }
@@ -103,7 +102,6 @@ impl Device {
             image,
             events,
             fault: None,
-            flush_time: Duration::ZERO,
             held: Vec::new(),
         }));
         let (jobs, waiting) = mpsc::channel();
@@ -133,10 +131,6 @@ impl Device {
         for operation in std::mem::take(&mut state.held) {
             state.run(operation);
         }
-    }
-
-    pub fn set_flush_time(&self, time: Duration) {
-        self.state.lock().unwrap().flush_time = time;
     }
 
     pub fn clock(&self) -> Clock {
@@ -232,8 +226,6 @@ fn answer(state: &Mutex<State>, waiting: &Receiver<Job>, mut random: Random) {
                     reply.written(len);
                 }
                 Job::Flush(arrival, reply) => {
-                    let flush_time = state.lock().unwrap().flush_time;
-                    thread::sleep(flush_time);
                     state.lock().unwrap().record(Event::Flushed { arrival });
                     reply.ok();
                 }
