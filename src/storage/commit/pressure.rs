@@ -23,11 +23,13 @@ const SLOW_GROUP_TIME: Duration = Duration::from_millis(4);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pressure {
     window_start: Instant,
-    /// Summed over the groups.
+    /// Summed over the groups, with their waits for a free file.
     busy: Duration,
     groups: u32,
     bytes: u64,
     is_overloaded: bool,
+    /// During a stall: up to when it is counted in `busy`.
+    stalled_until: Option<Instant>,
 }
 
 impl Pressure {
@@ -38,6 +40,7 @@ impl Pressure {
             groups: 0,
             bytes: 0,
             is_overloaded: false,
+            stalled_until: None,
         }
     }
 
@@ -48,7 +51,20 @@ impl Pressure {
         self.advance(now);
     }
 
+    /// During a stall, the next group waits for segments to be flushed. The disk is as busy then as during a write.
+    pub fn set_stalled(&mut self, now: Instant, is_stalled: bool) {
+        self.count_stall(now);
+        self.stalled_until = is_stalled.then_some(now);
+    }
+
+    fn count_stall(&mut self, now: Instant) {
+        if let Some(until) = &mut self.stalled_until {
+            self.busy += now.saturating_duration_since(std::mem::replace(until, now));
+        }
+    }
+
     pub fn advance(&mut self, now: Instant) {
+        self.count_stall(now);
         let elapsed = now.saturating_duration_since(self.window_start);
         let (is_busy, has_bytes) = (self.busy >= elapsed / 2, self.bytes >= WINDOW_BYTES_MIN);
         let ends_early = !self.is_overloaded && elapsed >= WINDOW_MIN && (has_bytes || !is_busy);
@@ -61,6 +77,7 @@ impl Pressure {
         let are_slow = mean_bytes >= SLOW_GROUP_BYTES && self.busy / groups >= SLOW_GROUP_TIME;
         *self = Self {
             is_overloaded: is_busy && has_bytes && (are_large || are_slow),
+            stalled_until: self.stalled_until,
             ..Self::new(now)
         };
     }
@@ -105,6 +122,35 @@ mod tests {
         let pressure = &mut Pressure::new(Instant::now());
         assert!(!after(pressure, 8, 10_000, 10_000), "too little to matter");
         assert!(after(pressure, 48, 10_000, 10_000));
+    }
+
+    #[test]
+    fn a_log_that_mostly_waits_for_its_segments_is_overloaded() {
+        let start = Instant::now();
+        let (mut bursts, mut stalls) = (Pressure::new(start), Pressure::new(start));
+        for nth in 1..=10 {
+            let now = start + Duration::from_millis(nth * 20);
+            stalls.set_stalled(now - Duration::from_millis(20), true);
+            stalls.set_stalled(now - Duration::from_millis(2), false);
+            for pressure in [&mut bursts, &mut stalls] {
+                pressure.note_group(now, 512 << 10, Duration::from_millis(2));
+            }
+        }
+        assert!(stalls.is_overloaded() && !bursts.is_overloaded());
+    }
+
+    #[test]
+    fn a_long_stall_does_not_count_for_the_groups_after_it() {
+        let start = Instant::now();
+        let (mut pressure, end) = (Pressure::new(start), start + 60 * WINDOW_MAX);
+        pressure.set_stalled(start, true);
+        (1..=60).for_each(|nth| pressure.advance(start + nth * WINDOW_MAX));
+        pressure.set_stalled(end, false);
+        for nth in 1..=100 {
+            let now = end + Duration::from_millis(nth * 5);
+            pressure.note_group(now, 48 << 10, Duration::from_millis(1));
+            assert!(!pressure.is_overloaded());
+        }
     }
 
     #[test]

@@ -366,8 +366,15 @@ impl<D: Disk> CommitLog<D> {
                 member.no_room();
             }
             self.start_releasing();
+            self.set_stalled(true);
             freed.await;
+            self.set_stalled(false);
         }
+    }
+
+    fn set_stalled(&self, is_stalled: bool) {
+        let pressure = &mut self.state.borrow_mut().backlog.pressure;
+        pressure.set_stalled(Instant::now(), is_stalled);
     }
 
     pub(super) fn has_room(&self, state: &State<D>, lane: Lane) -> bool {
