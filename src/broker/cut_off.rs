@@ -16,7 +16,7 @@ use super::fetch::Found;
 use crate::base::limits::REDIRECTED_CONNECTIONS_MAX;
 use crate::base::time::monotonic_now;
 use crate::base::{NodeId, TopicId};
-use crate::partition::redirection::Redirection;
+use crate::partition::redirection::{Redirection, successor_at};
 use crate::shard::messages::{PartitionKey, ReadItem};
 use crate::shard::reads::CountedRead;
 
@@ -81,8 +81,8 @@ impl Broker {
     }
 
     /// Where to send the clients of a partition that is cut off: to an in-sync replica that has fallen silent, or else
-    /// to any such broker. `choice` is random, since some of them may be down.
-    pub(super) fn successor(&self, key: PartitionKey, choice: u8) -> Option<NodeId> {
+    /// to any such broker.
+    pub(super) fn successor(&self, key: PartitionKey, now: Duration) -> Option<NodeId> {
         if !self.shard.is_cut_off(key) {
             return None;
         }
@@ -94,8 +94,7 @@ impl Broker {
         if nodes.is_empty() {
             nodes.extend(view.image.brokers().map(|it| it.id).filter(fits));
         }
-        let index = usize::from(choice).checked_rem(nodes.len())?;
-        Some(nodes[index])
+        successor_at(&nodes, now)
     }
 
     /// Names other leaders for the partitions that this connection was refused.
@@ -103,7 +102,7 @@ impl Broker {
         let Some(redirection) = &context.redirection else {
             return;
         };
-        let (choice, now) = (rand::random(), monotonic_now());
+        let now = monotonic_now();
         for topic in topics {
             for partition in &mut topic.partitions {
                 let key = PartitionKey {
@@ -111,7 +110,7 @@ impl Broker {
                     partition: partition.partition_index,
                 };
                 if redirection.borrow_mut().redirects(key, now)
-                    && let Some(node) = self.successor(key, choice)
+                    && let Some(node) = self.successor(key, now)
                 {
                     partition.leader_id = BrokerId(node.0);
                 }

@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code, text};
+use crate::base::time::monotonic_now;
 use crate::cluster::BrokerImage;
 use crate::coordinator::{GroupError, Reply, Request, Text, messages};
 use crate::shard::Shard;
@@ -87,7 +88,7 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
     let topic = broker.internal_topic(topic).await.ok_or(unavailable)?;
     let index = partition_of_group(key, topic.partitions.len());
     // An error would only make the client ask this node again.
-    let successor = broker.successor(topic.key(index), rand::random());
+    let successor = broker.successor(topic.key(index), monotonic_now());
     let leader = successor.or_else(|| Some(topic.partition(index)?.leader));
     let leader = leader.and_then(|node| broker.view().live_broker(node));
     leader.ok_or(unavailable)

@@ -22,6 +22,15 @@ const END_OF_LOG_TIME: Duration = Duration::from_secs(1);
 /// Lookups in a row that are answered. A client that starts needs fewer.
 const LOOKUPS_MAX: u32 = 6;
 
+/// Which of the possible successors to name. Each has its turn, since some may be down, and a turn lasts a second.
+///
+/// The answers to a burst of lookups must agree. If librdkafka is told of leaders A, B and A within a millisecond, it
+/// fetches from B for good. And it reconnects at each change of its coordinator.
+pub(crate) fn successor_at<T: Copy>(candidates: &[T], now: Duration) -> Option<T> {
+    let index = now.as_secs().checked_rem(candidates.len() as u64)?;
+    Some(candidates[index as usize])
+}
+
 /// The state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Redirection {
@@ -91,6 +100,13 @@ mod tests {
             assert!(!connection.redirects(other, ms(at)));
         }
         assert!(!connection.refuses_at_end(ms(8_000)));
+    }
+
+    #[test]
+    fn each_successor_is_named_for_a_second() {
+        let named = [7_000, 7_001, 7_999, 8_000, 9_000].map(|at| successor_at(&[2, 3], ms(at)));
+        assert_eq!(named, [3, 3, 3, 2, 3].map(Some));
+        assert_eq!(successor_at::<i32>(&[], ms(0)), None);
     }
 
     #[test]

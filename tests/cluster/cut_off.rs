@@ -13,7 +13,7 @@ use crate::harness::network::Network;
 use crate::harness::node::{CLIENT_PORT, Node};
 use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
 use crate::support::calls::{self, code};
-use crate::support::{groups, skip};
+use crate::support::{groups, poll, skip};
 
 const DEFAULT_SESSION_TIMEOUT: (&str, &str) = ("broker.session.timeout.ms", "3000");
 /// Below librdkafka's own timeouts, of which the shortest is `request.timeout.ms`, 30 s.
@@ -46,6 +46,29 @@ fn member(node: &Node, group: &str) -> BaseConsumer {
 fn next_value(consumer: &BaseConsumer) -> Option<String> {
     let message = consumer.poll(Duration::ZERO)?.ok()?;
     Some(String::from_utf8_lossy(message.payload()?).into_owned())
+}
+
+/// A member that has its assignment.
+///
+/// librdkafka 2.12 drops its connection to a broker that Metadata no longer lists. If the lookup for its first join was in
+/// flight there, it does not repeat that for minutes. That hits about one new member in fifty on a busy machine.
+fn assigned_member(node: &Node, group: &str, values: &mut Vec<String>) -> BaseConsumer {
+    let mut attempts = (1..=3).map(|attempt| {
+        println!("new member {attempt}");
+        member(node, group)
+    });
+    let assigned = attempts.find(|consumer| {
+        let attempt = || {
+            values.extend(std::iter::from_fn(|| next_value(consumer)));
+            consumer
+                .assignment()
+                .ok()
+                .filter(|it| it.count() > 0)
+                .ok_or(())
+        };
+        poll(Duration::from_secs(15), attempt).is_ok()
+    });
+    assigned.expect("an assignment")
 }
 
 /// Writes until the consumer has a record of this round from each producer.
@@ -97,14 +120,26 @@ fn librdkafka_leaves_a_leader_and_coordinator_that_is_cut_off() {
         assert_eq!(error, code::NOT_LEADER_OR_FOLLOWER);
     }
     assert_eq!(cluster[1].produce("single", -1, 10_000, "kept"), 0);
+    // It names both followers in turn, and each for a second.
+    let (started, mut named) = (Instant::now(), Vec::new());
+    wait_until("both followers to be named", || {
+        let request = FindCoordinatorRequest::default().with_key(calls::text(&group));
+        named.extend((0..8).map(|_| cluster[1].wire().call(3, &request).node_id.0));
+        named.dedup();
+        named.contains(&2) && named.contains(&3)
+    });
+    let turns_max = started.elapsed().as_secs() + 2;
+    assert!(named.len() as u64 <= turns_max, "{named:?}");
 
     // A new member knows only the old leader, and its committed offset is of an epoch that this has never seen.
     drop((producers, consumer));
     let leader = calls::describe_topic(&mut cluster[2].wire(), "t").partitions[0].leader_id;
     assert_eq!(cluster[leader.0].produce("t", -1, 10_000, "last"), 0);
-    let consumer = member(&cluster[1], &group);
+    let mut values = Vec::new();
+    let consumer = assigned_member(&cluster[1], &group, &mut values);
     wait_until("the last record", || {
-        std::iter::from_fn(|| next_value(&consumer)).any(|it| it == "last")
+        values.extend(std::iter::from_fn(|| next_value(&consumer)));
+        values.iter().any(|it| it == "last")
     });
     drop(consumer);
 
