@@ -1,13 +1,18 @@
 """Share consumers drain a topic while nodes are killed, and partitions change their nodes and cores.
 
 The clients fetch ahead, so a poll may return a record that was delivered long before. A delivery after a
-confirmed accept therefore shows as a second confirmed accept, which only the record's holder can get.
+confirmed accept therefore shows as a second confirmed accept, or as a later poll with a higher count.
+
+Locks are the leader's, and end with its epoch. A member learns that only from its next acknowledgement.
+During each fault, one more member holds records and never acknowledges them, so that the fault meets locks.
 """
 
 import contextlib
 import json
 import time
 from collections import defaultdict, namedtuple
+from functools import partial
+from itertools import combinations
 from pathlib import Path
 
 from operations import Client, leader_and_replicas, ringmain, tool, verifiable_producer
@@ -31,7 +36,13 @@ ringmain.placement.interval.ms = 0
 offsets.topic.num.partitions = 1
 """
 
-Acknowledgement = namedtuple("Acknowledgement", "member partition offset count value result polled answered")
+# Longer than most faults take. A lock may be older than the poll that returns its record, by a fetch ahead.
+LOCK_MS, FETCH_AHEAD_MS = 30_000, 5_000
+CONFIRMED = {"ACCEPT", "RENEW"}
+
+Acknowledgement = namedtuple(
+    "Acknowledgement", "member partition offset count value result polled received sent answered"
+)
 
 
 class Member(Client):
@@ -51,9 +62,31 @@ class Member(Client):
 class Run:
     def __init__(self, cluster, kafka, members):
         self.cluster, self.kafka, self.members = cluster, kafka, members
+        self.held = []
+        # Between the faults: the time, and each partition's leader and replicas.
+        self.placements = []
+        self.note_placements()
+
+    def note_placements(self):
+        self.placements.append((time.monotonic_ns(), [self.placement(it) for it in PARTITIONS]))
 
     def history(self):
-        return [it for member in self.members for it in member.acknowledgements()]
+        return self.held + [it for member in self.members for it in member.acknowledgements()]
+
+    @contextlib.contextmanager
+    def idle_member(self):
+        """franz-go takes a record or two, and has them until it is killed."""
+        worker = Queues(self.cluster, self.kafka).worker("franz-go", TOPIC, GROUP, "hold", 1)
+        name, polled = f"idle-{len(self.held)}", time.monotonic_ns()
+        with contextlib.ExitStack() as stack:
+            member = Client(stack, Path(self.cluster.home, name), worker["args"], worker["env"])
+            wait_for(member.lines, f"{name} to get a record")
+            received = time.monotonic_ns()
+            yield
+            assert member.process.poll() is None, f"{name} has ended: {member.path}.log"
+            times = polled, received, *[time.monotonic_ns()] * 2
+        for it in map(str.split, member.lines()):
+            self.held.append(Acknowledgement(name, *map(int, it[:3]), it[3], "HELD", *times))
 
     def wait_for_flow(self, when):
         """Each member and each partition has confirmations from polls that begin after this call."""
@@ -66,6 +99,7 @@ class Run:
             return wanted - {(source, it.result) for it in recent for source in (it.member, it.partition)}
 
         wait_for(lambda: not missing(), lambda: f"records to flow {when}: {missing()}")
+        self.note_placements()
 
     def placement(self, partition):
         return leader_and_replicas(self.cluster, TOPIC, partition)
@@ -125,22 +159,83 @@ class Run:
         return [it["lag"] for it in json.loads(done.stdout)["partitions"]] == [0] * len(PARTITIONS)
 
 
+def has_moved(placements, partition, start, end):
+    """Whether the partition's leader or replicas may have changed between these times."""
+    first = max(at for at, _ in placements if at <= start or at == placements[0][0])
+    last = min(at for at, _ in placements if at >= end)
+    seen = [it[partition] for at, it in placements if first <= at <= last]
+    return any(it != seen[0] for it in seen)
+
+
+def violation(first, second, placements):
+    """Of two deliveries of one record, in the order in which polls returned them."""
+    if first.result == second.result == "ACCEPT":
+        return "accepted twice"
+    if first.result == "ACCEPT" and second.polled > first.answered and second.count > first.count:
+        return "delivered after a confirmed accept"
+    if first.member == second.member:
+        return None
+    overlaps = second.received < first.sent
+    if overlaps and {first.result, second.result} <= CONFIRMED:
+        return "confirmed to two holders"
+    # No member releases a record, and only the idle ones close a connection to a leader that stays.
+    has_left = first.result == "HELD" and not overlaps
+    start = min(first.polled, second.polled)
+    may_have_expired = second.received - start >= (LOCK_MS - FETCH_AHEAD_MS) * 1_000_000
+    if has_left or may_have_expired or has_moved(placements, first.partition, start, second.answered):
+        return None
+    return "held by two members at once"
+
+
+def check_deliveries(history, placements):
+    """Returns how many records changed hands."""
+    records = defaultdict(list)
+    for it in sorted(history, key=lambda it: it.received):
+        records[it.partition, it.offset].append(it)
+    for record in records.values():
+        for first, second in combinations(record, 2):
+            found = violation(first, second, placements)
+            assert found is None, f"{found}: {record}\nplacements: {placements}"
+    return sum(len({it.member for it in record}) > 1 for record in records.values())
+
+
+def check_the_checker():
+    def got(member, count, result, ms):
+        times = ((ms + it) * 1_000_000 for it in (0, 1, 21, 22))
+        return Acknowledgement(member, 0, 0, count, "", result, *times)
+
+    stays, moves = ([(0, [(1, [1, 2])]), (10**11, [(leader, [1, 2])])] for leader in (1, 2))
+    for first, second, later_ms, placements, expected in [
+        ("FAILED-ACCEPT", "ACCEPT", 500, stays, "held by two members at once"),
+        ("FAILED-ACCEPT", "ACCEPT", LOCK_MS, stays, None),
+        ("FAILED-ACCEPT", "ACCEPT", 5, moves, None),
+        ("HELD", "ACCEPT", 5, stays, "held by two members at once"),
+        ("HELD", "ACCEPT", 500, stays, None),
+        ("RENEW", "ACCEPT", 5, moves, "confirmed to two holders"),
+        ("RENEW", "ACCEPT", 500, moves, None),
+        ("ACCEPT", "ACCEPT", LOCK_MS, moves, "accepted twice"),
+        ("ACCEPT", "FAILED-ACCEPT", LOCK_MS, moves, "delivered after a confirmed accept"),
+    ]:
+        found = violation(got("a", 1, first, 0), got("b", 2, second, later_ms), placements)
+        assert found == expected, (first, second, later_ms, placements)
+
+
 def drain_through_faults(cluster, kafka):
+    check_the_checker()
     queues = Queues(cluster, kafka)
     words = ["--create", "--topic", TOPIC, "--replica-assignment", ",".join(ASSIGNMENT)]
     tool(cluster, kafka, "TopicCommand", *words)
     # A fetch that a client drops counts as a delivery, and its locks may have to expire.
-    queues.configure(GROUP, "share.delivery.count.limit=10", "share.record.lock.duration.ms=15000")
+    queues.configure(GROUP, "share.delivery.count.limit=10", f"share.record.lock.duration.ms={LOCK_MS}")
     with contextlib.ExitStack() as stack:
         run = Run(cluster, kafka, [Member(stack, cluster, queues, *it) for it in MEMBERS])
         producer = verifiable_producer(stack, cluster, kafka, TOPIC, 100)
         run.wait_for_flow("at first")
         # The leaders are still on three nodes, so at least two outlive their coordinator.
-        run.kill_leader("__consumer_offsets", 0)
-        run.move_between_cores()
-        run.reassign()
-        for partition in PARTITIONS:
-            run.kill_leader(TOPIC, partition)
+        faults = [partial(run.kill_leader, "__consumer_offsets", 0), run.move_between_cores, run.reassign]
+        for fault in faults + [partial(run.kill_leader, TOPIC, it) for it in PARTITIONS]:
+            with run.idle_member():
+                fault()
 
         assert producer.process.poll() is None, "the producer has ended"
         producer.process.terminate()
@@ -150,7 +245,7 @@ def drain_through_faults(cluster, kafka):
         assert {it[0] for it in produced} == set(PARTITIONS), f"{len(produced)} records were acknowledged"
 
         def missing():
-            """An accept that failed may have taken effect. A record that was only renewed must come again."""
+            """An accept that failed may have taken effect. What was only held or renewed must come again."""
             finished = (it for it in run.history() if it.result.endswith("ACCEPT"))
             return produced - {(it.partition, it.offset, it.value) for it in finished}
 
@@ -158,12 +253,12 @@ def drain_through_faults(cluster, kafka):
         wait_for(run.is_drained, lambda: f"a lag of 0: {queues.offsets(GROUP)}")
         queues.wait_lag(0, GROUP)
         history = run.history()
+        run.note_placements()
 
-    accepts = defaultdict(list)
-    for it in history:
-        if it.result == "ACCEPT":
-            accepts[it.partition, it.offset].append(it)
-    repeated = [it for it in accepts.values() if len(it) > 1]
-    assert not repeated, f"{len(repeated)} records have two confirmed accepts: {repeated[:5]}"
+    changed_hands = check_deliveries(history, run.placements)
+    assert changed_hands >= len(faults), f"only {changed_hands} records changed hands"
     failed = sum(it.result.startswith("FAILED") for it in history)
-    print(f"  share consumers through faults: {len(produced)} records, {failed} failed acknowledgements")
+    print(
+        f"  share consumers through faults: {len(produced)} records, {failed} failed acknowledgements,"
+        f" {changed_hands} records changed hands"
+    )

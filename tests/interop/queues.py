@@ -9,8 +9,9 @@ explicit  does what the value says: RELEASE releases the first delivery and POIS
 hold      acknowledges nothing, and stays connected until its input ends
 
 Two more modes take no DELIVERIES, run until they are killed, and go on after a failed acknowledgement. To
-each line they add ACCEPT or RENEW, with FAILED- before it unless it was confirmed, and when the poll began
-and the result came, in nanoseconds of CLOCK_MONOTONIC. They hold records for 20 ms, so faults meet locks:
+each line they add ACCEPT or RENEW, with FAILED- before it unless it was confirmed, and four times in
+nanoseconds of CLOCK_MONOTONIC: the poll began, it returned, the acknowledgement began, and its result came.
+They hold records for 20 ms, so faults meet locks:
 
 drain     accepts each record
 renew     takes ten records at a time, and renews each before it accepts it. Not librdkafka

@@ -59,7 +59,9 @@ public class ShareWorker {
             long polledAt = System.nanoTime();
             var records = consumer.poll(Duration.ofSeconds(1));
             if (records.isEmpty()) continue;
+            long receivedAt = System.nanoTime();
             Thread.sleep(20);
+            long sentAt = System.nanoTime();
             for (var record : records) {
                 boolean isNew = renews && !renewed.remove(record) && renewed.add(record);
                 consumer.acknowledge(record, isNew ? AcknowledgeType.RENEW : AcknowledgeType.ACCEPT);
@@ -73,7 +75,7 @@ public class ShareWorker {
                 String type = renewed.contains(record) ? "RENEW" : "ACCEPT";
                 System.out.println(record.partition() + " " + record.offset() + " " + record.deliveryCount().orElseThrow()
                     + " " + record.value() + " " + (confirmed.contains(record.partition()) ? "" : "FAILED-") + type
-                    + " " + polledAt + " " + answeredAt);
+                    + " " + polledAt + " " + receivedAt + " " + sentAt + " " + answeredAt);
             }
         }
     }

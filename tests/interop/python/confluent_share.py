@@ -17,7 +17,9 @@ def drain(consumer):
     while True:
         polled_at = time.monotonic_ns()
         messages = consumer.poll(1)
+        received_at = time.monotonic_ns()
         time.sleep(0.02)
+        sent_at = time.monotonic_ns()
         for message in messages:
             assert message.error() is None, message.error()
             consumer.acknowledge(message, AcknowledgeType.ACCEPT)
@@ -29,7 +31,7 @@ def drain(consumer):
         for it in messages:
             delivery = it.partition(), it.offset(), it.delivery_count(), it.value().decode()
             result = "ACCEPT" if it.partition() in confirmed else "FAILED-ACCEPT"
-            print(*delivery, result, polled_at, answered_at, flush=True)
+            print(*delivery, result, polled_at, received_at, sent_at, answered_at, flush=True)
 
 
 bootstrap, topic, group, mode = sys.argv[1:5]

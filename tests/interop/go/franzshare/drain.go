@@ -42,11 +42,13 @@ func drain(options []kgo.Opt, renews bool) {
 	for {
 		polledAt := now()
 		fetches := client.PollFetches(context.Background())
+		receivedAt := now()
 		fetches.EachError(func(_ string, partition int32, err error) { fmt.Fprintln(os.Stderr, "fetch:", partition, err) })
 		time.Sleep(20 * time.Millisecond)
 		for _, status := range statuses {
 			confirmed.Clear()
 			failed.Clear()
+			sentAt := now()
 			fetches.EachRecord(func(record *kgo.Record) { record.Ack(status) })
 			wire.Check(client.FlushAcks(context.Background()))
 			answeredAt := now()
@@ -57,7 +59,7 @@ func drain(options []kgo.Opt, renews bool) {
 					result = "FAILED-" + result
 				}
 				fmt.Println(record.Partition, record.Offset, record.DeliveryCount(), string(record.Value),
-					result, polledAt, answeredAt)
+					result, polledAt, receivedAt, sentAt, answeredAt)
 			}
 		}
 	}
