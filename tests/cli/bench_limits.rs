@@ -369,29 +369,57 @@ fn an_interrupted_measurement_leaves_no_file() {
     assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
 }
 
-/// MB/s of fio's best shape. With a depth of 1, fio ends a write before its fsync, as `bench disk` does at any depth.
-fn fio(file: &Path, direction: &str, options: &str) -> f64 {
+/// The block size in bytes, the depth and the number of jobs.
+type Shape = [u64; 3];
+
+/// MB/s. With a depth of 1, fio ends a write before its fsync, as `bench disk` does at any depth.
+fn fio(file: &Path, direction: &str, options: &str, shape: Shape, runtime_ms: u32) -> f64 {
+    let [size, depth, jobs] = shape;
+    let (options, part) = (options.replace("DEPTH", &depth.to_string()), 2048 / jobs);
+    let found = json_of(&run(&format!(
+        "fio --name=limit --filename={} --size={part}m --offset_increment={part}m --numjobs={jobs} \
+         --ioengine=io_uring --direct=1 --rw={direction} --bs={size} --iodepth={depth} {options} \
+         --time_based --runtime={runtime_ms}ms --group_reporting --output-format=json",
+        file.display()
+    )));
+    number(&found["jobs"][0][direction]["bw_bytes"]) / 1e6
+}
+
+/// The best of seven long jobs, and of the sweep's method with its `finalists`: the fastest two of five short trials. On a
+/// shared disk, those are well above the mean of a long job, in either tool.
+fn best_of_fio(file: &Path, direction: &str, options: &str, finalists: &[Shape]) -> f64 {
     let shapes = [
-        ("128k", 32, 1),
-        ("1m", 16, 1),
-        ("4m", 8, 1),
-        ("1m", 16, 4),
-        ("4m", 4, 4),
-        ("4m", 1, 4),
-        ("16m", 1, 4),
+        [128 << 10, 32, 1],
+        [1 << 20, 16, 1],
+        [4 << 20, 8, 1],
+        [1 << 20, 16, 4],
+        [4 << 20, 4, 4],
+        [4 << 20, 1, 4],
+        [16 << 20, 1, 4],
     ];
-    let rates = shapes.map(|(size, depth, jobs)| {
-        let options = options.replace("DEPTH", &depth.to_string());
-        let part = 2048 / jobs;
-        let found = json_of(&run(&format!(
-            "fio --name=limit --filename={} --size={part}m --offset_increment={part}m --numjobs={jobs} \
-             --ioengine=io_uring --direct=1 --rw={direction} --bs={size} --iodepth={depth} {options} \
-             --time_based --runtime=2 --group_reporting --output-format=json",
-            file.display()
-        )));
-        number(&found["jobs"][0][direction]["bw_bytes"]) / 1e6
+    let long = shapes.map(|shape| fio(file, direction, options, shape, 2000));
+    let short = finalists.iter().map(|shape| {
+        let mut rates = [(); 5].map(|()| fio(file, direction, options, *shape, 333));
+        rates.sort_by(f64::total_cmp);
+        rates[3].midpoint(rates[4])
     });
-    rates.into_iter().fold(0.0, f64::max)
+    short.chain(long).fold(0.0, f64::max)
+}
+
+/// The two fastest shapes of this kind.
+fn finalists(report: &Value, access: &str) -> Vec<Shape> {
+    let trials = report["sweep"].as_array().unwrap().iter();
+    let mut trials: Vec<_> = trials
+        .filter(|it| it["access"] == access && it["huge_pages"] == false)
+        .collect();
+    let rate = |trial: &Value| number(&trial["megabytes_per_second"]);
+    trials.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
+    let shape =
+        |it: &&Value| ["block_bytes", "depth", "writers"].map(|key| it[key].as_u64().unwrap());
+    let mut shapes: Vec<Shape> = trials.iter().map(shape).collect();
+    shapes.dedup();
+    shapes.truncate(2);
+    shapes
 }
 
 #[test]
@@ -417,7 +445,7 @@ fn the_disk_limit_is_within_15_percent_of_the_best_of_fio() {
         let found = ringmain(&format!("{words} {}", dir.path().display()));
         for ((name, direction, options), (ours, theirs)) in kinds.iter().zip(&mut best) {
             *ours = number(&found["limit"][format!("{name}_megabytes_per_second")]).max(*ours);
-            *theirs = fio(&file, direction, options).max(*theirs);
+            *theirs = best_of_fio(&file, direction, options, &finalists(&found, name)).max(*theirs);
             println!("{name}: {ours:.0} MB/s, fio {theirs:.0} MB/s");
         }
         let agrees = |(ours, theirs): &(f64, f64)| (0.85..=1.15).contains(&(ours / theirs));

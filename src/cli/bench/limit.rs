@@ -68,7 +68,8 @@ impl DiskLimit {
         let thirds: Vec<f64> = thirds.collect();
         let (middle, sustained_write) = (thirds[1], thirds[2]);
         let swept = rate(&sweep.durable_write.transfer);
-        let durable_write = swept.max(thirds.iter().sum::<f64>() / 3.0);
+        let long_write = thirds.iter().sum::<f64>() / 3.0;
+        let durable_write = swept.max(long_write);
         let write = rate(&sweep.write.transfer).max(durable_write);
         let short_writes = sweep.windows.iter().chain([&first_write]);
         let burst_write = short_writes.map(rate).fold(write, f64::max);
@@ -80,6 +81,11 @@ impl DiskLimit {
         let unsteady = (low < high * STEADY_SHARE).then(|| {
             format!(
                 "a steady write went from {middle:.0} to {sustained_write:.0} MB/s; measure for longer with `ringmain bench disk --sustain-seconds 60`"
+            )
+        });
+        let peak_only = (!has_burst && long_write < durable_write * STEADY_SHARE).then(|| {
+            format!(
+                "durable writes reached {durable_write:.0} MB/s in the best short trials, but {long_write:.0} MB/s in a long one"
             )
         });
         let huge = rate(&sweep.huge_page_durable_write.transfer);
@@ -99,7 +105,10 @@ impl DiskLimit {
             has_burst,
             huge_page_durable_write: huge,
             huge_page_read: rate(&sweep.huge_page_read.transfer),
-            unsure: unsteady.into_iter().chain(memory_bound).collect(),
+            unsure: [unsteady, peak_only, memory_bound]
+                .into_iter()
+                .flatten()
+                .collect(),
         }
     }
 
@@ -208,6 +217,7 @@ mod tests {
             (900, [900, 900, 300], still_falling, (900.0, 900.0, 300.0, true)),
             (900, [900, 900, 900], one_stall, (900.0, 900.0, 900.0, false)),
             (900, [900, 500, 900], [480; WINDOWS], (900.0, 900.0, 500.0, false)),
+            (900, [900, 900, 900], [600; WINDOWS], (900.0, 900.0, 900.0, true)),
         ];
         for (first, [plain, durable, late], windows, expected) in rows {
             let sweep = Sweep {
