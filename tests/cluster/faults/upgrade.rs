@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Command;
 
 use kafka_protocol::messages::ElectLeadersRequest;
 
@@ -24,6 +25,8 @@ fn clients_lose_nothing_during_a_rolling_upgrade() {
         fs::read(&released).expect(&released) != fs::read(broker_binary()).unwrap(),
         "RINGMAIN_RELEASED_BINARY is the binary under test"
     );
+    let version = Command::new(&released).arg("--version").output().unwrap();
+    let has_share_groups = !String::from_utf8_lossy(&version.stdout).contains(" 0.1.");
     // Leadership moves only when the test says so.
     let steady = [
         ("auto.leader.rebalance.enable", "false"),
@@ -50,7 +53,10 @@ fn clients_lose_nothing_during_a_rolling_upgrade() {
             // An upgraded node takes over from a released one, and the other way round.
             for target in [id, 3] {
                 hand_everything_to(&mut cluster, target, clients);
-                check_share_groups_are_refused(&cluster, id);
+                match has_share_groups {
+                    true => check_share_groups_work(&cluster, &format!("jobs-{id}-{target}")),
+                    false => check_share_groups_are_refused(&cluster, id),
+                }
             }
         }
         spread_leaders(&mut cluster, clients);
@@ -59,11 +65,11 @@ fn clients_lose_nothing_during_a_rolling_upgrade() {
             cluster.create(&format!("step-{id}-via-{via}"), &replicas, &[]);
         }
     }
-    check_share_groups_work(&cluster);
+    check_share_groups_work(&cluster, "jobs");
     check_end_state(&mut cluster, writers, readers);
 }
 
-/// A released node would drop their records.
+/// A node of 32224f7 would drop their records.
 fn check_share_groups_are_refused(cluster: &Cluster, upgraded: i32) {
     let wire = &mut cluster[upgraded].wire();
     let codes = [
@@ -75,11 +81,11 @@ fn check_share_groups_are_refused(cluster: &Cluster, upgraded: i32) {
     assert_eq!(codes, [code::UNSUPPORTED_VERSION; 2]);
 }
 
-fn check_share_groups_work(cluster: &Cluster) {
-    cluster.create("jobs", &[1, 2, 3], &[]);
-    cluster.write("jobs", "job");
-    start_at_zero(cluster, "queue", "jobs");
-    let mut one = member(cluster, "queue", "one", "jobs");
+fn check_share_groups_work(cluster: &Cluster, name: &str) {
+    cluster.create(name, &[1, 2, 3], &[]);
+    cluster.write(name, "job");
+    start_at_zero(cluster, name, name);
+    let mut one = member(cluster, name, "one", name);
     assert_eq!(one.take(1), [(0, 1)]);
     assert_eq!(one.acknowledge(&[(0, 0, ACCEPT)]), 0);
 }
