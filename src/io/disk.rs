@@ -64,9 +64,13 @@ pub trait Disk: Clone + 'static {
     type File: DiskFile;
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Self::File>;
+    /// Opens an existing file whose path no other file ever has, so that all its readers may share one descriptor.
+    async fn open_unique(&self, path: &Path) -> io::Result<Self::File> {
+        self.open(path, OpenMode::Existing).await
+    }
     /// Names (not paths) of the entries of a directory, in no order.
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
-    /// Names and sizes in bytes of the plain files of a directory, in no order.
+    /// Names and sizes in bytes of the plain files of a directory, in no order. Follows symbolic links.
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>>;
     /// How much of the file system that holds `path` is free.
     async fn space(&self, path: &Path) -> io::Result<Space>;
@@ -119,6 +123,23 @@ pub trait Disk: Clone + 'static {
     async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         work()
     }
+}
+
+/// [`Disk::list_files`] of a real directory. Blocks.
+pub(super) fn list_plain_files(path: &Path) -> io::Result<Vec<(String, u64)>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        match std::fs::metadata(entry.path()) {
+            Ok(metadata) if metadata.is_file() => {
+                let name = entry.file_name().to_string_lossy().into_owned();
+                files.push((name, metadata.len()));
+            }
+            // Not found: a link without a target, or a file that was just removed.
+            other => is_gone(other.map(drop))?,
+        }
+    }
+    Ok(files)
 }
 
 /// What is not there need not be removed.
@@ -181,6 +202,7 @@ pub trait DiskFile: 'static {
     /// Sets the size.
     async fn truncate(&self, len: u64) -> io::Result<()>;
     async fn size(&self) -> io::Result<u64>;
+    /// Fails with [`io::ErrorKind::ResourceBusy`] while as many other files are shared as the process can afford.
     fn share(&self) -> io::Result<Self::Shared>;
     /// What the kernel can splice the file from; nothing where it cannot.
     fn splice_source(shared: &Self::Shared) -> Option<SpliceSource>;

@@ -22,6 +22,17 @@ pub(crate) fn control_connections_max(limit: Option<u64>) -> usize {
     share.min(limit / 4)
 }
 
+/// The process's soft limit; `None` for "unlimited".
+pub(crate) fn process_limit() -> Option<u64> {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current
+}
+
+/// The segments and backlog files that responses may hold open: a quarter of what the limit allows for segments.
+pub(crate) fn shared_files_max(limit: Option<u64>) -> usize {
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+    limit.unwrap_or(usize::MAX) / 24
+}
+
 /// How many may be open, by kind. The rest of the process's descriptors is for commit logs, rings, pipes, and
 /// partitions that are being opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +42,11 @@ pub struct OpenFiles {
 }
 
 impl OpenFiles {
+    /// The segments that the cores' caches keep open, beside those of responses.
+    pub(crate) fn cached_segments_max(&self) -> usize {
+        self.segments_max.min(3 * shared_files_max(process_limit()))
+    }
+
     /// Shares out the process's limit, `None` for "unlimited".
     pub fn share_out(limit: Option<u64>, core_count: usize) -> Self {
         // Reserving the minimum too would leave a process with a low limit no room for clients.

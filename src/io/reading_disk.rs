@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::disk::{Disk, DiskFile, OpenMode, Space};
+use super::disk::{Disk, DiskFile, OpenMode, Space, list_plain_files};
 use super::splice::SpliceSource;
 
 /// Every change is refused as on a read-only file system; flushes have nothing to do.
@@ -41,15 +41,7 @@ impl Disk for ReadingDisk {
     }
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
-        let mut files = Vec::new();
-        for entry in std::fs::read_dir(path)? {
-            let entry = entry?;
-            let metadata = entry.metadata()?;
-            if let (Ok(name), true) = (entry.file_name().into_string(), metadata.is_file()) {
-                files.push((name, metadata.len()));
-            }
-        }
-        Ok(files)
+        list_plain_files(path)
     }
 
     async fn space(&self, _: &Path) -> io::Result<Space> {

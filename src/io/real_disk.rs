@@ -14,17 +14,19 @@ use std::time::{Duration, UNIX_EPOCH};
 use rustix::fs::OFlags;
 
 use super::device::{self, Descriptor, Device, Kind, Ticket};
-use super::disk::{Disk, OpenMode, Space, is_gone};
+use super::disk::{Disk, OpenMode, Space, is_gone, list_plain_files};
 use super::workers::{self, Lane};
 use super::{executor, ring};
 use crate::base::TimestampMs;
 pub(crate) use file::check_direct_io;
-pub use file::{RealBuffer, RealBytes, RealFile, RealShared};
+pub use file::{RealBuffer, RealBytes, RealFile};
 pub(super) use removed::FreeSpaceThread;
 use removed::Removed;
+pub use shared::RealShared;
 
 mod file;
 mod removed;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -96,6 +98,10 @@ impl Disk for RealDisk {
         RealFile::open(self, path, mode).await
     }
 
+    async fn open_unique(&self, path: &Path) -> io::Result<RealFile> {
+        RealFile::open_unique(self, path).await
+    }
+
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let path = path.to_owned();
         self.blocking(Kind::Lookup, move || {
@@ -110,18 +116,7 @@ impl Disk for RealDisk {
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
         let path = path.to_owned();
         self.blocking(Kind::Lookup, move || {
-            let mut files = Vec::new();
-            for entry in std::fs::read_dir(&path).map_err(|error| with_path(&path, error))? {
-                let entry = entry?;
-                let metadata = entry.metadata()?;
-                if metadata.is_file() {
-                    files.push((
-                        entry.file_name().to_string_lossy().into_owned(),
-                        metadata.len(),
-                    ));
-                }
-            }
-            Ok(files)
+            list_plain_files(&path).map_err(|error| with_path(&path, error))
         })
         .await
     }

@@ -5,13 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustix::net::RecvFlags;
-use rustix::process::{Resource, getrlimit};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
 use super::admission::{Admission, Eviction, Ticket};
-use crate::io::open_files::control_connections_max;
+use crate::io::open_files::{control_connections_max, process_limit};
 use crate::io::socket::LISTEN_BACKLOG;
 
 pub(crate) struct Incoming {
@@ -26,7 +25,7 @@ impl Incoming {
         // The standard library's backlog is short, and a client that overflows it retries only after a second. The
         // listener works with that one too.
         let _ = rustix::net::listen(&listener, LISTEN_BACKLOG);
-        let capacity = control_connections_max(getrlimit(Resource::Nofile).current);
+        let capacity = control_connections_max(process_limit());
         Self {
             listener,
             admission: Admission::new(name, capacity),

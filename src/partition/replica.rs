@@ -45,6 +45,7 @@ use crate::io::disk::{Disk, DiskFile, Extent};
 use crate::storage::commit::format::Entry;
 use crate::storage::log::Expiry;
 use crate::storage::log_manager::salvage;
+use crate::storage::lost;
 use crate::storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
     place_partition_metadata,
@@ -178,7 +179,7 @@ impl<D: Disk> Partition<D> {
         was_mirror: bool,
     ) -> Result<Self, String> {
         let disk = &core.disk;
-        let epochs = prepare_folder(disk, &setup).await?;
+        let epochs = prepare_folder(core, &setup).await?;
         let has_epochs = epochs.is_some();
         let replayed = Replayed::new(epochs.unwrap_or_default(), setup.now).within(bound);
         let replayed = Rc::new(RefCell::new(replayed.of_mirror(was_mirror)));
@@ -664,10 +665,10 @@ async fn bytes_of<D: Disk>(extents: Vec<Extent<SharedFile<D>>>) -> std::io::Resu
 
 /// Makes the folder, or reads what it says of itself.
 async fn prepare_folder<D: Disk>(
-    disk: &D,
+    core: &CoreStorage<D>,
     setup: &PartitionSetup,
 ) -> Result<Option<LeaderEpochs>, String> {
-    let dir = &setup.dir;
+    let (disk, dir) = (&core.disk, &setup.dir);
     let cannot =
         |what: &str, error: std::io::Error| format!("cannot {what} {}: {error}", dir.display());
     let names = [
@@ -684,7 +685,8 @@ async fn prepare_folder<D: Disk>(
     });
     let mut next_text = || texts.next().transpose().map(Option::flatten);
     let (metadata, epochs) = (next_text()?, next_text()?);
-    if next_text()?.is_some() {
+    // Recovery judges one that lists files.
+    if next_text()?.is_some_and(|it| it.is_empty()) {
         return Err(salvage::offline_reason(dir));
     }
     match metadata {
@@ -699,6 +701,8 @@ async fn prepare_folder<D: Disk>(
             }
         }
         None => {
+            let (key, checkpoint) = (setup.identity.key(), setup.checkpoint.as_ref());
+            lost::require_folder(core, dir, key, checkpoint, &setup.logged).await?;
             disk.create_dir_all(dir)
                 .await
                 .map_err(|error| cannot("make", error))?;
@@ -712,7 +716,7 @@ async fn prepare_folder<D: Disk>(
         finish_pending(disk, dir)
             .await
             .map_err(|error| cannot("finish the truncation of", error))?;
-        return Box::pin(prepare_folder(disk, setup)).await;
+        return Box::pin(prepare_folder(core, setup)).await;
     }
     match epochs.map(|text| LeaderEpochs::decode(&text)) {
         Some(Ok(epochs)) => Ok(Some(epochs)),

@@ -278,7 +278,8 @@ impl Shards {
                 addresses: addresses.clone(),
                 inbox,
                 listeners,
-                open_segments_max: (setup.open_files.segments_max / addresses.len()).max(1),
+                open_segments_max: (setup.open_files.cached_segments_max() / addresses.len())
+                    .max(1),
                 places: places.clone(),
                 compaction_share: Arc::clone(&compaction_share),
                 metrics,

@@ -19,24 +19,30 @@
 //! - A segment gives up a span only when the bytes are fsynced in its file, or durably deleted.
 //! - A file is removed when it has no users. A span that is dropped without a [release](Backlog::release) keeps its file
 //!   until the next startup.
+//! - No log opens with a hole that no span fills ([`missing`]), and no run is released for being [`unclaimed`].
 
 mod files;
+pub(crate) mod missing;
 mod reading;
 pub(crate) mod segment;
 mod slack;
 pub(crate) mod startup;
 pub(crate) mod table;
+mod unclaimed;
 pub(crate) mod write_back;
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::base::TimestampMs;
+use crate::storage::inventory::{InventoryEntry, RequiredFile};
 pub(crate) use files::CoreBacklog;
+use missing::Mismatches;
 use table::Table;
+use unclaimed::Unclaimed;
 
 /// The folder of the backlog files in a data directory.
 pub(crate) const BACKLOG_DIR: &str = "backlog";
@@ -104,6 +110,9 @@ pub struct BacklogFile {
     /// Spans, reads, and whoever writes or seals it.
     users: AtomicUsize,
     has_expired_runs: AtomicBool,
+    is_pinned: AtomicBool,
+    /// Set before the inventory gets it.
+    entry: OnceLock<InventoryEntry>,
     table: Mutex<Table>,
 }
 
@@ -115,12 +124,31 @@ impl BacklogFile {
             size_bytes: AtomicU64::new(size_bytes),
             users: AtomicUsize::new(1),
             has_expired_runs: AtomicBool::new(false),
+            is_pinned: AtomicBool::new(false),
+            entry: OnceLock::new(),
             table: Mutex::new(table),
         })
     }
 
     fn name(&self) -> String {
         format!("{:020}-{:016x}.log", self.number, self.id)
+    }
+
+    /// Gives the file its entry, which the caller adds to the inventory.
+    fn list(&self, generation: u64, size_bytes: u64) -> InventoryEntry {
+        let file = RequiredFile::Backlog {
+            number: self.number,
+            id: self.id,
+            size_bytes,
+        };
+        *self
+            .entry
+            .get_or_init(|| InventoryEntry { generation, file })
+    }
+
+    /// Whether [`unclaimed`] runs keep it, whatever is written back.
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.is_pinned.load(Ordering::Relaxed)
     }
 
     /// The number and the id.
@@ -181,10 +209,8 @@ struct State {
     files: u64,
     /// The numbers of the files that have users.
     in_use: BTreeSet<u64>,
-    /// What startup found and no log has claimed, in the order of position.
-    found: HashMap<MarkerId, Vec<Span>>,
-    /// The folders of the logs that were opened while spans were unclaimed.
-    opened: HashSet<PathBuf>,
+    unclaimed: Unclaimed,
+    mismatches: Mismatches,
     /// Full files without a run table on disk. The list is a user of each.
     unsealed: Vec<Arc<BacklogFile>>,
     unused: Vec<Arc<BacklogFile>>,
@@ -290,9 +316,11 @@ impl Backlog {
         }
     }
 
-    /// The number of the oldest file that has users.
+    /// The number of the oldest file that has users and is not pinned.
     pub fn oldest_in_use(&self) -> Option<u64> {
-        self.state().in_use.first().copied()
+        let state = self.state();
+        let mut in_use = state.in_use.iter().copied();
+        in_use.find(|number| !state.unclaimed.pinned.contains_key(number))
     }
 
     pub fn due_through(&self) -> u64 {
@@ -312,23 +340,6 @@ impl Backlog {
                 self.due_through.fetch_max(file.number, Ordering::Relaxed);
             }
             expiring.pop_front();
-        }
-    }
-
-    /// The spans that startup found for a marker. They stay the backlog's until they are claimed.
-    pub fn found(&self, id: MarkerId) -> Vec<Span> {
-        self.state().found.get(&id).cloned().unwrap_or_default()
-    }
-
-    pub fn claim(&self, id: MarkerId) -> Vec<Span> {
-        self.state().found.remove(&id).unwrap_or_default()
-    }
-
-    /// The log in this folder has claimed what it needs.
-    pub fn note_opened(&self, dir: &Path) {
-        let mut state = self.state();
-        if !state.found.is_empty() {
-            state.opened.insert(dir.to_owned());
         }
     }
 }

@@ -30,6 +30,11 @@ pub(crate) fn is_ambiguous(dir: &Path) -> bool {
     shard_of(dir).is_some_and(|shard| !dir.ends_with(folder_name(shard)))
 }
 
+/// Whether only a core's folder can have the name.
+pub(crate) fn is_core_only(dir: &Path) -> bool {
+    shard_of(dir).is_some() && !is_ambiguous(dir)
+}
+
 /// What a folder with an ambiguous name holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Contents {

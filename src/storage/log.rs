@@ -77,7 +77,7 @@ use super::partition_files::CompactionMark;
 use super::tail::{TailBatch, TailCache};
 use super::waiters::Waiters;
 use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::{Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::base::{Offset, PartitionIndex, PartitionKey, TimestampMs, TopicId};
 use crate::io::disk::{Disk, Spawn};
 use crate::io::local::Semaphore;
 use crate::observability::snapshot::DiskWrites;
@@ -346,6 +346,15 @@ pub struct LogIdentity {
     pub partition: PartitionIndex,
     /// Greater with each run of the process and each move of the partition.
     pub ownership: u64,
+}
+
+impl LogIdentity {
+    pub(crate) fn key(&self) -> PartitionKey {
+        PartitionKey {
+            topic_id: self.topic_id,
+            partition: self.partition,
+        }
+    }
 }
 
 /// What a log is opened with.

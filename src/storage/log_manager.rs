@@ -4,6 +4,7 @@
 //! Absent: topics and their settings, and the messages between cores. The caller says which logs exist, and makes
 //! the cores wait for each other where [`startup`] requires it.
 
+mod awaited;
 mod checkpoints;
 pub(crate) mod damaged;
 mod failure;
@@ -25,6 +26,7 @@ use tracing::warn;
 use super::backlog::BacklogSetup;
 use super::checkpoint::{self, CheckpointEntry};
 use super::commit::format::{Entry, EntryKind, EntryPlace, FileHeader};
+use super::inventory::{self, InventoryEntry, RequiredFile};
 use super::truncation::{tag_ownership, untag_checkpoint};
 use super::{CoreStorage, DerivedState, Log, LogIdentity, PartitionCheckpoint};
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
@@ -96,6 +98,8 @@ pub(crate) struct LogManager<D: Disk, L> {
     unassigned: RefCell<KeyMap<FormerLog>>,
     checkpoints: Checkpoints,
     write_back: write_back::WriteBack,
+    /// Since unclaimed runs were last looked at.
+    ticks_since_release: Cell<u32>,
     has_failed: Cell<bool>,
 }
 
@@ -110,6 +114,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             unassigned: RefCell::default(),
             checkpoints: Checkpoints::new(),
             write_back: Default::default(),
+            ticks_since_release: Cell::new(0),
             has_failed: Cell::new(false),
         })
     }
@@ -142,6 +147,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Takes a log out of later checkpoints. The caller retires it.
     pub fn remove(&self, key: PartitionKey) -> Option<Slot<L>> {
+        self.set_awaited(key, false);
         self.slots.borrow_mut().remove(&key)
     }
 
@@ -156,7 +162,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Gives up a log that was just [taken apart](Log::take_apart) for another core.
     pub fn depart(&self, key: PartitionKey) {
-        if let Some(Slot::Online(owner)) = self.remove(key) {
+        let slot = self.slots.borrow_mut().remove(&key);
+        if let Some(Slot::Online(owner)) = slot {
             let log = owner.log();
             let entry = entry(key, moves_of(log), log.last_checkpoint());
             self.departed.borrow_mut().insert(key, entry);
@@ -203,6 +210,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
         self.storage.tick(now);
         self.tick_backlog(now);
+        self.tick_awaited();
         if let Some(commit_log) = self.storage.commit_log() {
             commit_log.retry();
         }
@@ -248,6 +256,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             commit_log
                 .close(&self.core_dir(), self.file_header(1))
                 .await?;
+            let closed = [self.inventory_entry()];
+            inventory::remove(&self.storage.disk, &self.setup.data_dir, &closed).await?;
             self.storage.backlog.keep_up().await;
         }
         Ok(unclosed)
@@ -283,6 +293,13 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     fn core_dir(&self) -> PathBuf {
         checkpoint::core_dir(&self.setup.data_dir, self.setup.shard)
+    }
+
+    fn inventory_entry(&self) -> InventoryEntry {
+        InventoryEntry {
+            generation: self.setup.generation,
+            file: RequiredFile::CommitLog(self.setup.shard),
+        }
     }
 
     fn file_header(&self, runs_later: u64) -> FileHeader {

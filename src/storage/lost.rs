@@ -1,27 +1,33 @@
-//! A replica whose folder was taken away while the broker was down. It begins again, empty, with the file `lost`
-//! in its folder until the controller has been told: it must not be elected before it is refilled.
+//! A replica whose folder was taken away while the broker was down. A sole replica stays offline. One of several begins
+//! again, empty, with the file `lost` in its folder until the controller has been told: it must not be elected before it
+//! is refilled. Either way its commit log entries wait in a [`spill_folder`], in case the folder is put back.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::PartitionCheckpoint;
 use super::commit::format::{Entry, EntryKind};
-use super::names::{FileKind, file_name, folder_aside};
+use super::commit::kept::keep_logged;
+use super::names::{
+    FileKind, file_name, folder_aside, key_aside, parse_key_aside, parse_partition_folder,
+};
 use super::partition_files::{PARTITION_METADATA, encode_partition_metadata};
 use super::truncation::{TRUNCATION, Truncation, count_of, untag_checkpoint};
-use crate::base::{Offset, TopicId};
+use super::{CoreStorage, PartitionCheckpoint};
+use crate::base::{Offset, PartitionKey, TopicId};
 use crate::io::disk::Disk;
 
+const SPILL_SUFFIX: &str = "-missing";
 const LOST: &str = "lost";
 
 /// Whether the replica in `dir` is lost. Replaces the folder if it is missing and had records.
 pub(crate) async fn detect<D: Disk>(
-    disk: &D,
+    core: &CoreStorage<D>,
     dir: &Path,
-    topic_id: TopicId,
+    key: PartitionKey,
     checkpoint: Option<&PartitionCheckpoint>,
     logged: &[Entry],
 ) -> io::Result<bool> {
+    let disk = &core.disk;
     match disk.list_dir(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         names => return Ok(names?.iter().any(|name| name == LOST)),
@@ -31,11 +37,67 @@ pub(crate) async fn detect<D: Disk>(
         .chain(checkpoint.map(|it| untag_checkpoint(it.clone()).0))
         .max()
         .unwrap_or(0);
-    if truncations == 0 && is_all_logged(checkpoint, logged) {
+    if truncations == 0 && is_all_logged(checkpoint, logged) && !has_runs(core, key) {
         return Ok(false);
     }
-    create_empty(disk, dir, topic_id, truncations, Some(LOST)).await?;
+    let spill = spill_folder(dir, key);
+    disk.create_dir_all(&spill).await?;
+    keep_logged(disk, &spill, logged).await?;
+    create_empty(disk, dir, key.topic_id, truncations, Some(LOST)).await?;
     Ok(true)
+}
+
+/// Due before a log's folder is created: a new one would be in the way of the one that the operator puts back.
+///
+/// # Errors
+/// The folder is missing, and had segments.
+pub(crate) async fn require_folder<D: Disk>(
+    core: &CoreStorage<D>,
+    dir: &Path,
+    key: PartitionKey,
+    checkpoint: Option<&PartitionCheckpoint>,
+    logged: &[Entry],
+) -> Result<(), String> {
+    let is_first = |it: &Entry| (it.place.segment_base, it.place.position) == (Offset::ZERO, 0);
+    let had_segments = checkpoint
+        .is_some_and(|it| it.flushed_offset > it.log_start || it.position.0 > 0)
+        || logged
+            .iter()
+            .any(|it| matches!(it.kind, EntryKind::Reference(_)))
+        || !(logged.is_empty() || logged.iter().any(is_first))
+        || has_runs(core, key);
+    if !had_segments || !is_missing(&core.disk, dir).await {
+        return Ok(());
+    }
+    Err(format!(
+        "{} is missing, and had acknowledged records. Stop the node and put it back, or delete the topic to give them up",
+        dir.display()
+    ))
+}
+
+pub(super) async fn is_missing<D: Disk>(disk: &D, dir: &Path) -> bool {
+    (disk.list_dir(dir).await).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
+fn has_runs<D: Disk>(core: &CoreStorage<D>, key: PartitionKey) -> bool {
+    (core.backlog.node()).is_some_and(|node| !node.markers_of(key).is_empty())
+}
+
+/// `TOPIC.TOPIC_ID.PARTITION-missing` beside the partition's folder `dir`. Startup reads it with the commit logs.
+pub(super) fn spill_folder(dir: &Path, key: PartitionKey) -> PathBuf {
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    let topic = parse_partition_folder(&name).map_or("", |(topic, _)| topic);
+    dir.with_file_name(key_aside(topic, key, SPILL_SUFFIX))
+}
+
+pub(crate) async fn spill_folders<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+) -> io::Result<Vec<(PartitionKey, PathBuf)>> {
+    let names = disk.list_dir(data_dir).await?.into_iter();
+    let folders =
+        names.filter_map(|it| Some((parse_key_aside(&it, SPILL_SUFFIX)?, data_dir.join(it))));
+    Ok(folders.collect())
 }
 
 /// Creates the folder of a replica whose former folder had so many truncations, with the empty file `marker`. As after

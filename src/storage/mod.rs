@@ -23,6 +23,7 @@ pub mod error;
 pub(crate) mod framing;
 pub(crate) mod high_watermarks;
 pub mod index;
+pub(crate) mod inventory;
 pub mod log;
 pub(crate) mod log_manager;
 pub(crate) mod lost;

@@ -22,6 +22,7 @@ use bytes::{Buf, BufMut};
 
 use super::PartitionCheckpoint;
 use super::backlog::segment::parse_marker_name;
+use super::commit::format::Entry;
 use super::framing::{frame, unframe};
 use super::names::{FileKind, file_name, parse_file_name};
 use crate::base::{FilePosition, Offset};
@@ -134,6 +135,52 @@ impl Truncation {
                 | FileKind::OffsetIndex
                 | FileKind::TimeIndex => !(self.kept_from..=self.last_base).contains(&offset),
             })
+    }
+}
+
+/// How a log's checkpoint and commit log entries apply to its folder. They know of more truncations than the folder if
+/// its file `truncation` is missing, or if it was put back after an empty one had [replaced](super::lost) it.
+pub(super) struct Fencing {
+    /// Without its tag.
+    pub checkpoint: Option<PartitionCheckpoint>,
+    /// Entries with a lower count are ignored.
+    pub entries_from: u32,
+    /// The log's count from now on.
+    pub count: u32,
+    pub is_folder_behind: bool,
+}
+
+impl Fencing {
+    pub fn new(
+        last: Option<Truncation>,
+        saved: Option<PartitionCheckpoint>,
+        logged: &[Entry],
+        first_base: Option<Offset>,
+    ) -> io::Result<Self> {
+        let own = last.map_or(0, |it| it.count);
+        let untagged = saved.clone().map(untag_checkpoint);
+        let count = untagged.as_ref().map_or(own, |it| own.max(it.0));
+        let logged = logged.iter().map(|it| count_of(it.place.ownership)).max();
+        if logged > Some(count) {
+            let text = format!(
+                "the commit log knows of a truncation that this folder lacks. Put its file `{TRUNCATION}` back, unless another replica can lead"
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        let is_empty = saved
+            .as_ref()
+            .is_some_and(|it| it.durable_offset == Offset::ZERO);
+        let is_put_back = count > own && is_empty && logged <= Some(own);
+        let checkpoint = match last {
+            Some(last) => Some(last.checkpoint(saved.filter(|_| !is_put_back), first_base)),
+            None => untagged.filter(|_| !is_put_back).map(|it| it.1),
+        };
+        Ok(Self {
+            checkpoint,
+            entries_from: if is_put_back { own } else { count },
+            count,
+            is_folder_behind: count > own,
+        })
     }
 }
 

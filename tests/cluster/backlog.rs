@@ -1,15 +1,17 @@
 //! Replication of records that are only in a leader's backlog.
 
+use std::fs;
+
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 
 use crate::harness::{Cluster, wait_equal, wait_until};
-use crate::support::backlog::{Load, RUN_BYTES};
+use crate::support::backlog::{Load, RUN_BYTES, backlog_files};
 use crate::support::calls::{self, LATEST};
 
-#[test]
-fn a_follower_catches_up_from_the_backlog_of_its_leader() {
-    let mut cluster = Cluster::start(&[("ringmain.tail.cache.bytes", "0")]);
+/// Node 2 leads `t`, and has the only replicas of the load's topic.
+fn start() -> (Cluster, Load) {
+    let cluster = Cluster::start(&[("ringmain.tail.cache.bytes", "0")]);
     cluster.create("t", &[2, 1, 3], &[]);
     let mut request = calls::create_topics(Load::TOPIC, -1, &[("min.insync.replicas", "1")]);
     let on_leader = |index| {
@@ -26,15 +28,47 @@ fn a_follower_catches_up_from_the_backlog_of_its_leader() {
             calls::list_offsets(&mut wire, Load::TOPIC, index, LATEST).error_code == 0
         });
     }
+    let load = Load::connect(wire, &cluster[2].data_dir);
+    (cluster, load)
+}
 
-    cluster[3].pause();
-    let mut load = Load::connect(wire, &cluster[2].data_dir);
+fn defer(cluster: &Cluster, load: &mut Load) -> Vec<String> {
     let mut values = Vec::new();
     load.defer(&["t-0"], || {
         let value = format!("{:08}", values.len()).repeat(RUN_BYTES / 8);
         assert_eq!(cluster[2].produce("t", 1, 10_000, &value), 0);
         values.push(value);
     });
+    values
+}
+
+#[test]
+fn a_replica_that_lacks_its_backlog_files_is_rebuilt_before_it_rejoins() {
+    let (mut cluster, mut load) = start();
+    let values = defer(&cluster, &mut load);
+    wait_equal("the high watermark", values.len() as i64, || {
+        cluster.offset("t", LATEST)
+    });
+    cluster[2].stop();
+    let has_value = |text: &str| values[1..].iter().rev().any(|it| text.contains(&it[..64]));
+    for path in backlog_files(&cluster[2].data_dir) {
+        if has_value(&String::from_utf8_lossy(&fs::read(&path).unwrap())) {
+            fs::remove_file(path).unwrap();
+        }
+    }
+    cluster.revive();
+    cluster[2].wait_log(&["a partition is offline", "t-0", "missing or shortened"]);
+    cluster[2].wait_log(&["a rebuilt replica is in sync"]);
+    cluster[1].stop();
+    cluster.wait_state("t", 2, &[2, 3]);
+    assert!(cluster.read("t") == values);
+}
+
+#[test]
+fn a_follower_catches_up_from_the_backlog_of_its_leader() {
+    let (mut cluster, mut load) = start();
+    cluster[3].pause();
+    let values = defer(&cluster, &mut load);
     cluster.revive();
     wait_equal("the high watermark", values.len() as i64, || {
         cluster.offset("t", LATEST)

@@ -24,13 +24,13 @@ ringmain.placement.interval.ms = 0
 transaction.state.log.num.partitions = 1
 ";
 
-fn start(config: &str) -> Option<Broker> {
+pub fn start(config: &str) -> Option<Broker> {
     let settings = Settings::default().config(&format!("{CONFIG}{config}"));
     (!lacks_own_process(&skip::current_test())).then(|| settings.start())
 }
 
 /// The topic `known`, with records of both partitions in the backlog.
-fn defer_known(broker: &Broker, load: &mut Load) -> Model {
+pub fn defer_known(broker: &Broker, load: &mut Load) -> Model {
     let mut wire = broker.wire();
     let mut topic = KnownTopic::create(&mut wire, "known", 2, || 0);
     load.defer(&["known-0", "known-1"], || {
@@ -58,14 +58,14 @@ fn log(words: &str, path: &Path) -> Ended {
 }
 
 #[track_caller]
-fn json(words: &str, path: &Path) -> Value {
+pub fn json(words: &str, path: &Path) -> Value {
     let ended = log(&format!("{words} --json"), path);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     serde_json::from_str(&ended.stdout).unwrap()
 }
 
 #[track_caller]
-fn assert_fails(words: &str, path: &Path, reason: &str) {
+pub fn assert_fails(words: &str, path: &Path, reason: &str) {
     let ended = log(words, path);
     assert_eq!(ended.code, Some(1), "{words}: {ended:?}");
     let said = ended.stderr + &ended.stdout;
@@ -73,7 +73,7 @@ fn assert_fails(words: &str, path: &Path, reason: &str) {
 }
 
 /// The backlog files with records of `known-0`, and where the first one is in each.
-fn files_with_known(data: &Path) -> Vec<(PathBuf, u64)> {
+pub fn files_with_known(data: &Path) -> Vec<(PathBuf, u64)> {
     let find = |path: PathBuf| {
         let bytes = fs::read(&path).ok()?;
         let at = String::from_utf8_lossy(&bytes)

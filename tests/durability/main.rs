@@ -10,10 +10,12 @@ mod power;
 
 mod backlog;
 mod crash;
+mod descriptors;
 mod dir_moves;
 mod disk_full;
 mod folder_names;
 mod log_dirs;
+mod missing;
 mod power_cut;
 mod upgrade;
 mod verify;

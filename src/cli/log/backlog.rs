@@ -14,7 +14,8 @@ use crate::io::reading_disk::{ReadingDisk, ReadingFile};
 use crate::storage::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
 use crate::storage::backlog::startup::BacklogReader;
 use crate::storage::backlog::write_back::segments_with_runs;
-use crate::storage::backlog::{BACKLOG_DIR, CoreBacklog};
+use crate::storage::backlog::{BACKLOG_DIR, Backlog, CoreBacklog};
+use crate::storage::checkpoint;
 use crate::storage::commit::ReplayError;
 use crate::storage::log::scan::Scanner;
 use crate::storage::names::{FileKind, parse_file_name};
@@ -38,11 +39,17 @@ impl BacklogView {
     /// Has whatever could be read, also after an error.
     pub fn read(data_dir: &Path) -> (Self, Result<(), Arc<ReplayError>>) {
         let reader = BacklogReader::new(data_dir, 1);
-        let result = block_on(reader.read(&ReadingDisk, ShardId(0)));
+        let checkpoints = block_on(checkpoint::read_all(&ReadingDisk, data_dir));
+        let generation = checkpoints.map_or(0, |it| it.generation);
+        let result = block_on(reader.read(&ReadingDisk, ShardId(0), generation));
         let core = CoreBacklog::new(ReadingDisk);
         core.attach(reader.backlog());
         let dir = data_dir.join(BACKLOG_DIR);
         (Self { dir, core }, result)
+    }
+
+    pub fn node(&self) -> Option<&Backlog> {
+        self.core.node()
     }
 
     pub fn folder(&self, folder: &Path) -> io::Result<FolderView> {
@@ -116,8 +123,7 @@ impl SegmentView {
     }
 
     pub fn bytes_in_backlog(&self) -> u64 {
-        let spans = self.runs.spans.borrow();
-        spans.iter().map(|it| u64::from(it.end - it.start)).sum()
+        self.runs.bytes()
     }
 
     /// Whether the backlog has bytes at or after `position`, so that the segment cannot end there.

@@ -7,6 +7,7 @@
 //! Reading order: [`folder`] (one partition), [`promise`] (what was acknowledged of it), [`report`].
 
 mod folder;
+mod missing;
 mod node_dirs;
 mod promise;
 mod report;
@@ -200,8 +201,12 @@ impl Verification {
         let mut promises = self.promises(dir);
         self.read_backlog(dir);
         let mut folders = partition_folders(dir)?;
-        if self.is_only_marked {
-            folders.retain(|(folder, ..)| !markers(folder).is_ok_and(|it| it.is_empty()));
+        let unmarked = self.missing_from_backlog(dir, &folders, &promises, image.as_ref())?;
+        let is_only_marked = self.is_only_marked;
+        if is_only_marked {
+            folders.retain(|(it, ..)| {
+                unmarked.contains(it) || !markers(it).is_ok_and(|it| it.is_empty())
+            });
         }
         self.bar.set_length(log_bytes(&folders));
         for (folder, topic, index) in folders {
@@ -216,9 +221,10 @@ impl Verification {
             }
             let promise = topic_id.and_then(|id| promises.of.remove(&(id, index)));
             let promise = promise.unwrap_or_else(|| Promise::none(promises.are_whole));
+            self.is_only_marked = is_only_marked && !unmarked.contains(&folder);
             self.partition(&folder, Some(promise))?;
         }
-        if self.is_only_marked {
+        if is_only_marked {
             return Ok(());
         }
         let node = read_identity(dir).ok().flatten().map(|it| it.node_id);

@@ -30,6 +30,7 @@ use crate::io::disk::Space;
 use crate::io::executor::{self, ExecutorSettings};
 use crate::io::real_disk::RealDisk;
 use crate::storage::backlog::startup::BacklogReader;
+use crate::storage::backlog::write_back::Completion;
 use crate::storage::backlog::{BACKLOG_DIR, CoreBacklog};
 
 /// Copy the records in the backlog to their segments, so that other tools can read them.
@@ -128,12 +129,14 @@ fn complete_segments(dir: &Path) -> io::Result<Written> {
     let reader = BacklogReader::new(dir, 1);
     let executor = executor::spawn(settings, false, move || async move {
         let disk = RealDisk::probed_elsewhere();
-        let read = reader.read(&disk, ShardId(0)).await;
+        // The verification has dealt with missing files, whichever run they are of.
+        let read = reader.read(&disk, ShardId(0), u64::MAX).await;
         read.map_err(io::Error::other)?;
         let (node, core) = (reader.backlog(), CoreBacklog::new(disk));
         core.attach(reader.backlog());
         let removed_files = node.usage().files;
-        let completed = core.complete_unopened().await;
+        let completed = core.complete_unopened(Completion::Verified).await;
+        let completed = completed.and(core.release_unclaimed().await);
         core.keep_up().await;
         completed?;
         match node.usage().files {

@@ -5,17 +5,18 @@
 
 use std::io::{self, IoSlice};
 use std::ops::{Deref, DerefMut};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use glommio::io::DmaBuffer;
-use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
+use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use rustix::io::Errno;
 
+use super::shared::{RealShared, SharedFile};
 use super::{RealDisk, with_path};
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::io::blocks::HugeBlocks;
@@ -45,12 +46,15 @@ impl RealFile {
         };
         let descriptor = opened.await.map_err(|error| with_path(path, error))?;
         Ok(Self {
-            file: Arc::new(SharedFile {
-                descriptor,
-                cached: OnceLock::new(),
-            }),
+            file: SharedFile::new(descriptor),
             read_kind: Kind::Read,
         })
+    }
+
+    pub(super) async fn open_unique(disk: &RealDisk, path: &Path) -> io::Result<Self> {
+        let Self { file, read_kind } = Self::open(disk, path, OpenMode::Existing).await?;
+        let file = file.deduplicate(path);
+        Ok(Self { file, read_kind })
     }
 
     /// Keeps the file open while the kernel uses it.
@@ -170,30 +174,6 @@ impl Deref for RealBytes {
     }
 }
 
-/// An open file that may cross to another core: the descriptor is closed with the last clone.
-#[derive(Debug, Clone)]
-pub struct RealShared(Arc<SharedFile>);
-
-#[derive(Debug)]
-struct SharedFile {
-    descriptor: Arc<Descriptor>,
-    /// Opened at the first use; nothing where that failed.
-    cached: OnceLock<Option<SpliceSource>>,
-}
-
-impl SharedFile {
-    /// The same file once more, without O_DIRECT, for splices from the page cache and writes into it.
-    fn cached(&self) -> Option<SpliceSource> {
-        let open = || {
-            let path = format!("/proc/self/fd/{}", self.descriptor.as_fd().as_raw_fd());
-            let flags = OFlags::RDWR | OFlags::CLOEXEC;
-            let descriptor = rustix::fs::open(path, flags, Mode::empty()).ok()?;
-            Some(SpliceSource::on(descriptor, self.descriptor.device.clone()))
-        };
-        self.cached.get_or_init(open).clone()
-    }
-}
-
 impl DiskFile for RealFile {
     type Buffer = RealBuffer;
     type Bytes = RealBytes;
@@ -309,7 +289,7 @@ impl DiskFile for RealFile {
     }
 
     fn share(&self) -> io::Result<RealShared> {
-        Ok(RealShared(Arc::clone(&self.file)))
+        RealShared::new(&self.file)
     }
 
     fn splice_source(shared: &RealShared) -> Option<SpliceSource> {

@@ -352,9 +352,9 @@ impl Broker {
             };
             setup.identity = owner.logs.prepare_assigned(key, &setup.dir).await.unwrap();
             if lost::detect(
-                &owner.storage.disk,
+                &owner.storage,
                 &setup.dir,
-                key.topic_id,
+                key,
                 setup.checkpoint.as_ref(),
                 &setup.logged,
             )

@@ -70,9 +70,9 @@ impl Partitions {
             .is_some_and(|it| it.replicas.len() > 1);
         if is_replicated {
             let is_lost = lost::detect(
-                store.disk(),
+                &store.storage,
                 &setup.dir,
-                key.topic_id,
+                key,
                 setup.checkpoint.as_ref(),
                 &setup.logged,
             )

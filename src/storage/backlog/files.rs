@@ -14,10 +14,11 @@ use crate::base::TimestampMs;
 use crate::base::compact::SortCompact;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::io::local::Semaphore;
+use crate::storage::inventory;
 use crate::storage::log::RESERVE_PART;
 
 /// A file is begun only where so many reserves stay free. At two, the whole backlog is written back.
-const FREE_RESERVES_MIN: u64 = 3;
+pub(super) const FREE_RESERVES_MIN: u64 = 3;
 
 /// Once the core stops, an upkeep removes no more files than this. The next startup finds the others unused.
 const REMOVED_AT_STOP_MAX: usize = 4;
@@ -27,6 +28,8 @@ pub(crate) struct CoreBacklog<D: Disk> {
     node: OnceCell<Arc<Backlog>>,
     /// `None` until the commit log runs.
     setup: Cell<Option<(BacklogSetup, u64)>>,
+    /// Of this run.
+    pub generation: Cell<u64>,
     has_folder: Cell<bool>,
     upkeep: Semaphore,
     upkeep_failed: Cell<bool>,
@@ -47,6 +50,7 @@ impl<D: Disk> CoreBacklog<D> {
             disk,
             node: OnceCell::new(),
             setup: Cell::new(None),
+            generation: Cell::new(0),
             has_folder: Cell::new(false),
             upkeep: Semaphore::new(1),
             upkeep_failed: Cell::new(false),
@@ -105,7 +109,10 @@ impl<D: Disk> CoreBacklog<D> {
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
                 allocated => allocated?,
             }
+            handle.sync_data().await?;
             self.disk.sync_dir(&node.dir()).await?;
+            let entry = file.list(self.generation.get(), handle.size().await?);
+            inventory::add(&self.disk, &node.data_dir, &[entry]).await?;
             Ok(handle)
         };
         match created.await {
@@ -136,6 +143,11 @@ impl<D: Disk> CoreBacklog<D> {
     pub fn has_time(&self, groups: u64) -> bool {
         let slack = self.slack.borrow();
         slack.allows_write_back(groups, self.written_back_bytes.get())
+    }
+
+    /// For a failed disk, which gets no more ticks.
+    pub fn close_files(&self) {
+        self.open_files.close_all();
     }
 
     pub fn needs_upkeep(&self) -> bool {
@@ -169,7 +181,10 @@ impl<D: Disk> CoreBacklog<D> {
             }
             self.open_files.close(file.number);
             // Not flushed: a file that comes back has the right bytes or no marker.
-            let removed = self.disk.remove_files(vec![node.path(&file)]).await;
+            let removed = match self.delist(node, std::slice::from_ref(&file)).await {
+                Ok(()) => self.disk.remove_files(vec![node.path(&file)]).await,
+                failed => failed,
+            };
             let mut state = node.state();
             if removed.is_ok() {
                 state.files -= 1;
@@ -197,6 +212,8 @@ impl<D: Disk> CoreBacklog<D> {
         buffer.copy_from_slice(&blocks);
         handle.write_at(Rc::new(buffer), position).await?;
         let size_bytes = position + blocks.len() as u64;
+        // A short file without a table counts as damaged.
+        handle.sync_data().await?;
         handle.truncate(size_bytes).await?;
         handle.sync_data().await?;
         *file.table() = sealed;

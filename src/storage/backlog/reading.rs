@@ -7,10 +7,10 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::segment::{FindRuns, Piece, SharedFile};
+use super::segment::{FindRuns, Piece};
 use super::table::{RunTable, Table};
 use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::io::disk::{Disk, DiskFile};
 use crate::storage::commit::log::LocalResult;
 
 /// Per core. A run table takes 100 KiB with runs of 16 KiB, and 1 MiB at most with the smallest.
@@ -18,7 +18,7 @@ pub(super) const OPEN_FILES_MAX: usize = 16;
 
 struct OpenBacklogFile<F: DiskFile> {
     number: u64,
-    file: Rc<SharedFile<F>>,
+    file: Rc<F>,
     /// Of a sealed file, once it was needed.
     table: RefCell<Option<RunTable>>,
     is_used: Cell<bool>,
@@ -50,7 +50,7 @@ impl<F: DiskFile> OpenFiles<F> {
     fn insert(&self, number: u64, file: F) -> Rc<OpenBacklogFile<F>> {
         let open = Rc::new(OpenBacklogFile {
             number,
-            file: Rc::new(SharedFile::new(file)),
+            file: Rc::new(file),
             table: RefCell::new(None),
             is_used: Cell::new(true),
         });
@@ -65,6 +65,10 @@ impl<F: DiskFile> OpenFiles<F> {
     /// Closes those that were not used since the last call: another core may have removed them.
     pub fn close_idle(&self) {
         self.files.borrow_mut().retain(|it| it.is_used.take());
+    }
+
+    pub fn close_all(&self) {
+        self.files.take();
     }
 
     pub fn close(&self, number: u64) {
@@ -132,7 +136,7 @@ impl<D: Disk> FindRuns<D::File> for CoreBacklog<D> {
     }
 }
 
-type Located<F> = (Rc<SharedFile<F>>, Vec<(u64, u64)>);
+type Located<F> = (Rc<F>, Vec<(u64, u64)>);
 
 impl<D: Disk> CoreBacklog<D> {
     async fn locate(
@@ -170,7 +174,7 @@ impl<D: Disk> CoreBacklog<D> {
         let open = match self.open_files.get(file.number) {
             Some(open) => open,
             None => {
-                let handle = self.disk.open(&node.path(file), OpenMode::Existing).await?;
+                let handle = self.disk.open_unique(&node.path(file)).await?;
                 let known = self.open_files.get(file.number);
                 known.unwrap_or_else(|| self.open_files.insert(file.number, handle))
             }
@@ -179,12 +183,12 @@ impl<D: Disk> CoreBacklog<D> {
             Table::Disk { position, len } if open.table.borrow().is_none() => (position, len),
             _ => return Ok(open),
         };
-        if let Some(table) = RunTable::read(&open.file.file, position, len).await? {
+        if let Some(table) = RunTable::read(&*open.file, position, len).await? {
             open.table.replace(Some(table));
             return Ok(open);
         }
         tracing::warn!(file = %node.path(file).display(), "the run table of a backlog file is damaged; rebuilding it");
-        let (mut table, damage) = RunTable::scan(&open.file.file, file.id).await?;
+        let (mut table, damage) = RunTable::scan(&*open.file, file.id).await?;
         // A shorter table would hide the lost runs from the next startup.
         let is_whole = damage.is_none() && table.groups_end == position;
         table.groups_end = position;

@@ -7,6 +7,8 @@ use std::ops::{Deref, Range};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::{Backlog, BacklogFile, MarkerId, Span};
 use crate::base::Offset;
 use crate::io::disk::{DiskFile, Extent};
@@ -85,6 +87,12 @@ impl SegmentBacklog {
         self.spans.borrow().last().map_or(0, |last| last.end)
     }
 
+    /// Of all spans.
+    pub fn bytes(&self) -> u64 {
+        let spans = self.spans.borrow();
+        spans.iter().map(|it| u64::from(it.end - it.start)).sum()
+    }
+
     pub fn add_run(&self, node: &Backlog, file: &Arc<BacklogFile>, run: Range<u32>) {
         let mut spans = self.spans.borrow_mut();
         match spans.last_mut() {
@@ -115,34 +123,10 @@ impl SegmentBacklog {
     }
 }
 
-/// A file and its handle for other cores.
-pub(crate) struct SharedFile<F: DiskFile> {
-    pub file: F,
-    shared: RefCell<Option<F::Shared>>,
-}
-
-impl<F: DiskFile> SharedFile<F> {
-    pub fn new(file: F) -> Self {
-        Self {
-            file,
-            shared: RefCell::new(None),
-        }
-    }
-
-    /// The handle that a reader on any core opens the file by; made once.
-    fn share(&self) -> io::Result<F::Shared> {
-        let mut shared = self.shared.borrow_mut();
-        if let Some(shared) = &*shared {
-            return Ok(shared.clone());
-        }
-        Ok(shared.insert(self.file.share()?).clone())
-    }
-}
-
 /// Consecutive bytes of a segment in one file.
 pub(crate) struct Piece<F: DiskFile> {
     /// `None` is the segment's own.
-    pub backlog_file: Option<Rc<SharedFile<F>>>,
+    pub backlog_file: Option<Rc<F>>,
     pub position: u64,
     pub len: u64,
 }
@@ -187,20 +171,19 @@ impl<F: DiskFile> Deref for ReadBytes<F> {
 
 /// An open segment. Its reads see the runs in the backlog; those of [`file`](Self::file) see holes.
 pub(crate) struct OpenFile<F: DiskFile> {
-    own: SharedFile<F>,
+    own: F,
     backlog: Rc<SegmentBacklog>,
     runs: Rc<dyn FindRuns<F>>,
 }
 
 impl<F: DiskFile> OpenFile<F> {
-    pub fn new(file: F, backlog: Rc<SegmentBacklog>, runs: Rc<dyn FindRuns<F>>) -> Self {
-        let own = SharedFile::new(file);
+    pub fn new(own: F, backlog: Rc<SegmentBacklog>, runs: Rc<dyn FindRuns<F>>) -> Self {
         Self { own, backlog, runs }
     }
 
     /// The segment's own file, for writes.
     pub fn file(&self) -> &F {
-        &self.own.file
+        &self.own
     }
 
     /// Without one, no byte that is written by now will ever be in a run.
@@ -231,7 +214,7 @@ impl<F: DiskFile> OpenFile<F> {
         let (mut unread, mut reads) = (pieces.iter(), VecDeque::new());
         for piece in &pieces {
             for next in unread.by_ref().take(READS_AT_A_TIME - reads.len()) {
-                let file = &next.backlog_file.as_deref().unwrap_or(&self.own).file;
+                let file = next.backlog_file.as_deref().unwrap_or(&self.own);
                 reads.push_back(begin(file.read_at(next.position, next.len as usize)).await);
             }
             let Some(read) = reads.pop_front() else { break };
@@ -244,17 +227,29 @@ impl<F: DiskFile> OpenFile<F> {
         Ok(ReadBytes::Joined(joined))
     }
 
-    /// Where a range lies, and how many of its bytes are in the backlog.
+    /// Where a range lies, and how many of its bytes are in the backlog. While responses hold as many files open as
+    /// they may, the bytes of further files are read into memory.
     pub async fn extents(&self, range: Range<u64>) -> io::Result<(Vec<Extent<F::Shared>>, u64)> {
         let pieces = self.pieces(range.clone()).await?;
         let pieces = pieces.unwrap_or_else(|| Piece::in_segment(range).into_iter().collect());
         let (mut extents, mut backlog_bytes) = (Vec::with_capacity(pieces.len()), 0);
         for piece in pieces {
             backlog_bytes += piece.backlog_file.as_ref().map_or(0, |_| piece.len);
-            extents.push(Extent::File {
-                file: piece.backlog_file.as_deref().unwrap_or(&self.own).share()?,
-                position: piece.position,
-                len: piece.len,
+            let Piece { position, len, .. } = piece;
+            let file = piece.backlog_file.as_deref().unwrap_or(&self.own);
+            extents.push(match file.share() {
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                    let bytes = file.read_at(position, len as usize).await?;
+                    let bytes = bytes
+                        .get(..len as usize)
+                        .ok_or(io::ErrorKind::UnexpectedEof)?;
+                    Extent::Memory(Bytes::copy_from_slice(bytes))
+                }
+                shared => Extent::File {
+                    file: shared?,
+                    position,
+                    len,
+                },
             });
         }
         Ok((extents, backlog_bytes))

@@ -1,18 +1,20 @@
 //! Reads the spans of all backlog files, once for all shards. Each shard begins with a share of the files.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::OnceCell;
 
 use super::table::{RunTable, Summary, Table};
 use super::{Backlog, BacklogFile};
-use crate::base::ShardId;
-use crate::base::compact::SortCompact;
+use crate::base::{PartitionKey, ShardId};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::io::local::join_all;
 use crate::storage::commit::ReplayError;
+use crate::storage::inventory::{self, RequiredFile};
 
 const READ_AT_A_TIME: usize = 16;
 
@@ -24,9 +26,9 @@ pub(crate) struct BacklogReader {
 }
 
 struct Listed {
-    number: u64,
-    id: u64,
-    size_bytes: u64,
+    file: Arc<BacklogFile>,
+    /// By the inventory, unless it is sealed.
+    size_bytes_min: u64,
 }
 
 impl BacklogReader {
@@ -43,10 +45,17 @@ impl BacklogReader {
         Arc::clone(&self.backlog)
     }
 
+    /// `generation` is the greatest of any checkpoint.
+    ///
     /// # Errors
     /// A file cannot be read. After [`ReplayError::Damaged`] the backlog has all that is whole.
-    pub async fn read<D: Disk>(&self, disk: &D, shard: ShardId) -> Result<(), Arc<ReplayError>> {
-        let files = self.files.get_or_init(|| self.list(disk)).await;
+    pub async fn read<D: Disk>(
+        &self,
+        disk: &D,
+        shard: ShardId,
+        generation: u64,
+    ) -> Result<(), Arc<ReplayError>> {
+        let files = self.files.get_or_init(|| self.list(disk, generation)).await;
         let files = files.as_ref().map_err(Arc::clone)?;
         let (count, mut result) = (self.shares.len(), Ok(()));
         for share in (0..count).map(|nth| (usize::from(shard.0) + nth) % count) {
@@ -57,23 +66,57 @@ impl BacklogReader {
         result
     }
 
-    async fn list<D: Disk>(&self, disk: &D) -> Result<Vec<Listed>, Arc<ReplayError>> {
+    /// In the order of their numbers. Notes those of the inventory that are absent.
+    async fn list<D: Disk>(
+        &self,
+        disk: &D,
+        generation: u64,
+    ) -> Result<Vec<Listed>, Arc<ReplayError>> {
         let dir = self.backlog.dir();
+        let failed = |source| ReplayError::Io {
+            dir: dir.clone(),
+            source,
+        };
         let names = match disk.list_files(&dir).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            names => names.map_err(|source| ReplayError::Io { dir, source })?,
+            names => names.map_err(failed)?,
         };
         let files = names.into_iter().filter_map(|(name, size_bytes)| {
             let (number, id) = BacklogFile::parse_name(&name)?;
-            Some(Listed {
+            let file = BacklogFile::new(number, id, size_bytes, Table::new());
+            Some((
+                (number, id),
+                Listed {
+                    file,
+                    size_bytes_min: 0,
+                },
+            ))
+        });
+        let mut files: BTreeMap<(u64, u64), Listed> = files.collect();
+        let entries = inventory::read(disk, &self.backlog.data_dir).await;
+        let entries = entries.map_err(failed)?;
+        let mut state = self.backlog.state();
+        state.mismatches.crashed_generation = inventory::crashed_generation(&entries, generation);
+        for entry in entries {
+            let RequiredFile::Backlog {
                 number,
                 id,
                 size_bytes,
-            })
-        });
-        let mut files: Vec<Listed> = files.collect();
-        files.sort_compact_by_key(|file| file.number);
-        Ok(files)
+            } = entry.file
+            else {
+                continue;
+            };
+            if let Some(listed) = files.get_mut(&(number, id)) {
+                listed.file.list(entry.generation, size_bytes);
+                listed.size_bytes_min = size_bytes;
+            } else {
+                let file = BacklogFile::new(number, id, size_bytes, Table::new());
+                file.list(entry.generation, size_bytes);
+                state.last_number = state.last_number.max(number);
+                state.mismatches.absent.push(file);
+            }
+        }
+        Ok(files.into_values().collect())
     }
 
     async fn read_files<D: Disk>(
@@ -91,24 +134,32 @@ impl BacklogReader {
     }
 
     async fn read_file<D: Disk>(&self, disk: &D, listed: &Listed) -> Result<(), ReplayError> {
-        let file = BacklogFile::new(listed.number, listed.id, listed.size_bytes, Table::new());
-        let path = self.backlog.path(&file);
+        let file = Arc::clone(&listed.file);
+        let (path, size_bytes) = (
+            self.backlog.path(&file),
+            file.size_bytes.load(Ordering::Relaxed),
+        );
         let read = async {
             let handle = disk.open(&path, OpenMode::Existing).await?;
-            if let Ok(Some(summary)) = Summary::read(&handle, file.id, listed.size_bytes).await {
-                return Ok((summary, None));
+            if let Ok(Some(summary)) = Summary::read(&handle, file.id, size_bytes).await {
+                self.identify_markers(&handle, file.id, &summary).await?;
+                return Ok((summary, None, true));
             }
             // A killed process may have left groups that are not fsynced, and they count from now on.
             handle.sync_data().await?;
             let (table, damage) = RunTable::scan(&handle, file.id).await?;
+            let is_whole = size_bytes >= listed.size_bytes_min || table.was_sealed(&handle).await?;
             let (spans, table) = (table.spans(), Table::Memory(table));
-            Ok((Summary { spans, table }, damage))
+            let summary = Summary { spans, table };
+            self.identify_markers(&handle, file.id, &summary).await?;
+            Ok((summary, damage, is_whole))
         };
-        let (summary, damage) = read.await.map_err(|source| ReplayError::Io {
+        let (summary, damage, is_whole) = read.await.map_err(|source| ReplayError::Io {
             dir: path.clone(),
             source,
         })?;
-        self.backlog.add_found(file, listed.size_bytes, summary);
+        self.backlog
+            .add_found(file, summary, is_whole && damage.is_none());
         damage.map_or(Ok(()), |position| {
             Err(ReplayError::Damaged {
                 file: path,
@@ -116,6 +167,49 @@ impl BacklogReader {
                 reason: "a group is not readable, and a later one says that it was flushed".into(),
             })
         })
+    }
+
+    /// Finds the partition of each marker that no other file has named, since its folder may be missing.
+    async fn identify_markers<F: DiskFile>(
+        &self,
+        file: &F,
+        file_id: u64,
+        summary: &Summary,
+    ) -> io::Result<()> {
+        let mut ids: Vec<_> = summary.spans.iter().map(|(id, _)| *id).collect();
+        {
+            let identified = &mut self.backlog.state().unclaimed.identified;
+            ids.retain(|id| identified.insert(*id));
+        }
+        let table = match &summary.table {
+            _ if ids.is_empty() => return Ok(()),
+            Table::Memory(table) => table.clone(),
+            Table::Disk { position, len } => match RunTable::read(file, *position, *len).await? {
+                Some(table) => table,
+                None => RunTable::scan(file, file_id).await?.0,
+            },
+        };
+        for some in ids.chunks(READ_AT_A_TIME) {
+            let places = join_all(some.iter().map(|id| table.place_of(file, *id))).await;
+            let unclaimed = &mut self.backlog.state().unclaimed;
+            for (id, place) in some.iter().zip(places) {
+                // An unreadable run is damage to its own log only.
+                let Ok(Some(place)) = place else {
+                    unclaimed.identified.remove(id);
+                    continue;
+                };
+                let key = PartitionKey {
+                    topic_id: place.topic_id,
+                    partition: place.partition,
+                };
+                unclaimed
+                    .markers
+                    .entry(key)
+                    .or_default()
+                    .insert((place.segment_base, *id));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -131,19 +225,25 @@ fn worse(
 }
 
 impl Backlog {
-    fn add_found(&self, file: Arc<BacklogFile>, size_bytes: u64, summary: Summary) {
+    fn add_found(&self, file: Arc<BacklogFile>, summary: Summary, is_whole: bool) {
         *file.table() = summary.table;
         let mut state = self.state();
         state.last_number = state.last_number.max(file.number);
-        state.bytes += size_bytes;
+        state.bytes += file.size_bytes.load(Ordering::Relaxed);
         state.files += 1;
         state.in_use.insert(file.number);
+        if file.entry.get().is_none() && !summary.spans.is_empty() {
+            state.mismatches.unlisted.push(Arc::clone(&file));
+        }
         for (id, range) in summary.spans {
-            let spans = state.found.entry(id).or_default();
+            let spans = state.unclaimed.spans.entry(id).or_default();
             let at = spans.partition_point(|span| span.start < range.start);
             spans.insert(at, self.new_span(&file, range.start, range.end));
         }
-        // The first upkeep seals it if need be, and removes it if it has no spans.
-        state.unsealed.push(file);
+        match is_whole {
+            // The first upkeep seals it if need be, and removes it if it has no spans.
+            true => state.unsealed.push(file),
+            false => state.mismatches.shortened.push(file),
+        }
     }
 }

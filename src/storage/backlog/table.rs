@@ -8,8 +8,8 @@
 //! spans   "RMBS"  u32 version  u32 CRC-32C  u64 id of the file  u32 position of runs  u32 length of runs;
 //!         for each span: u64 marker id  u32 start  u32 end
 //! ```
-//! Big-endian. Startup reads only the spans. Both parts repeat what the groups say, so a scan replaces them where they are
-//! missing or damaged.
+//! Big-endian. Startup reads the spans, and one entry of each marker. Both parts repeat what the groups say, so a scan
+//! replaces them where they are missing or damaged.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,8 @@ use bytes::{Buf, BufMut};
 use super::MarkerId;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::io::disk::DiskFile;
-use crate::storage::commit::format::{EntryKind, GroupHeader, decode_entries};
+use crate::protocol::wire::Reader;
+use crate::storage::commit::format::{EntryKind, EntryPlace, GroupHeader, decode_entries};
 use crate::storage::commit::replay::Window;
 use crate::storage::framing::{frame, unframe};
 
@@ -114,6 +115,30 @@ impl RunTable {
             }
         }
         spans
+    }
+
+    /// The partition and segment of a marker, from the entry of its first run. `None` if that is damaged.
+    pub(super) async fn place_of<F: DiskFile>(
+        &self,
+        file: &F,
+        id: MarkerId,
+    ) -> io::Result<Option<EntryPlace>> {
+        let len = EntryPlace::BEFORE_BATCHES_BYTES;
+        let first = self.runs.get(&id).and_then(|runs| runs.first());
+        let Some(position) = first.and_then(|it| it.file_position.checked_sub(len as u32)) else {
+            return Ok(None);
+        };
+        let bytes = file.read_at(position.into(), len).await?;
+        let place = EntryPlace::decode(&mut Reader::new(&bytes)).ok();
+        Ok(place.filter(|it| it.ownership == id.0))
+    }
+
+    /// Whether a table begins where the scanned groups end, so that none of them was cut off.
+    pub(super) async fn was_sealed<F: DiskFile>(&self, file: &F) -> io::Result<bool> {
+        let bytes = file
+            .read_at(self.groups_end.into(), RUNS_MAGIC.len())
+            .await?;
+        Ok(bytes[..] == RUNS_MAGIC[..])
     }
 
     /// The blocks that follow the groups in a sealed file, and where the table is then.

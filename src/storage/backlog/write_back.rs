@@ -1,19 +1,21 @@
 //! Copies runs into their segment's file. It repeats the same bytes at the same positions, so it may be interrupted anywhere.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 
+use super::files::FREE_RESERVES_MIN;
 use super::segment::{OpenFile, SegmentBacklog, marker_name, parse_marker_name};
-use super::{Backlog, CoreBacklog, MarkerId, Release};
+use super::{Backlog, CoreBacklog, MarkerId};
 use crate::base::Offset;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::io::blocks::BlockPool;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::io::local::{Gate, Semaphore};
-use crate::storage::names::{FileKind, file_name, is_folder_aside, parse_file_name};
+use crate::storage::log::RESERVE_PART;
+use crate::storage::names::{FileKind, file_name, parse_file_name};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
@@ -83,47 +85,54 @@ pub(crate) fn segments_with_runs(
     segments.collect()
 }
 
+/// Who completes the segments of logs that are not open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Completion {
+    /// A command that has verified them and the free space.
+    Verified,
+    /// Only with ample space. They lose their offset indexes, so that they are verified if they are ever opened.
+    Startup { reserve_bytes: u64 },
+}
+
 impl<D: Disk> CoreBacklog<D> {
-    /// Completes the segments of all folders whose logs are not open, as those of offline partitions and those that were
-    /// put aside. Then releases the runs that no folder needs. Due when all cores have opened their logs, and before
-    /// any folder is renamed.
+    /// Completes the segments of all folders whose logs are neither open nor [awaited](super::unclaimed). Due when all
+    /// cores have opened their logs, and before any folder is renamed.
     ///
     /// # Errors
     /// The first failure. The runs concerned stay in the backlog.
-    pub async fn complete_unopened(self: &Rc<Self>) -> io::Result<()> {
+    pub async fn complete_unopened(self: &Rc<Self>, completion: Completion) -> io::Result<()> {
         let Some(node) = self.node() else {
             return Ok(());
         };
-        let opened = std::mem::take(&mut node.state().opened);
-        if node.state().found.is_empty() {
-            return Ok(());
-        }
-        let (mut result, mut needed) = (Ok(()), HashSet::new());
-        for name in self.disk.list_dir(&node.data_dir).await? {
-            let dir = node.data_dir.join(&name);
-            if opened.contains(&dir) || dir == node.dir() || is_folder_aside(&name, "-delete") {
-                continue;
-            }
-            let files = match self.disk.list_files(&dir).await {
-                Err(error) if is_no_partition(&name, &error) => continue,
-                files => files?,
-            };
+        let awaited = node.state().unclaimed.awaited_markers();
+        let (mut segments, mut needed_bytes) = (Vec::new(), 0);
+        for (dir, files) in self.unopened_folders(node).await? {
             for (base, size_bytes, backlog) in segments_with_runs(node, &files) {
-                let Some(id) = backlog.marker.get().id() else {
-                    continue;
-                };
-                // The runs are not released yet: a copy of the folder has the same marker.
-                if let Err(error) = self.complete(&dir, base, size_bytes, id, backlog).await {
-                    needed.insert(id);
-                    result = result.and(Err(error));
+                if let Some(id) = backlog.marker.get().id().filter(|it| !awaited.contains(it)) {
+                    needed_bytes += backlog.bytes();
+                    segments.push((dir.clone(), base, size_bytes, id, backlog));
                 }
             }
         }
-        let found = &mut std::mem::take(&mut node.state().found);
-        for (_, spans) in found.extract_if(|id, _| !needed.contains(id)) {
-            node.release(spans, Release::Expired);
+        if let Completion::Startup { reserve_bytes } = completion
+            && !segments.is_empty()
+        {
+            let space = self.disk.space(&node.data_dir).await?;
+            let reserve_bytes = reserve_bytes.min(space.total_bytes / RESERVE_PART);
+            if space.free_bytes < FREE_RESERVES_MIN * reserve_bytes + needed_bytes {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
         }
-        node.state().found = std::mem::take(found);
+        let mut result = Ok(());
+        for (dir, base, size_bytes, id, backlog) in segments {
+            if completion != Completion::Verified {
+                let index = dir.join(file_name(base, FileKind::OffsetIndex));
+                self.disk.remove_files(vec![index]).await?;
+                self.disk.sync_dir(&dir).await?;
+            }
+            // The runs are not released yet: a copy of the folder has the same marker.
+            result = result.and(self.complete(&dir, base, size_bytes, id, backlog).await);
+        }
         result
     }
 
@@ -167,10 +176,4 @@ impl<D: Disk> CoreBacklog<D> {
         disk.remove_file(&dir.join(marker_name(base, id))).await?;
         disk.sync_dir(dir).await
     }
-}
-
-/// Whether a listing failed because the entry is a file, is gone, or is the file system's own.
-fn is_no_partition(name: &str, error: &io::Error) -> bool {
-    use io::ErrorKind::{NotADirectory, NotFound};
-    name == "lost+found" || matches!(error.kind(), NotADirectory | NotFound)
 }

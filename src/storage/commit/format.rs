@@ -248,16 +248,7 @@ impl Entry {
     /// The entry at the front of the reader, which stands in `group`.
     fn decode(group: &Bytes, reader: &mut Reader<'_>) -> Result<Self, EntryFault> {
         let kind = reader.read_u8()?;
-        let mut id = [0; 16];
-        id.copy_from_slice(reader.take(16)?);
-        let place = EntryPlace {
-            topic_id: TopicId(uuid::Uuid::from_bytes(id)),
-            partition: reader.read_i32()?,
-            ownership: reader.read_u64()?,
-            leader_epoch: LeaderEpoch(reader.read_i32()?),
-            segment_base: Offset(reader.read_i64()?),
-            position: reader.read_u32()?,
-        };
+        let place = EntryPlace::decode(reader)?;
         let kind = match kind {
             INLINE => {
                 let len = reader.read_u32()? as usize;
@@ -303,6 +294,24 @@ pub fn decode_entries(group: &Bytes, header: &GroupHeader) -> Result<Vec<Entry>,
         entries.push(Entry::decode(&own, &mut reader)?);
     }
     Ok(entries)
+}
+
+impl EntryPlace {
+    /// How far before the batches of an inline entry its place begins: it follows the kind, and precedes their length.
+    pub(crate) const BEFORE_BATCHES_BYTES: usize = ENTRY_PREFIX_BYTES - 1 + size_of::<u32>();
+
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, WireError> {
+        let mut id = [0; 16];
+        id.copy_from_slice(reader.take(16)?);
+        Ok(Self {
+            topic_id: TopicId(uuid::Uuid::from_bytes(id)),
+            partition: reader.read_i32()?,
+            ownership: reader.read_u64()?,
+            leader_epoch: LeaderEpoch(reader.read_i32()?),
+            segment_base: Offset(reader.read_i64()?),
+            position: reader.read_u32()?,
+        })
+    }
 }
 
 /// Writes a group into memory, entry by entry.

@@ -318,7 +318,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         } = limits;
         self.load_index(segment).await?;
         let open = self.open_for_reading(segment).await?;
-        let limit = segment.written_bytes.get();
+        let (limit, limit_offset) = (segment.written_bytes.get(), self.written_end(segment));
         let mut scanner = open.look(limit);
         let from = self.ask_index(segment, |index| index.position_at_or_before(offset));
         let mut found = self.find_batch(segment, &mut scanner, from, offset).await?;
@@ -334,8 +334,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             }
         }
         let Some((start, first_end, last_offset)) = found else {
-            if offset < self.written_end(segment) {
-                self.suspect(offset);
+            if offset < limit_offset {
+                let reason = format!(
+                    "it ends before offset {offset}; it was shortened, or the next segment is missing"
+                );
+                return Err(self.corrupt(segment, limit, reason));
             }
             return Ok(Break(ReadOutcome::default()));
         };

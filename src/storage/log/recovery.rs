@@ -8,6 +8,7 @@
 //! | the commit log ahead of the segment | its batches are put into their places first; a little is carried over |
 //! | entries of commit logs kept by a start that could not open it | put into their places as well |
 //! | a marker | the segment's runs are read from the backlog; without any, the segment is scanned and the marker removed |
+//! | a backlog file, a marker or a segment is [missing] | offline, and nothing changes that its return would need |
 //! | a bad batch in the last segment, at or above the durable offset | a torn tail: cut, and said |
 //! | a bad batch below the durable offset, or before a later segment | damage: offline |
 //! | a missing file, or one shorter than the durable position | damage: offline |
@@ -28,6 +29,7 @@ mod compacted;
 mod derived;
 mod indexes;
 mod logged;
+mod missing;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,12 +38,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 pub(super) use self::backlog::Spans;
-use self::logged::{Patch, compare_reference};
+use self::logged::{Patch, compare_reference, with_kept};
 use super::compaction::{IN_WORK, Replacement};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{AppendBatch, CoreStorage, FlushedLog, Log, LogConfig, LogSetup, Mark, OpenedLog};
-use crate::base::{FilePosition, Offset, TimestampMs};
+use crate::base::{FilePosition, Offset, PartitionKey, TimestampMs};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::storage::backlog::MarkerId;
 use crate::storage::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
@@ -53,10 +55,11 @@ use crate::storage::derived::DerivedState;
 use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use crate::storage::error::OpenError;
 use crate::storage::index::{IndexedBatch, SegmentIndex};
+use crate::storage::log_manager::salvage::INCOMPLETE;
 use crate::storage::names::{FileKind, file_name, parse_file_name};
 use crate::storage::partition_files::{COMPACTION_CHECKPOINT, CompactionMark};
 use crate::storage::truncation::{
-    PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION, Truncation, finish_pending,
+    Fencing, PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION, Truncation, count_of, finish_pending,
 };
 
 /// What opening a log took.
@@ -88,6 +91,8 @@ struct Folder {
     /// Sizes of the lists of aborted transactions in bytes, by base offset.
     aborted: BTreeMap<Offset, u64>,
     markers: Vec<(Offset, MarkerId)>,
+    /// [`INCOMPLETE`] lists some.
+    awaits_files: bool,
     has_kept_entries: bool,
     has_truncation: bool,
     has_pending_truncation: bool,
@@ -125,6 +130,7 @@ impl Folder {
                 }
                 None => {
                     folder.markers.extend(parse_marker_name(&name));
+                    folder.awaits_files |= name == INCOMPLETE && size_bytes > 0;
                     folder.has_kept_entries |= name == KEPT_ENTRIES;
                     folder.has_truncation |= name == TRUNCATION;
                     folder.has_pending_truncation |= name == PENDING_TRUNCATION;
@@ -154,6 +160,12 @@ impl Folder {
         Ok((folder, truncation))
     }
 
+    /// The bases of the indexes without a segment.
+    fn orphan_indexes(&self) -> Vec<Offset> {
+        let bases = self.offset_indexes.union(&self.time_indexes).copied();
+        bases.filter(|it| !self.logs.contains_key(it)).collect()
+    }
+
     fn has_indexes(&self, base: Offset) -> bool {
         self.offset_indexes.contains(&base) && self.time_indexes.contains(&base)
     }
@@ -175,6 +187,10 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     folder: Folder,
     /// Of the segments that have runs, by base offset.
     backlogs: BTreeMap<Offset, Rc<SegmentBacklog>>,
+    /// Nothing suggests that a segment has more holes than spans.
+    trusts_backlog: bool,
+    /// Files whose absence would explain damage.
+    missing: Vec<PathBuf>,
     truncation: Option<Truncation>,
     /// Damage below it is not cut.
     durable_offset: Offset,
@@ -211,21 +227,21 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         derived,
         events,
     } = setup;
-    let (folder, truncation) =
-        Folder::open(&core.disk, &dir)
-            .await
-            .map_err(|source| OpenError::Io {
-                dir: dir.clone(),
-                source,
-            })?;
-    let checkpoint = match truncation {
-        Some(truncation) => {
-            Some(truncation.checkpoint(checkpoint, folder.logs.keys().next().copied()))
-        }
-        None => checkpoint,
+    let failed = |source| OpenError::Io {
+        dir: dir.clone(),
+        source,
     };
+    let (folder, truncation) = Folder::open(&core.disk, &dir).await.map_err(failed)?;
+    let logged = with_kept(&core.disk, &dir, &folder, logged).await;
+    let mut logged = logged.map_err(failed)?;
+    let first_base = folder.logs.keys().next().copied();
+    let fencing = Fencing::new(truncation, checkpoint, &logged, first_base).map_err(failed)?;
+    logged.retain(|entry| count_of(entry.place.ownership) >= fencing.entries_from);
+    let checkpoint = fencing.checkpoint;
     let mut recovery = Recovery {
         truncation,
+        trusts_backlog: !fencing.is_folder_behind,
+        missing: Vec::new(),
         core: &core,
         dir: &dir,
         config: &config,
@@ -247,7 +263,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         now,
     };
     let recovered = recovery
-        .recover(checkpoint.as_ref(), logged, &spans)
+        .recover(identity.key(), checkpoint.as_ref(), logged, &spans)
         .await?;
     let dropped_below = recovery.dropped_below(recovered.log_end).await?;
     recovery.claim_runs(spans);
@@ -283,7 +299,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         last_checkpoint,
         compaction,
         dropped_below,
-        truncations: truncation.map_or(0, |it| it.count),
+        truncations: fencing.count,
     };
     let log = OpenedLog {
         identity,
@@ -315,6 +331,7 @@ struct Recovered<F: DiskFile> {
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     async fn recover(
         &mut self,
+        key: PartitionKey,
         checkpoint: Option<&PartitionCheckpoint>,
         logged: Vec<Entry>,
         spans: &Spans,
@@ -331,15 +348,23 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let last_base = last_base.map(|base| base.max(self.compaction.gaps_below));
         self.finish_deletion(log_start.min(snapshot_end), last_base)
             .await?;
+        // Those in between stay as evidence until the log is known to be whole.
+        let inner = log_start..checkpoint.map_or(log_start, |it| it.segment_base);
+        self.remove_orphan_indexes(|base| !inner.contains(base))
+            .await?;
+        self.check_checkpoint_segment(checkpoint, log_start)?;
+        let is_startup = matches!(spans, Spans::Startup);
+        if is_startup {
+            Box::pin(self.check_backlog_files(key, log_start)).await?;
+        }
         self.attach_runs(spans).await?;
         let flushed_offset = checkpoint.map_or(Offset::ZERO, |known| known.flushed_offset);
         let flushed_offset = flushed_offset.max(self.compaction.gaps_below);
-        let mut logged = self.with_kept(logged).await?;
-        if let Some(truncation) = self.truncation {
-            logged.retain(|entry| truncation.precedes(entry.place.ownership));
-        }
         self.apply_logged(logged, flushed_offset, log_start).await?;
         let start = self.find_start(checkpoint, log_start)?;
+        if is_startup {
+            Box::pin(self.suspect_segments(start)).await?;
+        }
 
         // What lies before the scan is trusted, once its indexes are there.
         let mut segments = VecDeque::new();
@@ -427,6 +452,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             // A process that was killed may have left them otherwise.
             self.sync_entries().await?;
         }
+        self.remove_orphan_indexes(|_| true).await?;
         self.remove_stale_files(log_end).await?;
         self.forget_removed_markers(&segments, log_end).await?;
         self.mend_aborted(&segments, log_end).await?;
@@ -485,7 +511,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             file: self.path(base, FileKind::Log),
             position,
             durable_offset: self.durable_offset,
-            reason: reason.to_string(),
+            reason: reason.to_string() + &self.missing_files_hint(),
         }
     }
 
@@ -508,8 +534,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         embedded.max(file)
     }
 
-    /// Removes segments that lie whole below an offset, and indexes without a log. Of a deletion that
-    /// the power cut short, any of the files may be left.
+    /// Removes segments that lie whole below an offset. Of a deletion that the power cut short, any of the files may be left.
     async fn finish_deletion(
         &mut self,
         below: Offset,
@@ -535,29 +560,28 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             self.report.removed_segments += 1;
             removed = true;
         }
-        for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
-            let indexes = match kind {
-                FileKind::OffsetIndex => &self.folder.offset_indexes,
-                _ => &self.folder.time_indexes,
-            };
-            let orphans: Vec<Offset> = indexes
-                .iter()
-                .filter(|base| !self.folder.logs.contains_key(base))
-                .copied()
-                .collect();
-            for base in orphans {
-                self.io(self.core.disk.remove_file(&self.path(base, kind)).await)?;
-                match kind {
-                    FileKind::OffsetIndex => self.folder.offset_indexes.remove(&base),
-                    _ => self.folder.time_indexes.remove(&base),
-                };
-                removed = true;
-            }
-        }
         if removed {
             self.io(self.core.disk.sync_dir(self.dir).await)?;
         }
         Ok(())
+    }
+
+    async fn remove_orphan_indexes(
+        &mut self,
+        is_due: impl Fn(&Offset) -> bool,
+    ) -> Result<(), OpenError> {
+        let mut paths = Vec::new();
+        for base in self.folder.orphan_indexes().into_iter().filter(is_due) {
+            self.folder.offset_indexes.remove(&base);
+            self.folder.time_indexes.remove(&base);
+            paths
+                .extend([FileKind::OffsetIndex, FileKind::TimeIndex].map(|it| self.path(base, it)));
+        }
+        if paths.is_empty() {
+            return Ok(());
+        }
+        self.io(self.core.disk.remove_files(paths).await)?;
+        self.io(self.core.disk.sync_dir(self.dir).await)
     }
 
     /// Where the scan begins, once it is sure that all before it is there.
@@ -686,9 +710,6 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
         if let Some((fault, is_blank)) = fault {
             let is_before_run = position < segment.backlog.end().into();
-            if is_before_run && next.is_none() && expected >= self.durable_offset {
-                self.mark_incomplete().await?;
-            }
             if is_before_run || (next.is_none() && expected < self.durable_offset) {
                 return Err(self.corrupt(segment.base, position, fault));
             }

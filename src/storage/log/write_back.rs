@@ -73,6 +73,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return None;
         }
         let through = if self.goes_first() { u64::MAX } else { through };
+        let skips_pinned = !self.goes_first() && !state.drains;
         let is_overloaded = self.core.commit_log().is_some_and(|it| it.is_overloaded());
         let first = state.segments.partition_point(|it| it.base < cursor.0);
         let marked = state.segments.range(first..);
@@ -84,12 +85,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 let written_bytes = segment.written_bytes.get() as u32;
                 let (mut spans, mut room) = (Vec::new(), STEP_BYTES_MAX);
                 let ahead = &all[all.partition_point(|span| !is_ahead(span.start))..];
+                let is_skipped = |span: &Span| skips_pinned && span.file.is_pinned();
+                let ahead = &ahead[ahead.iter().take_while(|it| is_skipped(it)).count()..];
                 let mut first = ahead.iter().take(SPANS_OUT_OF_ORDER_MAX);
-                let first = first.position(|span| span.file.number <= through);
+                let first = first.position(|it| it.file.number <= through && !is_skipped(it));
                 for span in &ahead[first.unwrap_or(0)..] {
                     let end = span.end.min(written_bytes);
                     let end = end.min(span.start.saturating_add(room));
-                    if span.file.number > through || end <= span.start {
+                    if span.file.number > through || is_skipped(span) || end <= span.start {
                         break;
                     }
                     room -= end - span.start;

@@ -70,7 +70,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// # Errors
     /// The device failed or is full.
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
-        self.complete_unopened().await;
+        self.settle_unclaimed().await;
         let _permit = self.checkpoints.writing.acquire(1).await;
         let checkpoint = self.checkpoint_of(self.current_entries().await).await?;
         let (disk, setup) = (&self.storage.disk, &self.setup);

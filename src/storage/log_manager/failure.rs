@@ -25,6 +25,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.has_failed.set(true);
         self.checkpoints.is_closed.set(true);
         self.storage.backlog.is_stopping.set(true);
+        self.storage.backlog.close_files();
         self.departed.take();
         let slots: Vec<_> = self.slots.take().into_iter().collect();
         for (_, slot) in &slots {

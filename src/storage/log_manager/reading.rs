@@ -71,7 +71,12 @@ impl StartupReader {
             damaged: all.damaged.clone(),
         };
         let shard_of = self.shard_of();
-        let backlog = self.backlog.read(disk, shard).await;
+        let backlog = self.backlog.read(disk, shard, all.generation).await;
+        if shard == ShardId(0) {
+            for file in self.backlog().missing_files() {
+                warn!(file = %file.path.display(), "a backlog file is missing or shortened; the partitions that need it stay offline");
+            }
+        }
         if let Err(error) = &backlog
             && !matches!(**error, ReplayError::Damaged { .. })
         {

@@ -20,6 +20,7 @@ use crate::storage::partition_files::{
 };
 use crate::storage::truncation::{tag_checkpoint, untag_checkpoint};
 
+/// Empty, or the names of the missing backlog files and markers whose return removes it, one a line.
 pub(crate) const INCOMPLETE: &str = "incomplete";
 /// A folder with a segment of the batches that were logged after the damage. Only an operator reads them.
 const AFTER_DAMAGE: &str = "after-damage";

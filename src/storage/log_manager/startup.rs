@@ -4,7 +4,7 @@
 //! | phase | calls | afterwards |
 //! |---|---|---|
 //! | 1 | [`StartupReader::read`](super::StartupReader::read), `open_all`, `finish_recovery` | the old commit logs' batches are in flushed segments or spill files |
-//! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this run, and only open logs have runs in the backlog |
+//! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this run, and the runs that nothing needs are released |
 //! | 3 | `start_commit_log` | the old checkpoints and commit logs are gone |
 
 use std::io;
@@ -21,8 +21,10 @@ use crate::storage::commit::format::{Entry, EntryKind};
 use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged};
 use crate::storage::commit::log::LocalResult;
 use crate::storage::commit::{CommitLog, LoggedEntries};
+use crate::storage::error::is_full;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::replace_file;
+use crate::storage::{inventory, lost};
 
 /// What a startup found on the disk.
 #[derive(Default)]
@@ -70,6 +72,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                         (Slot::Offline(Rc::new(offline)), Some((id, logged)))
                     }
                 };
+                this.set_awaited(key, matches!(slot, Slot::Offline(_)));
                 this.slots.borrow_mut().insert(key, slot);
                 unused
             }
@@ -84,11 +87,13 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// One line that says what could not be written.
     pub async fn finish_recovery(&self, found: Found) -> Result<(), String> {
         self.quarantine(found.logged).await?;
-        self.keep_carried().await
+        self.keep_carried().await?;
+        let reviewed = self.review_spill_folders().await;
+        reviewed.map_err(|error| format!("cannot remove a spill folder: {error}"))
     }
 
-    /// Spills the entries of offline logs into their folders. Batches of unknown topics become a segment in a
-    /// `-stray` folder.
+    /// Spills the entries of offline logs into their folders, or beside those that are missing. Batches of unknown topics
+    /// become a segment in a `-stray` folder.
     pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
         let disk = &self.storage.disk;
         let data_dir = &self.setup.data_dir;
@@ -101,7 +106,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 Some(Slot::Offline(offline)) => Some(data_dir.join(&offline.folder)),
                 Some(Slot::Online(_)) | None => None,
             };
-            if let Some(dir) = offline.filter(|_| !entries.is_empty()) {
+            if let Some(mut dir) = offline.filter(|_| !entries.is_empty()) {
+                if lost::is_missing(disk, &dir).await {
+                    dir = lost::spill_folder(&dir, key);
+                }
                 keep_logged(disk, &dir, &entries).await.map_err(|error| {
                     format!(
                         "cannot keep the records of an offline partition in {}: {error}",
@@ -161,12 +169,20 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    /// Due in phase 2, when all logs are open and no folder is renamed.
-    pub(super) async fn complete_unopened(&self) {
-        if self.setup.shard == ShardId(0)
-            && let Err(error) = self.storage.backlog.complete_unopened().await
-        {
-            warn!(%error, "cannot write back the records of a partition that is not open; their backlog files stay until the next startup");
+    /// Lists the commit log of this run in the inventory. The first core takes out those of earlier runs.
+    async fn list_commit_log(&self) -> io::Result<()> {
+        let (disk, setup) = (&self.storage.disk, &self.setup);
+        if setup.shard == ShardId(0) {
+            let mut former = inventory::read(disk, &setup.data_dir).await?;
+            former.retain(|it| it.shard().is_some() && it.generation != setup.generation);
+            inventory::remove(disk, &setup.data_dir, &former).await?;
+        }
+        match inventory::add(disk, &setup.data_dir, &[self.inventory_entry()]).await {
+            Err(error) if is_full(&error) => {
+                warn!(%error, "cannot list the commit log in the inventory; after a crash, the next startup would not notice its absence");
+                Ok(())
+            }
+            added => added,
         }
     }
 
@@ -192,6 +208,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             before_reuse,
         )
         .await?;
+        self.list_commit_log().await?;
+        storage.backlog.generation.set(setup.generation);
         storage.backlog.start(setup.backlog, setup.reserve_bytes);
         commit_log.use_backlog(Rc::clone(&storage.backlog));
         storage.set_commit_log(Rc::clone(&commit_log));

@@ -82,7 +82,21 @@ impl Verification {
                 }
                 None if name == TRUNCATION => truncation = self.truncation(&path)?,
                 None if name == salvage::INCOMPLETE => {
-                    self.add(&path, None, salvage::offline_reason(folder), true)
+                    let text = std::fs::read(&path)?;
+                    let is_back = |name: &str| {
+                        folder.join(name).is_file()
+                            || self
+                                .backlog
+                                .node()
+                                .is_some_and(|it| it.has_whole_file(name))
+                    };
+                    if text.is_empty() || !String::from_utf8_lossy(&text).lines().all(is_back) {
+                        self.add(&path, None, salvage::offline_reason(folder), true);
+                    } else if self.is_only_marked {
+                        let what =
+                            "the files that it lists are back; start and stop the broker first";
+                        self.add(&path, None, what, true);
+                    }
                 }
                 None if name == DROPPED_BELOW => {
                     self.derived_file(&path, |bytes| decode_dropped_below(bytes).map(drop))?

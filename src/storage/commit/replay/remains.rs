@@ -11,6 +11,7 @@ use crate::storage::checkpoint::{MergedCheckpoint, core_dirs};
 use crate::storage::commit::files::file_paths;
 use crate::storage::commit::format::{Entry, FileHeader, GroupHeader, decode_entries};
 use crate::storage::commit::kept::read_entries;
+use crate::storage::lost::spill_folders;
 
 #[derive(Default)]
 pub(crate) struct Remains {
@@ -30,6 +31,9 @@ impl Remains {
             mut before_damage,
             mut after_damage,
         } = Self::default();
+        for (_, dir) in spill_folders(disk, data_dir).await? {
+            before_damage.take(read_entries(disk, &dir).await?, &is_wanted);
+        }
         for dir in core_dirs(disk, data_dir).await? {
             before_damage.take(read_entries(disk, &dir).await?, &is_wanted);
             let (files, Some(header)) = open_files(disk, &dir).await? else {

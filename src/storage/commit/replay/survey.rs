@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 use super::{BLOCK, OneLog, ReplayError, headers, read_log};
 use crate::base::ShardId;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::checkpoint::{MergedCheckpoint, core_dirs};
+use crate::storage::checkpoint::{MergedCheckpoint, core_dir, core_dirs};
 use crate::storage::commit::files::file_paths;
 use crate::storage::commit::format::{Entry, FileHeader, GROUP_HEADER_BYTES, GroupHeader};
 use crate::storage::commit::kept::read_entries;
-use crate::storage::core_folders;
+use crate::storage::{core_folders, inventory, lost};
 
 /// The commit logs of a data directory, unread.
 pub(crate) struct Survey {
     /// The greatest of any file.
     pub generation: u64,
-    /// What an interrupted startup kept in the cores' folders. Its commit logs have the same again, or nothing.
+    /// What earlier startups spilled for missing partition folders, and what an interrupted one kept in the cores' folders.
     pub carried: Vec<Entry>,
     pub logs: Vec<FormerLog>,
 }
@@ -62,7 +62,9 @@ impl Survey {
                 });
             }
         }
-        for dir in &dirs {
+        require_listed_logs(disk, data_dir, checkpoints.generation).await?;
+        let spills = lost::spill_folders(disk, data_dir).await.map_err(failed)?;
+        for dir in spills.iter().map(|(_, dir)| dir).chain(&dirs) {
             carried.extend(read_entries(disk, dir).await.map_err(failed)?);
         }
         let mut all_headers = logs.iter().flat_map(|log| &log.headers);
@@ -128,6 +130,46 @@ impl FormerLog {
             }),
         }
     }
+}
+
+/// After a crash, every file of every commit log must be there, and those of one log have one size. The error does not
+/// count as damage, since a repair would overwrite the other files.
+async fn require_listed_logs<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    checkpoint_generation: u64,
+) -> Result<(), ReplayError> {
+    let failed = |source| ReplayError::Io {
+        dir: data_dir.to_owned(),
+        source,
+    };
+    let entries = inventory::read(disk, data_dir).await.map_err(failed)?;
+    let crashed = inventory::crashed_generation(&entries, checkpoint_generation);
+    for entry in entries.iter().filter(|it| Some(it.generation) == crashed) {
+        let Some(shard) = entry.shard() else { continue };
+        let dir = core_dir(data_dir, shard);
+        let files = match disk.list_files(&dir).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            files => files.map_err(failed)?,
+        };
+        let size_of = |path: &Path| {
+            files
+                .iter()
+                .find(|it| path.ends_with(&it.0))
+                .map_or(0, |it| it.1)
+        };
+        let size_bytes = file_paths(&dir)
+            .map(|it| size_of(&it))
+            .fold(BLOCK, u64::max);
+        if let Some(file) = file_paths(&dir).find(|it| size_of(it) < size_bytes) {
+            let reason = format!(
+                "it is missing or shortened, and may be the only copy of acknowledged records. Nothing was changed; put it back, or remove {} to go on without it",
+                entry.path(data_dir).display()
+            );
+            return Err(ReplayError::Unknown { file, reason });
+        }
+    }
+    Ok(())
 }
 
 /// Whether no file begins with a group of its log. That tells a clean stop from a checkpoint that was lost.

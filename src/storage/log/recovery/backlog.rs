@@ -12,9 +12,7 @@ use crate::storage::backlog::{MarkerId, Span};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::OpenError;
 use crate::storage::log::segment::Segment;
-use crate::storage::log_manager::salvage::INCOMPLETE;
 use crate::storage::names::FileKind;
-use crate::storage::partition_files::replace_file;
 
 /// Where the spans of a marker come from.
 pub(in crate::storage::log) enum Spans {
@@ -77,12 +75,6 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             segment.backlog = Rc::clone(backlog);
         }
         segment
-    }
-
-    /// For damage that only the runs show to be more than a torn tail. They are written back once the log is offline, and
-    /// the next startup would then cut them off.
-    pub(super) async fn mark_incomplete(&self) -> Result<(), OpenError> {
-        self.io(replace_file(&self.core.disk, self.dir, INCOMPLETE, &[]).await)
     }
 
     fn marker_of(&self, base: Offset) -> Option<MarkerId> {

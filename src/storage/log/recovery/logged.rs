@@ -1,11 +1,13 @@
 //! What the commit log holds of a log is put into its segments, before these are scanned, or carried over.
 
 use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::{AppendBatch, Recovery};
+use super::{AppendBatch, Folder, Recovery};
 use crate::base::Offset;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
@@ -58,17 +60,22 @@ impl Patch {
     }
 }
 
-impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
-    /// What former starts kept, before `logged`.
-    pub(super) async fn with_kept(&self, logged: Vec<Entry>) -> Result<Vec<Entry>, OpenError> {
-        if !self.folder.has_kept_entries {
-            return Ok(logged);
-        }
-        let mut entries = self.io(read_entries(&self.core.disk, self.dir).await)?;
-        entries.extend(logged);
-        Ok(entries)
+/// What former starts kept, before `logged`.
+pub(super) async fn with_kept<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    folder: &Folder,
+    logged: Vec<Entry>,
+) -> io::Result<Vec<Entry>> {
+    if !folder.has_kept_entries {
+        return Ok(logged);
     }
+    let mut entries = read_entries(disk, dir).await?;
+    entries.extend(logged);
+    Ok(entries)
+}
 
+impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// To be called when all entries are in flushed segments.
     pub(super) async fn remove_kept(&self) -> Result<(), OpenError> {
         if !self.folder.has_kept_entries {

@@ -29,7 +29,7 @@ fn start_error(disk: &SimDisk) -> String {
 }
 
 /// Each partition gets so many batches that fit a run, under overload.
-async fn load(node: &Node, batches: usize) {
+pub(super) async fn load(node: &Node, batches: usize) {
     node.force_overload(true);
     for _ in 0..batches {
         for held in &node.partitions {
@@ -43,7 +43,7 @@ async fn load(node: &Node, batches: usize) {
     }
 }
 
-async fn pass_seconds(node: &Node, seconds: usize) {
+pub(super) async fn pass_seconds(node: &Node, seconds: usize) {
     for _ in 0..seconds {
         node.tick();
         for _ in 0..20_000 {
@@ -52,18 +52,18 @@ async fn pass_seconds(node: &Node, seconds: usize) {
     }
 }
 
-async fn check(node: &Node) {
+pub(super) async fn check(node: &Node) {
     for held in &node.partitions {
         held.check().await.unwrap();
         held.check_trace().unwrap();
     }
 }
 
-fn usage(node: &Node) -> BacklogUsage {
+pub(super) fn usage(node: &Node) -> BacklogUsage {
     node.storage(0).backlog.node().unwrap().usage()
 }
 
-fn ends(node: &Node) -> Vec<Offset> {
+pub(super) fn ends(node: &Node) -> Vec<Offset> {
     let logs = node.partitions.iter().map(Held::log);
     logs.map(|log| log.log_end_offset()).collect()
 }
@@ -152,7 +152,9 @@ fn neither_a_stop_nor_a_startup_writes_the_backlog_back() {
 fn the_commit_lane_takes_nothing_of_a_log_while_its_runs_are_in_flight() {
     let disk = SimDisk::new(1);
     live(&disk, 1, async |node| {
-        load(node, 12).await;
+        while node.storage(0).backlog.deferred_bytes.get() == 0 {
+            load(node, 1).await;
+        }
         let log = node.partitions[0].log();
         let append = async || {
             let batch = batch_at(log.log_end_offset(), 1, 1_000);
@@ -394,7 +396,6 @@ fn a_partition_whose_backlog_is_missing_does_not_open() {
     }
 }
 
-/// The offline partition's runs are written back, and its marker goes with them.
 #[test]
 fn damage_in_runs_beyond_the_checkpoint_leaves_the_partition_marked_as_incomplete() {
     let disk = SimDisk::new(1);

@@ -15,6 +15,7 @@ use crate::storage::backlog::BacklogSetup;
 use crate::storage::log_manager::{
     LogManager, ManagedLog, ManagerSetup, PartitionKey, Slot, StartupReader, moves_of,
 };
+use crate::storage::lost;
 use crate::storage::partition_files::place_partition_metadata;
 
 /// Four files of six blocks: groups of twelve kibibytes, batches of six.
@@ -168,6 +169,29 @@ impl Node {
         flaw: Flaw,
         announce: impl Fn(usize, Rc<Promise>),
     ) -> Result<Self, String> {
+        let is_injected = |reason: &str| reason.contains("injected");
+        Self::start_tolerating(
+            disk,
+            spawn,
+            core_count,
+            partitions,
+            flaw,
+            announce,
+            is_injected,
+        )
+        .await
+    }
+
+    /// The same. It goes on without the partitions that are offline for a reason that `is_tolerated`.
+    pub async fn start_tolerating(
+        disk: &SimDisk,
+        spawn: &Spawn,
+        core_count: usize,
+        partitions: &[usize],
+        flaw: Flaw,
+        announce: impl Fn(usize, Rc<Promise>),
+        is_tolerated: fn(&str) -> bool,
+    ) -> Result<Self, String> {
         let failed = |error: io::Error| format!("starting: {error}");
         disk.create_dir_all(Path::new(DATA_DIR))
             .await
@@ -211,7 +235,7 @@ impl Node {
                             promise,
                         });
                     }
-                    Slot::Offline(offline) if offline.reason.contains("injected") => {}
+                    Slot::Offline(offline) if is_tolerated(&offline.reason) => {}
                     Slot::Offline(offline) => return Err(offline.reason.clone()),
                 }
             }
@@ -339,6 +363,15 @@ impl Node {
             .remove(key(held.partition));
     }
 
+    /// As the deletion of its topic does.
+    pub fn give_up_offline(&self, partition: usize) {
+        let core = &self.cores[partition % self.cores.len()];
+        assert!(matches!(
+            core.manager.remove(key(partition)),
+            Some(Slot::Offline(_))
+        ));
+    }
+
     pub async fn delete(&self, held: &Held) {
         self.give_up(held);
         held.log().retire().await.unwrap();
@@ -427,6 +460,14 @@ async fn open(
     checkpoint: Option<PartitionCheckpoint>,
     logged: Vec<Entry>,
 ) -> Result<Opened, String> {
+    lost::require_folder(
+        storage,
+        &dir(partition),
+        key(partition),
+        checkpoint.as_ref(),
+        &logged,
+    )
+    .await?;
     let made = storage.disk.create_dir_all(&dir(partition)).await;
     made.map_err(|error| format!("no folder: {error}"))?;
     place_partition_metadata(&storage.disk, &dir(partition), topic_id(partition))

@@ -1,0 +1,102 @@
+//! What the backlog and its inventory say is missing from a data directory.
+
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use futures_lite::future::block_on;
+
+use super::{Promises, Verification};
+use crate::base::{PartitionIndex, PartitionKey};
+use crate::cluster::MetadataImage;
+use crate::io::disk::Disk;
+use crate::io::reading_disk::ReadingDisk;
+use crate::storage::backlog::segment::parse_marker_name;
+use crate::storage::lost;
+use crate::storage::names::{FileKind, file_name};
+use crate::storage::partition_files::{
+    COMPACTION_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
+};
+use crate::storage::truncation::TRUNCATION;
+
+impl Verification {
+    /// Returns the folders in which a segment may lack its backlog marker.
+    pub(super) fn missing_from_backlog(
+        &mut self,
+        dir: &Path,
+        folders: &[(PathBuf, String, PartitionIndex)],
+        promises: &Promises,
+        image: Option<&MetadataImage>,
+    ) -> io::Result<Vec<PathBuf>> {
+        let (backlog, mut unmarked) = (self.backlog.clone(), Vec::new());
+        let Some(node) = backlog.node() else {
+            return Ok(unmarked);
+        };
+        // Those of earlier runs are damage only if they leave holes, which the segments show.
+        for file in node.missing_files() {
+            let what = "it is missing or shortened, and may be the only copy of acknowledged records; put it back";
+            self.add(&file.path, None, what, file.is_of_crashed_run);
+        }
+        let mut present = HashSet::new();
+        for (folder, topic, partition) in folders {
+            let text = std::fs::read_to_string(folder.join(PARTITION_METADATA));
+            let written = text.ok().and_then(|it| decode_partition_metadata(&it).ok());
+            let Some(topic_id) = written.or_else(|| Some(image?.topic(topic)?.id)) else {
+                continue;
+            };
+            let key = PartitionKey {
+                topic_id,
+                partition: *partition,
+            };
+            present.insert(key);
+            let names = block_on(ReadingDisk.list_dir(folder))?;
+            let markers: Vec<_> = names
+                .iter()
+                .filter_map(|it| parse_marker_name(it))
+                .collect();
+            let is_original = !names
+                .iter()
+                .any(|it| it == TRUNCATION || it == COMPACTION_CHECKPOINT);
+            for (_, marker) in block_on(node.missing_markers(&ReadingDisk, folder, key, &markers))?
+            {
+                unmarked.push(folder.clone());
+                if is_original {
+                    let what = "this empty file is missing, so the segment lacks its records in the backlog; put it back";
+                    self.add(&marker.path, None, what, marker.is_of_crashed_run);
+                }
+            }
+            for (base, id) in markers {
+                let segment = folder.join(file_name(base, FileKind::Log));
+                let promise = promises.of.get(&(topic_id, *partition));
+                let is_needed =
+                    promise.is_some_and(|it| base >= it.start()) && !node.found(id).is_empty();
+                if is_needed && !segment.exists() {
+                    let what = "it is missing, and has records in the backlog; put it back";
+                    self.add(&segment, None, what, true);
+                }
+            }
+        }
+        if !self.is_only_marked {
+            return Ok(unmarked);
+        }
+        // Write-back would remove the runs of a folder that is missing.
+        let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
+        for &(topic_id, partition) in promises.of.keys() {
+            let key = PartitionKey {
+                topic_id,
+                partition,
+            };
+            let topic = match image.map(|it| it.topic_by_id(topic_id)) {
+                Some(Some(topic)) => topic.name.to_string(),
+                Some(None) => continue,
+                None => topic_id.to_string(),
+            };
+            let is_absent = !present.contains(&key) && !node.markers_of(key).is_empty();
+            if is_absent || spills.iter().any(|it| it.0 == key) {
+                let what = "it is or was missing, and has records outside its folder. Put it back or delete its topic, then start and stop the broker";
+                self.add(&dir.join(format!("{topic}-{partition}")), None, what, true);
+            }
+        }
+        Ok(unmarked)
+    }
+}

@@ -1,0 +1,97 @@
+//! Open files that cross cores. A response keeps its files open until its client has read it, also after the caches have
+//! let go of them, so their number is limited here.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
+
+use rustix::fs::{Mode, OFlags};
+
+use crate::io::device::Descriptor;
+use crate::io::open_files::{process_limit, shared_files_max};
+use crate::io::splice::SpliceSource;
+
+/// How many more files may get a [`RealShared`]. Cores that take the last one together overdraw it.
+static SHAREABLE: LazyLock<AtomicIsize> =
+    LazyLock::new(|| AtomicIsize::new(shared_files_max(process_limit()).cast_signed()));
+
+/// The open files with [unique paths](crate::io::disk::Disk::open_unique). Locked only to open one.
+static UNIQUE: Mutex<BTreeMap<PathBuf, Weak<SharedFile>>> = Mutex::new(BTreeMap::new());
+
+/// An open file that may cross to another core: the descriptor is closed with the last clone.
+#[derive(Debug)]
+pub struct RealShared(pub(super) Arc<SharedFile>);
+
+impl RealShared {
+    pub(super) fn new(file: &Arc<SharedFile>) -> io::Result<Self> {
+        match file.handles.load(Relaxed) > 0 || SHAREABLE.load(Relaxed) > 0 {
+            true => Ok(Self::counted(file)),
+            false => Err(io::ErrorKind::ResourceBusy.into()),
+        }
+    }
+
+    fn counted(file: &Arc<SharedFile>) -> Self {
+        if file.handles.fetch_add(1, Relaxed) == 0 {
+            SHAREABLE.fetch_sub(1, Relaxed);
+        }
+        Self(Arc::clone(file))
+    }
+}
+
+impl Clone for RealShared {
+    fn clone(&self) -> Self {
+        Self::counted(&self.0)
+    }
+}
+
+impl Drop for RealShared {
+    fn drop(&mut self) {
+        if self.0.handles.fetch_sub(1, Relaxed) == 1 {
+            SHAREABLE.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct SharedFile {
+    pub descriptor: Arc<Descriptor>,
+    /// Opened at the first use; nothing where that failed.
+    cached: OnceLock<Option<SpliceSource>>,
+    /// Its [`RealShared`]s.
+    handles: AtomicUsize,
+}
+
+impl SharedFile {
+    pub fn new(descriptor: Arc<Descriptor>) -> Arc<Self> {
+        Arc::new(Self {
+            descriptor,
+            cached: OnceLock::new(),
+            handles: AtomicUsize::new(0),
+        })
+    }
+
+    /// The file that is already open by this unique path, or else this one.
+    pub fn deduplicate(self: Arc<Self>, path: &Path) -> Arc<Self> {
+        let mut open = UNIQUE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = open.get(path).and_then(Weak::upgrade) {
+            return known;
+        }
+        open.retain(|_, file| file.strong_count() > 0);
+        open.insert(path.to_owned(), Arc::downgrade(&self));
+        self
+    }
+
+    /// The same file once more, without O_DIRECT, for splices from the page cache and writes into it.
+    pub fn cached(&self) -> Option<SpliceSource> {
+        let open = || {
+            let path = format!("/proc/self/fd/{}", self.descriptor.as_fd().as_raw_fd());
+            let flags = OFlags::RDWR | OFlags::CLOEXEC;
+            let descriptor = rustix::fs::open(path, flags, Mode::empty()).ok()?;
+            Some(SpliceSource::on(descriptor, self.descriptor.device.clone()))
+        };
+        self.cached.get_or_init(open).clone()
+    }
+}

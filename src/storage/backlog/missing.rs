@@ -1,0 +1,184 @@
+//! Notices backlog files and backlog markers that are missing at startup, and the holes that they leave in segments.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::segment::marker_name;
+use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
+use crate::base::limits::DISK_BLOCK_BYTES;
+use crate::base::{Offset, PartitionKey};
+use crate::io::disk::{Disk, DiskFile, OpenMode};
+use crate::storage::inventory::{self, InventoryEntry};
+use crate::storage::log::scan::{Found, Scanner};
+use crate::storage::names::{FileKind, file_name};
+
+/// How the backlog files differ from the [inventory]. Both stay as they are while a log may need them.
+#[derive(Debug, Default)]
+pub(super) struct Mismatches {
+    /// See [`inventory::crashed_generation`].
+    pub crashed_generation: Option<u64>,
+    pub absent: Vec<Arc<BacklogFile>>,
+    /// The list is a user of each. Sealing one would make it look whole.
+    pub shortened: Vec<Arc<BacklogFile>>,
+    /// Files with runs and no entry. Others of their kind may be absent.
+    pub unlisted: Vec<Arc<BacklogFile>>,
+}
+
+impl Mismatches {
+    pub fn is_empty(&self) -> bool {
+        self.absent.is_empty() && self.shortened.is_empty() && self.unlisted.is_empty()
+    }
+
+    fn is_of_crashed_run(&self, file: &BacklogFile) -> bool {
+        (file.entry.get()).is_some_and(|it| Some(it.generation) == self.crashed_generation)
+    }
+}
+
+/// A backlog file that is absent or shortened, or a backlog marker that may be absent.
+#[derive(Debug)]
+pub(crate) struct MissingFile {
+    pub path: PathBuf,
+    /// It may account for records beyond the checkpoint, whose absence no scan can notice.
+    pub is_of_crashed_run: bool,
+}
+
+impl Backlog {
+    /// False if the gaps between a segment's spans must be verified before it is read.
+    pub fn matches_inventory(&self) -> bool {
+        self.state().mismatches.is_empty()
+    }
+
+    pub fn missing_files(&self) -> Vec<MissingFile> {
+        let mismatches = &self.state().mismatches;
+        let files = mismatches.absent.iter().chain(&mismatches.shortened);
+        let missing = files.map(|file| MissingFile {
+            path: self.path(file),
+            is_of_crashed_run: mismatches.is_of_crashed_run(file),
+        });
+        missing.collect()
+    }
+
+    /// Whether startup found the backlog file of this name whole.
+    pub fn has_whole_file(&self, name: &str) -> bool {
+        let state = self.state();
+        BacklogFile::parse_name(name).is_some_and(|(number, _)| {
+            let mut shortened = state.mismatches.shortened.iter();
+            state.in_use.contains(&number) && shortened.all(|it| it.number != number)
+        })
+    }
+
+    /// The segments in `dir` that have runs, no marker for them, and not their bytes either. A truncation or a compaction
+    /// may have replaced those bytes; otherwise the marker is missing.
+    pub async fn missing_markers<D: Disk>(
+        &self,
+        disk: &D,
+        dir: &Path,
+        key: PartitionKey,
+        markers: &[(Offset, MarkerId)],
+    ) -> io::Result<Vec<(Offset, MissingFile)>> {
+        let (mut unmarked, mut missing) = (self.markers_of(key), Vec::new());
+        unmarked.retain(|it| !markers.contains(it));
+        for (base, id) in unmarked {
+            let path = dir.join(file_name(base, FileKind::Log));
+            let file = match disk.open(&path, OpenMode::Existing).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                file => file?,
+            };
+            for span in self.found(id).iter().rev() {
+                let range = span.start.into()..span.end.into();
+                if may_end_in_hole(&file, &range).await? && !is_batches(&file, &range).await? {
+                    let marker = MissingFile {
+                        path: dir.join(marker_name(base, id)),
+                        is_of_crashed_run: self.state().mismatches.is_of_crashed_run(&span.file),
+                    };
+                    missing.push((base, marker));
+                    break;
+                }
+            }
+        }
+        Ok(missing)
+    }
+}
+
+impl<D: Disk> CoreBacklog<D> {
+    /// Makes the inventory list the files as they are. Due when every log has been verified, or is gone.
+    pub(super) async fn correct_inventory(&self, node: &Backlog) -> io::Result<()> {
+        let Mismatches {
+            absent,
+            shortened,
+            mut unlisted,
+            ..
+        } = std::mem::take(&mut node.state().mismatches);
+        shortened.into_iter().for_each(|it| node.finish_file(it));
+        unlisted.retain(|it| it.users.load(Ordering::Relaxed) > 0);
+        // No run has generation 0, and the checkpoints cover these files by now.
+        let list = |it: &Arc<BacklogFile>| it.list(0, it.size_bytes.load(Ordering::Relaxed));
+        let added: Vec<InventoryEntry> = unlisted.iter().map(list).collect();
+        inventory::add(&self.disk, &node.data_dir, &added).await?;
+        self.delist(node, &absent).await
+    }
+
+    pub(super) async fn delist(
+        &self,
+        node: &Backlog,
+        files: &[Arc<BacklogFile>],
+    ) -> io::Result<()> {
+        let entries: Vec<_> = files
+            .iter()
+            .filter_map(|it| it.entry.get().copied())
+            .collect();
+        inventory::remove(&self.disk, &node.data_dir, &entries).await
+    }
+}
+
+/// Whether a segment's own file lacks something below `end` that no span has. If the backlog `is_trusted`, this costs one
+/// read: it looks only where a folder from before the last write-back would have a hole.
+pub(crate) async fn has_hole<F: DiskFile>(
+    file: &F,
+    spans: &[Span],
+    end: u64,
+    is_trusted: bool,
+) -> io::Result<bool> {
+    let starts = std::iter::once(0).chain(spans.iter().map(|it| u64::from(it.end)));
+    let ends = spans.iter().map(|it| end.min(it.start.into())).chain([end]);
+    for (nth, gap) in starts.zip(ends).map(|(from, to)| from..to).enumerate() {
+        if is_trusted && nth == 0 && !may_end_in_hole(file, &gap).await? {
+            break;
+        }
+        if !is_batches(file, &gap).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Writes are whole blocks, so the last block of a range may have been written with what follows it.
+async fn may_end_in_hole<F: DiskFile>(file: &F, range: &Range<u64>) -> io::Result<bool> {
+    if range.is_empty() {
+        return Ok(false);
+    }
+    let block = DISK_BLOCK_BYTES as u64;
+    let start = range
+        .start
+        .max(((range.end - 1) / block).saturating_sub(1) * block);
+    let len = (range.end - start) as usize;
+    let bytes = file.read_at(start, len).await?;
+    let (first, last) = bytes.split_at(bytes.len().min((block - start % block) as usize));
+    let is_blank = |part: &[u8]| !part.is_empty() && part.iter().all(|byte| *byte == 0);
+    Ok(bytes.len() < len || is_blank(first) || is_blank(last))
+}
+
+/// Whether the range consists of whole batches with the right CRCs.
+async fn is_batches<F: DiskFile>(file: &F, range: &Range<u64>) -> io::Result<bool> {
+    let (mut scanner, mut position) = (Scanner::walk(file, range.end), range.start);
+    loop {
+        match scanner.batch_at(position, None).await? {
+            Found::Batch(batch) => position += batch.len() as u64,
+            Found::End => return Ok(true),
+            Found::Bad(_) => return Ok(false),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The folder `inventory` lists the files that may be the only copy of acknowledged records, so that startup notices
+//! when one is missing. Each entry is an empty file, so cores need no lock to change it and a full disk no free block.
+//!
+//! ```text
+//! commit.GENERATION.SHARD              the core's commit log is in use; removed by a clean stop
+//! backlog.GENERATION.NUMBER.ID.SIZE    a backlog file, and its size until it is sealed
+//! ```
+//! All numbers are decimal. The generation is that of the run that wrote the file.
+//!
+//! Invariant: an entry is durable after its file and before the file's first record, and is removed before the file.
+//! Release 0.2.0 ignores the folder, so an entry can be stale and a file unlisted. Neither alone takes a log offline.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::base::ShardId;
+use crate::io::disk::{Disk, OpenMode};
+
+const INVENTORY_DIR: &str = "inventory";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct InventoryEntry {
+    pub generation: u64,
+    pub file: RequiredFile,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequiredFile {
+    CommitLog(ShardId),
+    Backlog {
+        number: u64,
+        id: u64,
+        size_bytes: u64,
+    },
+}
+
+impl InventoryEntry {
+    pub fn path(&self, data_dir: &Path) -> PathBuf {
+        data_dir.join(INVENTORY_DIR).join(self.name())
+    }
+
+    fn name(&self) -> String {
+        let generation = self.generation;
+        match self.file {
+            RequiredFile::CommitLog(shard) => format!("commit.{generation}.{}", shard.0),
+            RequiredFile::Backlog {
+                number,
+                id,
+                size_bytes,
+            } => format!("backlog.{generation}.{number}.{id}.{size_bytes}"),
+        }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let (kind, numbers) = name.split_once('.')?;
+        let numbers = numbers.split('.').map(|it| it.parse().ok());
+        let numbers: Vec<u64> = numbers.collect::<Option<_>>()?;
+        let (&generation, rest) = numbers.split_first()?;
+        let file = match (kind, rest) {
+            ("commit", &[shard]) => RequiredFile::CommitLog(ShardId(shard.try_into().ok()?)),
+            ("backlog", &[number, id, size_bytes]) => RequiredFile::Backlog {
+                number,
+                id,
+                size_bytes,
+            },
+            _ => return None,
+        };
+        Some(Self { generation, file }).filter(|it| it.name() == name)
+    }
+
+    /// The core, if the entry is of a commit log.
+    pub fn shard(&self) -> Option<ShardId> {
+        match self.file {
+            RequiredFile::CommitLog(shard) => Some(shard),
+            RequiredFile::Backlog { .. } => None,
+        }
+    }
+}
+
+pub(crate) async fn read<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<InventoryEntry>> {
+    let names = match disk.list_dir(&data_dir.join(INVENTORY_DIR)).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        names => names?,
+    };
+    let entries = names.iter().filter_map(|it| InventoryEntry::parse(it));
+    Ok(entries.collect())
+}
+
+/// The generation of the last run, if it did not stop cleanly and no startup has recovered it since. Only its files can
+/// hold records beyond the checkpoints.
+pub(crate) fn crashed_generation(
+    entries: &[InventoryEntry],
+    checkpoint_generation: u64,
+) -> Option<u64> {
+    let commit_logs = entries.iter().filter(|it| it.shard().is_some());
+    let last = commit_logs.map(|it| it.generation).max();
+    last.filter(|last| *last >= checkpoint_generation)
+}
+
+/// Durable when it resolves.
+pub(crate) async fn add<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    entries: &[InventoryEntry],
+) -> io::Result<()> {
+    if entries.is_empty() {
+        return Ok(());
+    }
+    let dir = data_dir.join(INVENTORY_DIR);
+    disk.create_dir_all(&dir).await?;
+    for entry in entries {
+        disk.open(&entry.path(data_dir), OpenMode::Create).await?;
+    }
+    disk.sync_dir(&dir).await?;
+    disk.sync_dir(data_dir).await
+}
+
+/// Durable when it resolves.
+pub(crate) async fn remove<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    entries: &[InventoryEntry],
+) -> io::Result<()> {
+    if entries.is_empty() {
+        return Ok(());
+    }
+    let paths = entries.iter().map(|it| it.path(data_dir));
+    disk.remove_files(paths.collect()).await?;
+    match disk.sync_dir(&data_dir.join(INVENTORY_DIR)).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        synced => synced,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_stable_and_foreign_ones_are_ignored() {
+        let backlog = RequiredFile::Backlog {
+            number: 2,
+            id: 99,
+            size_bytes: 4096,
+        };
+        let commit_log = RequiredFile::CommitLog(ShardId(31));
+        for (name, file) in [
+            ("backlog.7.2.99.4096", backlog),
+            ("commit.7.31", commit_log),
+        ] {
+            let generation = 7;
+            let entry = InventoryEntry { generation, file };
+            assert_eq!(InventoryEntry::parse(name), Some(entry));
+        }
+        for name in ["commit.7", "commit.07.1", "commit.7.65536", "commit.7.1~"] {
+            assert_eq!(InventoryEntry::parse(name), None, "{name}");
+        }
+    }
+}

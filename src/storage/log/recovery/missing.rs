@@ -1,0 +1,162 @@
+//! Notices that files of a log are missing, before recovery changes anything that their return would need.
+//!
+//! A suspect segment loses its index, in memory. Rebuilding that verifies every batch, so a suspicion alone takes no log
+//! offline. The exception is the end of a log after a crash, which nothing can verify.
+
+use std::io;
+use std::path::Path;
+
+use super::{Recovery, Start};
+use crate::base::{Offset, PartitionKey};
+use crate::io::disk::{Disk, OpenMode};
+use crate::storage::backlog::Backlog;
+use crate::storage::backlog::missing::has_hole;
+use crate::storage::backlog::segment::parse_marker_name;
+use crate::storage::checkpoint::PartitionCheckpoint;
+use crate::storage::derived::DerivedState;
+use crate::storage::error::OpenError;
+use crate::storage::log_manager::salvage::INCOMPLETE;
+use crate::storage::names::FileKind;
+use crate::storage::partition_files::replace_file;
+
+/// A message names no more missing files.
+const NAMED_FILES_MAX: usize = 3;
+
+impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
+    /// Due before the segments get their spans.
+    pub(super) async fn check_backlog_files(
+        &mut self,
+        key: PartitionKey,
+        log_start: Offset,
+    ) -> Result<(), OpenError> {
+        let core = self.core;
+        let Some(node) = core.backlog.node() else {
+            return Ok(());
+        };
+        for (base, id) in &self.folder.markers {
+            let is_absent = *base >= log_start && !self.folder.logs.contains_key(base);
+            if is_absent && !node.found(*id).is_empty() {
+                return Err(self.corrupt(*base, 0, "the file is missing"));
+            }
+        }
+        let (last, mut awaited) = (self.last_base(), self.awaited_files(node).await?);
+        if !self.folder.markers.is_empty() {
+            self.trusts_backlog &= node.matches_inventory();
+            let ends_in_backlog = self.folder.markers.iter().any(|it| Some(it.0) == last);
+            for file in node.missing_files() {
+                if file.is_of_crashed_run && ends_in_backlog {
+                    awaited.push(name_of(&file.path));
+                }
+                self.missing.push(file.path);
+            }
+        }
+        let markers = node.missing_markers(&core.disk, self.dir, key, &self.folder.markers);
+        for (base, marker) in self.io(markers.await)? {
+            // A truncation begins a segment, which may have the base of one that it removed.
+            let is_original = self.truncation.is_none() && base >= self.compaction.gaps_below;
+            if marker.is_of_crashed_run && Some(base) == last && is_original {
+                awaited.push(name_of(&marker.path));
+            }
+            self.folder.offset_indexes.remove(&base);
+            self.missing.push(marker.path);
+        }
+        self.wait_for_files(&awaited).await
+    }
+
+    /// The names in [`INCOMPLETE`] that have not come back.
+    async fn awaited_files(&self, node: &Backlog) -> Result<Vec<String>, OpenError> {
+        if !self.folder.awaits_files {
+            return Ok(Vec::new());
+        }
+        let text = self.io(self.core.disk.read_file(&self.dir.join(INCOMPLETE)).await)?;
+        let is_back = |name: &str| match parse_marker_name(name) {
+            Some(marker) => self.folder.markers.contains(&marker),
+            None => node.has_whole_file(name),
+        };
+        let text = String::from_utf8_lossy(&text);
+        let names = text.lines().filter(|name| !is_back(name));
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    /// Keeps the log offline at this and later startups, unless there are no `names`.
+    async fn wait_for_files(&self, names: &[String]) -> Result<(), OpenError> {
+        let disk = &self.core.disk;
+        let Some(first) = names.first() else {
+            if self.folder.awaits_files {
+                self.io(disk.remove_file(&self.dir.join(INCOMPLETE)).await)?;
+                self.io(disk.sync_dir(self.dir).await)?;
+            }
+            return Ok(());
+        };
+        let text = names.join("\n") + "\n";
+        self.io(replace_file(disk, self.dir, INCOMPLETE, text.as_bytes()).await)?;
+        let base = self.last_base().unwrap_or_default();
+        self.io(Err(io::Error::other(format!(
+            "{} is damaged: its last acknowledged records may depend on {first:?} of the backlog, which was missing or shortened \
+             after a crash. Unless another replica can lead, stop the node and put back the files that `{INCOMPLETE}` in this \
+             folder lists. To go on without those records for good, remove `{INCOMPLETE}`",
+            self.path(base, FileKind::Log).display()
+        ))))
+    }
+
+    /// Due before the commit log's entries are applied, which would create the segment.
+    pub(super) fn check_checkpoint_segment(
+        &self,
+        checkpoint: Option<&PartitionCheckpoint>,
+        log_start: Offset,
+    ) -> Result<(), OpenError> {
+        let absent = checkpoint.filter(|it| {
+            it.position.0 > 0
+                && it.segment_base >= self.compaction.gaps_below.max(log_start)
+                && !self.folder.logs.contains_key(&it.segment_base)
+        });
+        absent.map_or(Ok(()), |it| {
+            Err(self.corrupt(it.segment_base, 0, "the file is missing"))
+        })
+    }
+
+    /// Looks at what lies before the scan: holes that no span fills, and indexes whose segment is missing.
+    pub(super) async fn suspect_segments(&mut self, start: Start) -> Result<(), OpenError> {
+        let mut suspects = Vec::new();
+        for (base, backlog) in self.backlogs.range(..=start.segment_base) {
+            let end = match self.folder.logs.get(base) {
+                Some(size_bytes) if *base < start.segment_base => *size_bytes,
+                _ => start.position,
+            };
+            let path = self.path(*base, FileKind::Log);
+            let file = self.io(self.core.disk.open(&path, OpenMode::Existing).await)?;
+            let spans = backlog.spans.borrow().clone();
+            if self.io(has_hole(&file, &spans, end, self.trusts_backlog).await)? {
+                suspects.push(*base);
+            }
+        }
+        for base in self.folder.orphan_indexes() {
+            suspects.extend(self.folder.logs.range(..base).next_back().map(|it| *it.0));
+            self.missing.push(self.path(base, FileKind::Log));
+        }
+        for base in suspects {
+            self.folder.offset_indexes.remove(&base);
+        }
+        Ok(())
+    }
+
+    /// The end of a message about damage.
+    pub(super) fn missing_files_hint(&self) -> String {
+        let named = self.missing.iter().take(NAMED_FILES_MAX);
+        let named: Vec<_> = named.map(|it| it.display().to_string()).collect();
+        let more = match self.missing.len() - named.len() {
+            0 if named.is_empty() => return String::new(),
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        format!(
+            ". First stop the node and put back what is missing or shortened: {}{more}",
+            named.join(", ")
+        )
+    }
+}
+
+fn name_of(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default();
+    name.to_string_lossy().into_owned()
+}

@@ -1,0 +1,244 @@
+//! Files and folders that are absent or shortened for some startups, and are then put back.
+
+use futures_lite::future::yield_now;
+
+use super::backlog::{check, ends, load, pass_seconds, usage};
+use super::node::{Node, key};
+use super::*;
+use crate::base::ShardId;
+use crate::io::sim_disk::SimDisk;
+use crate::io::sim_executor::SimExecutor;
+use crate::storage::log_manager::StartupReader;
+use crate::storage::lost;
+
+const PARTITIONS: [usize; 3] = [0, 1, 2];
+
+fn now<T>(work: impl Future<Output = io::Result<T>>) -> T {
+    SimExecutor::new(0).run(work).unwrap().unwrap()
+}
+
+/// One life on two cores, in which partitions may be offline.
+fn live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Result<T, String> {
+    let executor = SimExecutor::new(1);
+    let spawn = executor.spawn();
+    let lived = executor.run(async {
+        let node = Node::start_tolerating(
+            disk,
+            &spawn,
+            2,
+            &PARTITIONS,
+            Flaw::None,
+            |_, _| {},
+            |_| true,
+        );
+        Ok(life(&node.await?).await)
+    });
+    lived.expect("the run stalled")
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Ending {
+    Stopped,
+    /// The last records are in the backlog.
+    KilledInOverload,
+    /// They are in the commit logs.
+    KilledAfterOverload,
+}
+
+fn written(ending: Ending) -> (SimDisk, Vec<Offset>) {
+    let disk = SimDisk::new(1);
+    let ends = live(&disk, async |node| {
+        load(node, 170).await;
+        for core in 0..2 {
+            node.checkpoint(core).await.unwrap();
+        }
+        load(node, 20).await;
+        match ending {
+            Ending::Stopped => node.close().await.unwrap(),
+            Ending::KilledInOverload => {}
+            Ending::KilledAfterOverload => {
+                node.force_overload(false);
+                for held in node.partitions.iter().cycle().take(9) {
+                    let end = held.append().unwrap();
+                    held.log().wait_durable(end).await.unwrap();
+                }
+            }
+        }
+        ends(node)
+    });
+    (disk.kill(1), ends.unwrap())
+}
+
+fn entries(disk: &SimDisk, dir: &Path) -> Option<Vec<PathBuf>> {
+    let names = SimExecutor::new(0).run(disk.list_dir(dir)).unwrap().ok()?;
+    Some(names.iter().map(|it| dir.join(it)).collect())
+}
+
+/// Removes a file or a folder, and returns its files.
+fn take(disk: &SimDisk, path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let Some(files) = entries(disk, path) else {
+        let bytes = now(disk.read_file(path));
+        now(disk.remove_file(path));
+        return vec![(path.to_owned(), bytes)];
+    };
+    let files = files.iter().flat_map(|it| take(disk, it)).collect();
+    now(disk.remove_dir_all(path));
+    files
+}
+
+fn put_back(disk: &SimDisk, path: &Path, files: &[(PathBuf, Vec<u8>)]) {
+    if entries(disk, path).is_some() {
+        now(disk.remove_dir_all(path));
+    }
+    for (path, bytes) in files {
+        now(disk.create_dir_all(path.parent().unwrap()));
+        now(disk.write_file(path, bytes));
+    }
+}
+
+async fn wait_until_idle(disk: &SimDisk) {
+    let mut operations = None;
+    while operations.replace(disk.operations()) != Some(disk.operations()) {
+        for _ in 0..500 {
+            yield_now().await;
+        }
+    }
+}
+
+/// Asserts that each online partition has all its records, lets write-back run, and returns those partitions.
+fn serve(disk: &SimDisk, expected: &[Offset]) -> Result<Vec<usize>, String> {
+    live(disk, async |node| {
+        for held in &node.partitions {
+            assert_eq!(held.log().log_end_offset(), expected[held.partition]);
+        }
+        check(node).await;
+        for _ in 0..6 {
+            node.tick();
+            wait_until_idle(disk).await;
+        }
+        node.close().await.unwrap();
+        node.partitions.iter().map(|it| it.partition).collect()
+    })
+}
+
+fn every_absence_is_undone(ending: Ending) {
+    let (whole, expected) = written(ending);
+    let folders = entries(&whole, Path::new("/data")).unwrap();
+    let mut paths = folders.clone();
+    for folder in ["backlog", "core-000", "inventory", "t-0"] {
+        paths.extend(entries(&whole, &Path::new("/data").join(folder)).unwrap());
+    }
+    let mut noticed = 0;
+    for path in &paths {
+        let is_shared_log =
+            path.extension().is_some_and(|it| it == "log") && !path.starts_with("/data/t-0");
+        for is_shortened in [false, true]
+            .into_iter()
+            .take(1 + usize::from(is_shared_log))
+        {
+            println!("{ending:?}, {}, shortened: {is_shortened}", path.display());
+            let disk = whole.kill(2);
+            let files = take(&disk, path);
+            if is_shortened {
+                now(disk.write_file(path, &files[0].1[..files[0].1.len() / 3]));
+            }
+            let online = serve(&disk, &expected);
+            if online != Ok(PARTITIONS.to_vec()) {
+                assert_eq!(serve(&disk, &expected), online);
+                noticed += 1;
+            }
+            put_back(&disk, path, &files);
+            assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+            assert_eq!(entries(&disk, Path::new("/data/backlog")), Some(vec![]));
+            assert_eq!(entries(&disk, Path::new("/data/inventory")), Some(vec![]));
+            assert_eq!(entries(&disk, Path::new("/data")).unwrap(), folders);
+        }
+    }
+    assert!(noticed > 20, "{noticed}");
+}
+
+#[test]
+fn whatever_is_absent_after_a_stop_can_be_put_back() {
+    every_absence_is_undone(Ending::Stopped);
+}
+
+#[test]
+fn whatever_is_absent_after_a_kill_in_overload_can_be_put_back() {
+    every_absence_is_undone(Ending::KilledInOverload);
+}
+
+#[test]
+fn whatever_is_absent_after_a_later_kill_can_be_put_back() {
+    every_absence_is_undone(Ending::KilledAfterOverload);
+}
+
+/// Without an inventory, the directory is as release 0.2.0 leaves it.
+#[test]
+fn a_missing_backlog_file_takes_only_its_own_partitions_offline() {
+    let (whole, expected) = written(Ending::Stopped);
+    for has_inventory in [true, false] {
+        let disk = whole.kill(2);
+        if !has_inventory {
+            take(&disk, Path::new("/data/inventory"));
+        }
+        let path = &entries(&disk, Path::new("/data/backlog")).unwrap()[3];
+        let files = take(&disk, path);
+        for _ in 0..2 {
+            let online = serve(&disk, &expected).unwrap();
+            assert!(online == [1] || online == [0, 2], "{online:?}");
+        }
+        put_back(&disk, path, &files);
+        assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+    }
+}
+
+#[test]
+fn an_offline_partition_takes_no_more_space_and_its_runs_go_with_its_topic() {
+    let (disk, _) = written(Ending::Stopped);
+    take(&disk, Path::new("/data/t-0/00000000000000000000.log"));
+    let lived = live(&disk, async |node| {
+        pass_seconds(node, 7).await;
+        // Partition 2 has all its runs in files that partition 0 keeps.
+        assert_eq!(node.storage(0).backlog.written_back_bytes.get(), 0);
+        node.give_up_offline(0);
+        pass_seconds(node, 7).await;
+        assert!(usage(node).files > 0, "the folder still needs them");
+        disk.remove_dir_all(Path::new("/data/t-0")).await.unwrap();
+        pass_seconds(node, 9).await;
+        assert_eq!(usage(node).files, 0);
+        check(node).await;
+    });
+    lived.unwrap();
+}
+
+#[test]
+fn a_folder_can_be_put_back_in_place_of_the_empty_replica_that_replaced_it() {
+    let (disk, expected) = written(Ending::KilledAfterOverload);
+    let dir = Path::new("/data/t-0");
+    let files = take(&disk, dir);
+    let executor = SimExecutor::new(1);
+    let core = CoreStorage::new(disk.clone(), executor.spawn(), 5_000, 100_000, 3);
+    let detected = executor.run(async {
+        let reader = StartupReader::new(Path::new("/data"), 1, |_, _, _| ShardId(0));
+        let found = reader.read(&disk, ShardId(0), None).await.unwrap();
+        let id = (key(0).topic_id, 0);
+        let checkpoint = found.checkpoints.partitions.get(&id);
+        lost::detect(
+            &core,
+            dir,
+            key(0),
+            checkpoint,
+            &found.logged.partitions[&id],
+        )
+        .await
+    });
+    assert!(detected.unwrap().unwrap());
+    for _ in 0..2 {
+        let emptied = [Offset::ZERO, expected[1], expected[2]];
+        assert_eq!(serve(&disk, &emptied), Ok(PARTITIONS.to_vec()));
+    }
+    put_back(&disk, dir, &files);
+    for _ in 0..2 {
+        assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+    }
+}

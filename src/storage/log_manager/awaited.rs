@@ -1,0 +1,88 @@
+//! Keeps what a partition has outside its folder, in the backlog and in a [spill folder](lost::spill_folder), for as long
+//! as the operator may put missing files back: while it is offline, or empty in place of a missing folder.
+
+use std::io;
+use std::rc::Rc;
+
+use tracing::{debug, warn};
+
+use super::{LogManager, ManagedLog, PartitionKey, Slot};
+use crate::base::{Offset, ShardId};
+use crate::io::disk::{Disk, local_task};
+use crate::storage::backlog::write_back::Completion;
+use crate::storage::lost;
+
+/// Unclaimed runs are looked at so seldom, because that lists the data directory.
+const TICKS_PER_RELEASE: u32 = 5;
+
+impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
+    pub(super) fn set_awaited(&self, key: PartitionKey, is_awaited: bool) {
+        if let Some(node) = self.storage.backlog.node() {
+            node.set_awaited(key, is_awaited);
+        }
+    }
+
+    /// `None` if the log is not on this core.
+    fn has_records(&self, key: PartitionKey) -> Option<bool> {
+        Some(match self.get(key)? {
+            Slot::Online(owner) => owner.log().log_end_offset() > Offset::ZERO,
+            Slot::Offline(_) => false,
+        })
+    }
+
+    /// Removes the spill folders that are not needed any more. Due at the end of phase 1.
+    pub(super) async fn review_spill_folders(&self) -> io::Result<()> {
+        let setup = &self.setup;
+        for (key, dir) in lost::spill_folders(&self.storage.disk, &setup.data_dir).await? {
+            if (setup.placement)(key.topic_id, key.partition, setup.shard_count) != setup.shard {
+                continue;
+            }
+            match self.has_records(key) {
+                Some(false) => self.set_awaited(key, true),
+                Some(true) | None => self.discard(&dir).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Due in phase 2, when all logs are open and no folder is renamed.
+    pub(super) async fn settle_unclaimed(&self) {
+        if self.setup.shard != ShardId(0) {
+            return;
+        }
+        let (backlog, reserve_bytes) = (&self.storage.backlog, self.setup.reserve_bytes);
+        let completion = Completion::Startup { reserve_bytes };
+        let completed = backlog.complete_unopened(completion).await;
+        if let Err(error) = completed.and(backlog.release_unclaimed().await) {
+            warn!(%error, "cannot write back the records of a folder that was put aside; their backlog files stay until it is removed");
+        }
+    }
+
+    pub(super) fn tick_awaited(self: &Rc<Self>) {
+        let Some(node) = self.storage.backlog.node() else {
+            return;
+        };
+        for key in node.awaited() {
+            if let (Some(true), Some(Slot::Online(owner))) = (self.has_records(key), self.get(key))
+            {
+                node.set_awaited(key, false);
+                let (this, dir) = (Rc::clone(self), lost::spill_folder(owner.log().dir(), key));
+                // There may be none, and the next startup removes what is left.
+                (self.storage.spawn)(local_task(async move { drop(this.discard(&dir).await) }));
+            }
+        }
+        if self.setup.shard != ShardId(0) || !node.has_unclaimed() {
+            return;
+        }
+        self.ticks_since_release.update(|it| it.saturating_add(1));
+        if self.ticks_since_release.get() == TICKS_PER_RELEASE {
+            let this = Rc::clone(self);
+            (self.storage.spawn)(local_task(async move {
+                if let Err(error) = this.storage.backlog.release_unclaimed().await {
+                    debug!(%error, "cannot release unclaimed records of the backlog; retrying");
+                }
+                this.ticks_since_release.set(0);
+            }));
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Files and folders that an operator removes, shortens or links, and puts back.
+
+use std::fs;
+use std::path::Path;
+
+use rdkafka::Message;
+use serde_json::Value;
+
+use crate::backlog::{assert_fails, defer_known, files_with_known, json, start};
+use crate::clients::{consume, consumer};
+use crate::support::backlog::{Load, backlog_files, files};
+use crate::support::batch::Batch;
+use crate::support::calls::{self, LATEST, list_offsets};
+use crate::support::waiting::PATIENCE;
+use crate::support::{Broker, temp_dir};
+
+/// Appends records to `known-0`, the last of which are only in the commit log, and returns the log end.
+fn append_last(broker: &Broker) -> i64 {
+    let mut wire = broker.wire();
+    for _ in 0..30 {
+        calls::produce_ok(&mut wire, "known", 0, Batch::of(&["known/0/small"]).build());
+    }
+    list_offsets(&mut wire, "known", 0, LATEST).offset
+}
+
+fn assert_librdkafka_reads(broker: &Broker, end: i64) {
+    let (reader, mut offsets) = (consumer(&broker.bootstrap(), "known", 1), 0..end);
+    consume(&reader, end as usize, PATIENCE, |message| {
+        assert_eq!(Some(message.offset()), offsets.next());
+        assert!(message.payload().unwrap().starts_with(b"known/0/"));
+    });
+}
+
+/// Starts and stops the broker, which must name `missing` and serve nothing of `known-0`.
+fn assert_offline(broker: &mut Broker, missing: &Path) {
+    broker.start_again();
+    let status: Value = serde_json::from_str(&broker.admin_get("/v1/status").1).unwrap();
+    let offline = status["offline_partitions"].to_string();
+    let name = missing.file_name().unwrap().to_str().unwrap();
+    assert!(
+        offline.contains("known-0") && offline.contains(name),
+        "{name}: {offline}"
+    );
+    let fetched = calls::fetch(&mut broker.wire(), "known", 0, 0);
+    assert_eq!(fetched.error_code, 56);
+    broker.stop();
+}
+
+#[test]
+fn what_was_absent_for_a_startup_is_noticed_and_can_be_put_back() {
+    for is_clean in [true, false] {
+        let Some(mut broker) = start("") else { return };
+        let (data, elsewhere) = (&broker.data_dir().to_owned(), temp_dir());
+        let (folder, aside) = (&data.join("known-0"), &elsewhere.path().join("aside"));
+        defer_known(&broker, &mut Load::create(&broker));
+        let end = append_last(&broker);
+        match is_clean {
+            true => broker.stop(),
+            false => broker.kill(),
+        }
+        let file = &files_with_known(data).remove(0).0;
+        let marker = &files(folder, "backlog").remove(0);
+        for path in [folder, file, marker] {
+            fs::rename(path, aside).unwrap();
+            assert_fails("write-back", data, "Nothing was changed");
+            assert_offline(&mut broker, path);
+            assert!(!path.exists());
+            fs::rename(aside, path).unwrap();
+        }
+        if is_clean {
+            fs::copy(file, aside).unwrap();
+            let shortened = fs::File::options().write(true).open(file).unwrap();
+            shortened.set_len(8192).unwrap();
+            assert_offline(&mut broker, file);
+            fs::rename(aside, file).unwrap();
+        }
+        json("verify", data);
+        broker.start_again();
+        assert_librdkafka_reads(&broker, end);
+    }
+}
+
+#[test]
+fn segments_and_backlog_files_may_be_symbolic_links() {
+    let Some(mut broker) = start("") else { return };
+    let (data, elsewhere) = (&broker.data_dir().to_owned(), temp_dir());
+    defer_known(&broker, &mut Load::create(&broker));
+    broker.stop();
+    for path in [files(&data.join("known-0"), "log"), backlog_files(data)].concat() {
+        let target = elsewhere.path().join(path.file_name().unwrap());
+        fs::rename(&path, &target).unwrap();
+        std::os::unix::fs::symlink(target, path).unwrap();
+    }
+    json("verify", data);
+    broker.start_again();
+    assert_librdkafka_reads(&broker, append_last(&broker));
+}
