@@ -16,6 +16,7 @@ use super::errors::{ResponseError, controller_code, partition_code, text};
 use super::offsets::ask;
 use super::transactions::init_producer;
 use crate::base::{Offset, ProducerEpoch, ProducerId, ProducerSession};
+use crate::cluster::controller::producer_ids::is_abandoned;
 use crate::cluster::controller::{ProducerIdBlock, validate_topic_name};
 use crate::cluster::{Command, Reply};
 use crate::partition::{ActiveProducer, Partition};
@@ -76,7 +77,9 @@ pub async fn init_producer_id(
 
 pub(super) async fn next_id(broker: &Broker) -> Result<ProducerId, ResponseError> {
     loop {
-        if let Some(id) = broker.producer_ids.take() {
+        if let Some(id) = broker.producer_ids.take()
+            && !is_abandoned(&broker.image(), id)
+        {
             return Ok(id);
         }
         // Two requests may both bring a block; the rest of the first is then lost, which ids can

@@ -262,7 +262,7 @@ mod tests {
         let context = ControllerContext {
             features: &[],
             defaults: Defaults::default(),
-            new_topic_id: Box::new(TopicId::random),
+            new_topic_id: Box::new(|| TopicId::ZERO),
             validate_topic_configs: Box::new(|_| Ok(())),
             validate_broker_configs: Box::new(|_| Ok(())),
         };
@@ -281,7 +281,7 @@ mod tests {
                 ..Faults::default()
             };
             assert_eq!(allocate(full).await, Err(ControllerErrorKind::StorageError));
-            assert_eq!(allocate(Faults::default()).await, Ok(0));
+            assert_eq!(allocate(Faults::default()).await, Ok(1 << 48));
             assert_eq!(*published.borrow(), [1]);
             let names = files.list_dir(&dir.join("metadata")).unwrap();
             assert!(names.iter().any(|it| it.ends_with(".snapshot")));

@@ -76,7 +76,7 @@ impl Replayed {
 
     /// Updates the producers with a stored batch, without judging it.
     ///
-    /// Of a mirrored batch, only an open transaction is remembered. Both clusters count producer ids from 0, so a
+    /// Of a mirrored batch, only an open transaction is remembered. Both clusters may have counted producer ids from 0, so a
     /// remembered sequence would make a new producer's batch a duplicate: acknowledged, and lost.
     pub(crate) fn apply(
         &mut self,

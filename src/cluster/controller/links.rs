@@ -4,7 +4,7 @@ pub(crate) mod following;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ControllerContext, ControllerError, ControllerErrorKind};
+use super::{ControllerContext, ControllerError, ControllerErrorKind, producer_ids};
 use crate::base::limits::LINKS_MAX;
 use crate::base::text::shortened;
 use crate::base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
@@ -84,7 +84,7 @@ pub(crate) fn decide(
         LinkCommand::Create {
             spec,
             source_cluster_id,
-        } => draft.create(spec, source_cluster_id)?,
+        } => draft.create(spec, source_cluster_id, context)?,
         LinkCommand::Alter(spec) => draft.edit_link(|it| it.spec = LinkSpec::clone(spec)),
         LinkCommand::Promote {
             topics,
@@ -185,7 +185,12 @@ impl LinkDraft<'_> {
         self.reply.push((topic.name.to_string(), String::new()));
     }
 
-    fn create(&mut self, spec: &LinkSpec, source_cluster_id: &str) -> Decided<()> {
+    fn create(
+        &mut self,
+        spec: &LinkSpec,
+        source_cluster_id: &str,
+        context: &mut ControllerContext,
+    ) -> Decided<()> {
         let (name, links) = (self.name, self.image.links());
         match links.get(name) {
             Some(it) if it.spec == *spec && !it.is_closing && it.released.is_empty() => {
@@ -207,6 +212,8 @@ impl LinkDraft<'_> {
             link.spec = spec.clone();
             source_cluster_id.clone_into(&mut link.source_cluster_id);
         });
+        let jump = producer_ids::jump(self.image, context);
+        self.before.push(MetadataEntry::Record(jump));
         Ok(())
     }
 

@@ -33,6 +33,7 @@ mod failover;
 mod internal_topics;
 mod isr;
 pub(crate) mod links;
+pub(crate) mod producer_ids;
 pub(crate) mod reassign;
 pub(crate) mod recovery;
 pub(crate) mod registration;
@@ -183,7 +184,7 @@ pub fn decide(
             updates,
             validate_only,
         } => Ok(features::update(image, updates, context.features)?.unless(validate_only)),
-        Command::AllocateProducerIds => allocate_producer_ids(image),
+        Command::AllocateProducerIds => producer_ids::allocate(image, context),
     }
 }
 
@@ -208,28 +209,6 @@ fn register_broker(
         records: registered.into_iter().chain(levels).collect(),
         reply: Reply::BrokerRegistered,
     }
-}
-
-fn allocate_producer_ids(image: &MetadataImage) -> Result<Decision, ControllerError> {
-    let first = image.next_producer_id();
-    let next = first
-        .0
-        .checked_add(PRODUCER_ID_BLOCK_COUNT)
-        .ok_or_else(|| {
-            ControllerErrorKind::UnknownServerError.with(
-            "Exhausted all producerIds as the next block's end producerId has exceeded the int64 \
-             type limit",
-        )
-        })?;
-    Ok(Decision {
-        records: vec![MetadataRecord::ProducerIdsAllocated {
-            next_producer_id: ProducerId(next),
-        }],
-        reply: Reply::ProducerIds(ProducerIdBlock {
-            first,
-            count: PRODUCER_ID_BLOCK_COUNT,
-        }),
-    })
 }
 
 /// The keys that come more than once.

@@ -56,6 +56,7 @@ impl<D: Disk> Partition<D> {
         let config = self.config.borrow();
         let header = valid.header;
         if let Verdict::Duplicate(known) = self.check_producer(&header)? {
+            self.check_same_sender(&valid, log_append_time, &known)?;
             let (first, last) = (known.base_offset(), known.last_offset);
             return Ok(self.produced(first, last, &config, known.timestamp, 0, 0));
         }

@@ -6,14 +6,17 @@ use super::commit::{CommitTarget, CommitWait};
 use super::{Partition, bytes_of};
 use crate::base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
 use crate::base::{Offset, ProducerSession, TimestampMs};
+use crate::cluster::controller::producer_ids::is_unique;
 use crate::cluster::links::{PROMOTED_EPOCH, Seal};
 use crate::io::disk::Disk;
 use crate::partition::PartitionError;
 use crate::partition::mirror::comparison::Fingerprint;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
+use crate::partition::producers::RememberedBatch;
 use crate::partition::replayed::GAP_COORDINATOR_EPOCH;
 use crate::protocol::batch;
 use crate::protocol::marker::{EndMarker, TransactionResult};
+use crate::protocol::records::ValidBatch;
 use crate::storage::BatchView;
 
 /// Of the markers that a link writes itself.
@@ -35,6 +38,29 @@ impl<D: Disk> Partition<D> {
             )),
             false => Ok(()),
         }
+    }
+
+    /// Refuses a batch that has the sequence numbers of `known`, but is no retry of it by its timestamp. Two producers of a
+    /// promoted topic can have the same id if both got it from clusters that counted from 0.
+    pub(super) fn check_same_sender(
+        &self,
+        batch: &ValidBatch,
+        log_append_time: bool,
+        known: &RememberedBatch,
+    ) -> Result<(), PartitionError> {
+        let producer_id = batch.header.producer_id;
+        let is_retry = match log_append_time {
+            true => batch.max_timestamp <= known.timestamp,
+            false => batch.max_timestamp == known.timestamp,
+        };
+        if is_retry || is_unique(producer_id) || !self.replayed.borrow().was_mirror {
+            return Ok(());
+        }
+        Err(PartitionError::OutOfOrderSequence {
+            producer_id,
+            found: batch.header.base_sequence,
+            last: known.last_sequence,
+        })
     }
 
     fn check_mirror_leader(&self, is_sealed: bool) -> Result<(), PartitionError> {

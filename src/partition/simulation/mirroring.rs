@@ -72,6 +72,7 @@ impl Source {
             producer,
             sequence: std::mem::replace(sequence, *sequence + count as i32),
             transaction: None,
+            created: None,
             entries: (0..count)
                 .map(|key| (key, Some(world.below(1_000_000))))
                 .collect(),
@@ -451,6 +452,7 @@ impl Linked {
             let batch = Batch {
                 producer: session(id),
                 sequence: 0,
+                created: Some(world.clock.timestamp()),
                 ..Batch::plain(vec![(0, Some(0))])
             };
             let caller = Rc::clone(world);

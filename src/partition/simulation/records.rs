@@ -45,6 +45,8 @@ pub struct Batch {
     pub sequence: i32,
     /// Its number in the ledger, which each record carries in a header.
     pub transaction: Option<u64>,
+    /// For a batch that keeps its timestamp when it is retried. Otherwise it gets the time of each attempt.
+    pub created: Option<TimestampMs>,
     /// Keys and values. A record without a value is a tombstone.
     pub entries: Vec<(u64, Option<u64>)>,
 }
@@ -55,6 +57,7 @@ impl Batch {
             producer: NO_PRODUCER,
             sequence: -1,
             transaction: None,
+            created: None,
             entries,
         }
     }
@@ -71,6 +74,7 @@ impl Batch {
     }
 
     pub fn encode(&self, now: TimestampMs) -> Bytes {
+        let now = self.created.unwrap_or(now);
         let attributes = self.transaction.map_or(0, |_| Attributes::TRANSACTIONAL);
         let mut builder = BatchBuilder::new(now)
             .producer(self.producer.id, self.producer.epoch, self.sequence)

@@ -161,3 +161,24 @@ fn entries_are_stored_as_level_2_first_wrote_them() {
     let parse = |json: &[u8]| serde_json::from_slice::<serde_json::Value>(json).unwrap();
     assert_eq!(parse(&written), parse(stored.as_bytes()));
 }
+
+#[test]
+fn a_new_link_abandons_the_producer_ids_that_were_allocated_before_it() {
+    for next in [0, 3_000, 1 << 50].map(ProducerId) {
+        let allocated = MetadataRecord::ProducerIdsAllocated {
+            next_producer_id: next,
+        };
+        let mut linked = Linked(image().with(&[allocated]).unwrap(), context());
+        assert!(!producer_ids::is_abandoned(&linked.0, next));
+        let create = LinkCommand::Create {
+            spec: Box::default(),
+            source_cluster_id: "source".to_owned(),
+        };
+        linked.run(create.clone());
+        let first = linked.0.next_producer_id();
+        assert!(producer_ids::is_unique(first), "{next}");
+        assert!(producer_ids::is_abandoned(&linked.0, next), "{next}");
+        linked.run(create);
+        assert_eq!(linked.0.next_producer_id(), first);
+    }
+}

@@ -215,7 +215,8 @@ fn growth(name: &str, count: i32, assignments: Option<&[&[i32]]>) -> PartitionGr
 #[test]
 fn producer_id_blocks_follow_each_other_and_end() {
     let mut image = image();
-    for first in [0, 1000, 2000] {
+    let start = (1 << 48) + (context().new_topic_id)().0.as_u128() as i64;
+    for first in [start, start + 1000, start + 2000] {
         let decision = decided(&image, Command::AllocateProducerIds);
         let block = ProducerIdBlock {
             first: ProducerId(first),

@@ -1,0 +1,79 @@
+//! Allocates producer ids so that no two clusters hand out the same one.
+//!
+//! A producer that moves to another cluster keeps its id. If a producer there had the same id, a partition would take one's
+//! batches for retries of the other's. The other cluster may be Kafka, or dead, so the ranges are random, not negotiated.
+//!
+//! ```text
+//!   0                       2^48                                  2^48 + 2^52       2^53
+//!   | Kafka, Ringmain 0.2.0 | a cluster's first id is anywhere here |  room for jumps | exact in JavaScript up to here
+//! ```
+
+use super::{
+    ControllerContext, ControllerError, ControllerErrorKind, Decision, PRODUCER_ID_BLOCK_COUNT,
+    ProducerIdBlock, Reply,
+};
+use crate::base::ProducerId;
+use crate::cluster::image::MetadataImage;
+use crate::cluster::records::MetadataRecord;
+
+const UNIQUE_ID_MIN: i64 = 1 << 48;
+const START_BITS: u32 = 52;
+/// More ids than a cluster uses.
+const JUMP_MIN: i64 = 1 << 36;
+const JUMP_BITS: u32 = 42;
+
+/// False for an id of a cluster that counted from 0, which another cluster may have handed out too.
+pub(crate) fn is_unique(id: ProducerId) -> bool {
+    id.0 >= UNIQUE_ID_MIN
+}
+
+/// Whether the cluster has left the range of this id, so that a cached block of it must be dropped.
+pub(crate) fn is_abandoned(image: &MetadataImage, id: ProducerId) -> bool {
+    image.next_producer_id().0.saturating_sub(id.0) >= JUMP_MIN
+}
+
+pub(super) fn allocate(
+    image: &MetadataImage,
+    context: &mut ControllerContext,
+) -> Result<Decision, ControllerError> {
+    let first = next_unique(image, context);
+    let next = first
+        .0
+        .checked_add(PRODUCER_ID_BLOCK_COUNT)
+        .ok_or_else(|| {
+            ControllerErrorKind::UnknownServerError.with(
+            "Exhausted all producerIds as the next block's end producerId has exceeded the int64 \
+             type limit",
+        )
+        })?;
+    Ok(Decision {
+        records: vec![MetadataRecord::ProducerIdsAllocated {
+            next_producer_id: ProducerId(next),
+        }],
+        reply: Reply::ProducerIds(ProducerIdBlock {
+            first,
+            count: PRODUCER_ID_BLOCK_COUNT,
+        }),
+    })
+}
+
+/// Moves to another range, for a new link. A cluster that was restored would otherwise repeat the ids that its original
+/// handed out after the backup, and those producers may come back with a failback.
+pub(super) fn jump(image: &MetadataImage, context: &mut ControllerContext) -> MetadataRecord {
+    let distance = JUMP_MIN + random(context, JUMP_BITS);
+    MetadataRecord::ProducerIdsAllocated {
+        next_producer_id: ProducerId(next_unique(image, context).0.saturating_add(distance)),
+    }
+}
+
+fn next_unique(image: &MetadataImage, context: &mut ControllerContext) -> ProducerId {
+    match image.next_producer_id() {
+        next if is_unique(next) => next,
+        _ => ProducerId(UNIQUE_ID_MIN + random(context, START_BITS)),
+    }
+}
+
+/// New topic ids are the controller's only random source. The low 62 bits of a version 4 UUID are random.
+fn random(context: &mut ControllerContext, bits: u32) -> i64 {
+    ((context.new_topic_id)().0.as_u128() & ((1 << bits) - 1)) as i64
+}
