@@ -64,7 +64,8 @@ pub(crate) struct Mirror {
     /// Zero if the source has no topic ids.
     pub source_id: TopicId,
     pub phase: Phase,
-    /// What the source had compacted by then is not missed: the creation, or the last `resume --skip`.
+    /// What the source had compacted by then is not missed: the latest of the creation, a `resume --skip`, and a
+    /// time whose records all partitions have committed.
     pub since_ms: i64,
     pub stops: BTreeMap<PartitionIndex, Stop>,
     /// Partitions that may once go on behind what they have missed.

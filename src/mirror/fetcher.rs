@@ -214,6 +214,7 @@ impl Fetcher<'_> {
             bytes: bytes as i32,
             partition_bytes: bytes.min(PARTITION_BYTES) as i32,
         };
+        let asked = TimestampMs::now();
         let results = client.fetch_from_source(&wanted.collect::<Vec<_>>(), limits)?;
         self.await_append();
         self.round += 1;
@@ -223,7 +224,7 @@ impl Fetcher<'_> {
                 Some(it) if it.error_code == ResponseError::OffsetOutOfRange.code() => {
                     out_of_range.push(key)
                 }
-                Some(fetched) => appends.extend(self.take(key, fetched).map(|it| (key, it))),
+                Some(fetched) => appends.extend(self.take(key, fetched, asked).map(|it| (key, it))),
                 // A source that throttles its client responds with no partitions.
                 None => {}
             }
@@ -260,13 +261,7 @@ impl Fetcher<'_> {
                 continue;
             };
             match position {
-                Ok(it) => {
-                    partition.cursor = Some(Cursor::new(
-                        it,
-                        &partition.assigned.rules,
-                        TimestampMs::now(),
-                    ))
-                }
+                Ok(it) => partition.cursor = Some(Cursor::new(it, &partition.assigned.rules)),
                 Err(error) => partition.fail_here(&error),
             }
         }
@@ -298,7 +293,12 @@ impl Fetcher<'_> {
         }
     }
 
-    fn take(&mut self, key: PartitionKey, fetched: SourceFetched) -> Option<MirrorAppend> {
+    fn take(
+        &mut self,
+        key: PartitionKey,
+        fetched: SourceFetched,
+        asked: TimestampMs,
+    ) -> Option<MirrorAppend> {
         let partition = self.partitions.get_mut(&key)?;
         let cursor = partition.cursor.as_mut()?;
         if fetched.error_code != 0 {
@@ -309,6 +309,7 @@ impl Fetcher<'_> {
             return None;
         }
         let read = SourceRead {
+            asked,
             log_start: Offset(fetched.log_start),
             high_watermark: Offset(fetched.high_watermark),
             batches: fetched.batches,

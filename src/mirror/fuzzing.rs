@@ -72,7 +72,7 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bo
         last: None,
         is_blank: choice & 64 != 0,
     };
-    let mut cursor = Cursor::new(position, &rules, now);
+    let mut cursor = Cursor::new(position, &rules);
     let mut replayed = Replayed::new(LeaderEpochs::new(), now).of_mirror(true);
     if choice & 128 != 0 {
         let _ = cursor.handle_out_of_range(Offset(log_start), &rules);
@@ -80,6 +80,7 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bo
     let mut has_appended = false;
     for _ in 0..2 {
         let read = SourceRead {
+            asked: now,
             log_start: Offset(log_start),
             high_watermark: Offset(high_watermark),
             batches: BytesMut::from(batches),

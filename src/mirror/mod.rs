@@ -7,7 +7,7 @@
 //! | worker | [`runner`] | Assigns the mirror partitions that the node leads to fetchers; reports stops and seals |
 //! | directory | [`directory`] | Finds their leaders at the source |
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks, and hands the batches to the shards |
-//! | sync, at work on one node | [`sync`] | Follows [`topics`], [`groups`] and [`security`]; ends a [`draining`] |
+//! | sync, at work on one node | [`sync`] | Follows [`topics`], [`groups`] and [`security`]; stores the [`catch_up`]; ends a [`draining`] |
 //!
 //! [`requests`] serves the [`api`] of the commands and the console, with [`report`], [`status`] and [`verify`].
 //!
@@ -15,6 +15,7 @@
 //! `cluster::controller::links`.
 
 pub(crate) mod api;
+mod catch_up;
 mod directory;
 mod draining;
 mod fetcher;

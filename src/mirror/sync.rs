@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 use super::api::Note;
+use super::catch_up::CatchUp;
 use super::draining::{Drained, Drains};
 use super::groups::{self, GroupsStatus};
 use super::runner::Runner;
@@ -41,7 +42,7 @@ pub(super) fn run(runner: &Runner) {
     };
     let (mut source, mut drains, mut due) =
         (Source::new(access), Drains::default(), Instant::now());
-    let mut spec = None;
+    let (mut spec, mut catch_up) = (None, CatchUp::default());
     while runner.sleep(TICK) {
         let image = runner.host.state.image();
         let first = image
@@ -72,6 +73,7 @@ pub(super) fn run(runner: &Runner) {
                     .filter(|_| !image.links().has_ended(&runner.name)),
             );
         }
+        catch_up.poll(runner, &mut source);
         drains.poll(runner, &mut source);
     }
 }

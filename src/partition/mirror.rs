@@ -49,6 +49,8 @@ pub(crate) struct MirrorRules {
 /// The source's response to a `read_uncommitted` fetch. Nothing in it is trusted.
 #[derive(Debug)]
 pub(crate) struct SourceRead {
+    /// When the fetch was sent. After a pause of this process, the response is as old.
+    pub asked: TimestampMs,
     pub log_start: Offset,
     pub high_watermark: Offset,
     pub batches: BytesMut,
@@ -101,13 +103,11 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    pub fn new(position: MirrorPosition, rules: &MirrorRules, now: TimestampMs) -> Self {
-        // What follows the last batch was written after it.
-        let last_ms = position.last.map_or(0, |it| it.max_timestamp.0.min(now.0));
+    pub fn new(position: MirrorPosition, rules: &MirrorRules) -> Self {
         let mut cursor = Self {
             position,
             next: Next::Copy,
-            caught_up_ms: last_ms.max(rules.since_ms),
+            caught_up_ms: rules.since_ms,
             goal: None,
             is_uninterrupted: false,
         };
@@ -170,6 +170,7 @@ impl Cursor {
         now: TimestampMs,
     ) -> Result<Option<MirrorAppend>, Refusal> {
         let SourceRead {
+            asked,
             log_start,
             high_watermark,
             mut batches,
@@ -194,10 +195,12 @@ impl Cursor {
         if start.0 - from.0 > MIRROR_GAP_OFFSETS_MAX {
             return Err(gap_too_large(from));
         }
-        if self.position.is_blank || rules.may_skip {
-            (self.caught_up_ms, self.goal) = (now.0, None);
+        let begins_anew = self.position.is_blank || rules.may_skip;
+        if begins_anew {
+            (self.caught_up_ms, self.goal) = (asked.0, None);
         }
-        let accepted_bytes = self.accept(&mut batches, rules, now)?;
+        let judged_at = if begins_anew { asked } else { now };
+        let accepted_bytes = self.accept(&mut batches, rules, judged_at)?;
         batches.truncate(accepted_bytes);
         let missed_until = match BatchView::header(&batches) {
             Ok(first) => first.base_offset().min(start),
@@ -209,7 +212,7 @@ impl Cursor {
             (self.position.end, self.position.last) = (missed_until, None);
         }
         (self.next, self.is_uninterrupted) = (Next::Copy, true);
-        self.note_progress(high_watermark, now);
+        self.note_progress(high_watermark, asked);
         let end = self.position.end;
         self.position.is_blank &= high_watermark > end;
         let starts_later = self.position.log_start < log_start && log_start <= end;
@@ -301,15 +304,15 @@ impl Cursor {
         Ok(Some((next, batch.len())))
     }
 
-    fn note_progress(&mut self, high_watermark: Offset, now: TimestampMs) {
+    fn note_progress(&mut self, high_watermark: Offset, asked: TimestampMs) {
         let end = self.position.end;
         if let Some((_, at_ms)) = self.goal.take_if(|(goal, _)| *goal <= end) {
             self.caught_up_ms = at_ms;
         }
         if high_watermark <= end {
-            self.caught_up_ms = now.0;
+            self.caught_up_ms = asked.0;
         } else {
-            self.goal.get_or_insert((high_watermark, now.0));
+            self.goal.get_or_insert((high_watermark, asked.0));
         }
     }
 }

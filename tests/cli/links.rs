@@ -1,6 +1,7 @@
 //! `ringmain link` from one Ringmain node to another.
 
 mod producers;
+mod tombstones;
 
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,

@@ -47,6 +47,8 @@ pub(crate) enum LinkCommand {
     /// By the leader of that epoch. A former one may have a shorter log.
     Stopped(Vec<(PartitionKey, LeaderEpoch, Stop)>),
     Skipped(Vec<PartitionKey>),
+    /// These mirrors have committed all that the source had at that time.
+    CaughtUp(Vec<(TopicId, TimestampMs)>),
     /// These mirrors, with so many partitions each, have all that the source has.
     Drained {
         request: i64,
@@ -111,6 +113,13 @@ pub(crate) fn decide(
             for key in keys {
                 if let Some(mirror) = draft.mirror(key.topic_id) {
                     mirror.skipping.remove(&key.partition);
+                }
+            }
+        }
+        LinkCommand::CaughtUp(times) => {
+            for (id, time) in times {
+                if let Some(mirror) = draft.mirror(*id) {
+                    mirror.since_ms = mirror.since_ms.max(time.0);
                 }
             }
         }

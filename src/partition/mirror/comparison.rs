@@ -16,7 +16,7 @@ const CRC_AT: usize = 17;
 pub(crate) struct Fingerprint {
     pub base_offset: Offset,
     pub last_offset: Offset,
-    pub max_timestamp: TimestampMs,
+    max_timestamp: TimestampMs,
     crc: [u8; 4],
     len: usize,
     producer: (ProducerId, ProducerEpoch, i32),

@@ -42,6 +42,7 @@ fn thinned(batch: &[u8]) -> Vec<u8> {
 
 fn read(start: i64, end: i64, batches: &[Vec<u8>]) -> SourceRead {
     SourceRead {
+        asked: NOW,
         log_start: Offset(start),
         high_watermark: Offset(end),
         batches: batches.concat().as_slice().into(),
@@ -56,7 +57,7 @@ fn blank() -> Cursor {
         last: None,
         is_blank: true,
     };
-    Cursor::new(position, &PLAIN, NOW)
+    Cursor::new(position, &PLAIN)
 }
 
 /// It has offsets 0 and 1, and has yet to compare them.
@@ -200,6 +201,36 @@ fn a_mirror_that_was_behind_for_too_long_stops_only_where_the_source_has_compact
             stops.then_some(Stop::Compacted { offset: Offset(2) }.into())
         );
     }
+}
+
+#[test]
+fn a_new_leader_goes_by_the_stored_time_and_not_by_the_last_batchs_timestamp() {
+    for (now_ms, behind_ms, stops) in [
+        (NOW.0 - 600_000, 1_001, true),
+        (NOW.0 + 600_000, 1_000, false),
+    ] {
+        let rules = MirrorRules {
+            since_ms: now_ms - behind_ms,
+            ..COMPACTED
+        };
+        let mut cursor = Cursor::new(*reconnected().position(), &rules);
+        let with_gap = read(0, 11, &[two(0, b"v"), two(9, b"v")]);
+        let outcome = cursor.handle_read(with_gap, &rules, TimestampMs(now_ms));
+        assert_eq!(outcome.is_err(), stops, "{now_ms}");
+    }
+}
+
+#[test]
+fn a_response_that_has_waited_out_a_pause_does_not_count_as_caught_up_now() {
+    let (mut cursor, late) = (reconnected(), TimestampMs(NOW.0 + 60_000));
+    cursor
+        .handle_read(read(0, 2, &[two(0, b"v")]), &COMPACTED, late)
+        .unwrap();
+    let outcome = cursor.handle_read(read(0, 11, &[two(9, b"v")]), &COMPACTED, late);
+    assert_eq!(
+        outcome.err(),
+        Some(Stop::Compacted { offset: Offset(2) }.into())
+    );
 }
 
 #[test]

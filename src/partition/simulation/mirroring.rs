@@ -104,7 +104,7 @@ impl Source {
     }
 
     /// `None` is OFFSET_OUT_OF_RANGE. The last batch may be cut off.
-    fn read(&self, offset: Offset, bytes_max: usize) -> Option<SourceRead> {
+    fn read(&self, offset: Offset, bytes_max: usize, asked: TimestampMs) -> Option<SourceRead> {
         let mut batches = BytesMut::new();
         for (_, batch) in self.batches.range(offset..) {
             let room = if batches.is_empty() {
@@ -120,6 +120,7 @@ impl Source {
         (self.start..=self.end)
             .contains(&offset)
             .then_some(SourceRead {
+                asked,
                 log_start: self.start,
                 high_watermark: self.end,
                 batches,
@@ -232,21 +233,17 @@ impl Linked {
             let source_epoch = self.source.borrow().leader_epoch;
             let Some((mut cursor, known_epoch)) = open.take() else {
                 let position = replica.mirror_position().await.ok();
-                open = position.map(|it| {
-                    (
-                        Cursor::new(it, &rules, world.clock.timestamp()),
-                        source_epoch,
-                    )
-                });
+                open = position.map(|it| (Cursor::new(it, &rules), source_epoch));
                 continue;
             };
             if known_epoch != source_epoch {
                 cursor.interrupt();
             }
-            let read = self
-                .source
-                .borrow()
-                .read(cursor.fetch_offset(), world.pick(&[1, 400, 3_000]));
+            let read = self.source.borrow().read(
+                cursor.fetch_offset(),
+                world.pick(&[1, 400, 3_000]),
+                world.clock.timestamp(),
+            );
             let step = match read {
                 Some(read) => cursor.handle_read(read, &rules, world.clock.timestamp()),
                 None => (cursor

@@ -1,0 +1,61 @@
+//! A compacted mirror stops if it may have missed a tombstone, whatever its records' timestamps are.
+
+use super::*;
+
+/// The topic `c` has one record with this timestamp, which is copied.
+fn compacted(delete_retention_ms: i64, timestamp_ms: i64) -> Pair {
+    let (pair, retention) = (Pair::start(&[]), delete_retention_ms.to_string());
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("delete.retention.ms", retention.as_str()),
+    ];
+    calls::create_topic_with(&mut pair.source.wire(), "c", 1, &settings);
+    let first = Batch::keyed("first", Some(vec![1])).timestamp(timestamp_ms);
+    write(&pair.source, "c", &first);
+    pair.create("");
+    pair.await_copy("c");
+    pair
+}
+
+/// Writes until the source has compacted offset 1 away.
+fn compact_second_record(source: &Broker, mut timestamp_ms: i64) {
+    wait_until("the compaction", || {
+        timestamp_ms += 10;
+        let batch = Batch::keyed("other", Some(vec![2])).timestamp(timestamp_ms);
+        write(source, "c", &batch);
+        batches(source, "c").iter().all(|it| it.0 != 1)
+    });
+}
+
+#[test]
+fn a_timestamp_in_the_future_hides_no_missed_tombstone() {
+    let ahead_ms = batch::now_ms() + 600_000;
+    let mut pair = compacted(500, ahead_ms);
+    pair.target.kill();
+    write(
+        &pair.source,
+        "c",
+        &Batch::keyed("first", None).timestamp(ahead_ms),
+    );
+    compact_second_record(&pair.source, ahead_ms);
+    pair.target.start_again();
+    pair.await_status("stopped: c-0: the source has compacted offset 1");
+    assert_has(&refusal(&pair.target, "link verify l"), &["tombstone"]);
+}
+
+#[test]
+fn a_restart_does_not_stop_a_mirror_that_was_quiet_for_longer_than_tombstones_are_kept() {
+    const RETENTION_MS: i64 = 15_000;
+    let mut pair = compacted(RETENTION_MS, batch::now_ms());
+    let copied_ms = batch::now_ms();
+    wait_until("the record is old", || {
+        batch::now_ms() > copied_ms + RETENTION_MS
+    });
+    pair.target.kill();
+    compact_second_record(&pair.source, copied_ms);
+    pair.target.start_again();
+    pair.await_copy("c");
+    output(&pair.target, "link verify l");
+}
