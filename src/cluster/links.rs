@@ -51,7 +51,8 @@ pub(crate) struct Link {
     pub is_closing: bool,
     /// Topics that were promoted or aborted, and get no mirror again.
     pub released: BTreeSet<String>,
-    /// Digests of the ACLs and quota entities that the link has created. It removes no others.
+    /// Digests of the ACLs and quota entities that follow the source; the link removes no others. From the first copy
+    /// of ACLs on, it also has the digest of the source's cluster id, so it is empty only before that.
     pub copied_security: BTreeSet<u64>,
 }
 

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use super::api::{Changes, LinkStatus, Report, Request, Verified};
 use super::source::{Access, ConnectError, Source};
 use super::topics::{Matcher, Survey};
-use super::{Mirrors, report, status, verify};
+use super::{Mirrors, report, security, status, verify};
 use crate::base::TimestampMs;
 use crate::base::text::shortened;
 use crate::broker::errors::controller_code;
@@ -253,6 +253,10 @@ impl Mirrors {
             survey.notes.clear();
             // After a failure, the link's own thread does it.
             let _ = survey.follow(&self.host, name);
+            if let Ok(link) = self.link(name) {
+                // So that an ACL that is added once the command has returned is newer than the first copy.
+                let _ = security::copy(&mut source, &self.host, name, &link);
+            }
             report
                 .topics
                 .retain(|topic| survey.notes.iter().all(|it| it.name != topic.name));

@@ -1,4 +1,4 @@
-//! Copies the source's ACLs and quotas, and removes again those that it has copied and the source no longer has.
+//! Copies the source's ACLs and quotas, and removes those that the source has had and no longer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +17,15 @@ use crate::security::acl::{Acl, Operation, Permission, ResourceType, WILDCARD_PR
 use crate::security::image::{SecurityChange, SecurityImage};
 use crate::security::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 
+const OWN_ACLS_NOTED_MAX: usize = 100;
+
 #[derive(Debug, Default)]
 pub(super) struct SourceSecurity {
     pub acls: BTreeSet<Acl>,
     pub quotas: BTreeMap<QuotaEntity, QuotaValues>,
     pub notes: Vec<Note>,
+    /// So its ACLs are unknown, and none counts as revoked.
+    lacks_authorizer: bool,
 }
 
 impl SourceSecurity {
@@ -31,6 +35,7 @@ impl SourceSecurity {
             Err(ClientError::Refused { code, .. })
                 if code == ResponseError::SecurityDisabled.code() =>
             {
+                self.lacks_authorizer = true;
                 Vec::new()
             }
             acls => acls.map_err(explain)?,
@@ -92,13 +97,16 @@ impl SourceSecurity {
         for acl in &self.acls {
             let is_new = !local.acls.contains(acl);
             changes.extend(is_new.then(|| SecurityChange::AclCreated(acl.clone())));
-            kept.extend(Some(digest(acl)).filter(|it| is_new || copied.contains(it)));
+            kept.insert(digest(acl));
         }
         let gone = local
             .acls
             .iter()
             .filter(|it| !self.acls.contains(*it) && copied.contains(&digest(it)));
-        changes.extend(gone.cloned().map(SecurityChange::AclRemoved));
+        match self.lacks_authorizer {
+            true => kept.extend(gone.map(digest)),
+            false => changes.extend(gone.cloned().map(SecurityChange::AclRemoved)),
+        }
         let edit = |entity: &QuotaEntity, values: &QuotaValues| SecurityChange::QuotasEdited {
             entity: entity.clone(),
             edits: (QuotaKey::ALL
@@ -109,7 +117,7 @@ impl SourceSecurity {
         };
         for (entity, values) in &self.quotas {
             let present = local.quotas.get(entity);
-            if present.is_none() || copied.contains(&digest(entity)) {
+            if present.is_none_or(|it| it == values) || copied.contains(&digest(entity)) {
                 kept.insert(digest(entity));
                 changes.extend((present != Some(values)).then(|| edit(entity, values)));
             }
@@ -158,8 +166,14 @@ pub(super) fn copy(
     if link.spec.copies_quotas {
         theirs.read_quotas(source)?;
     }
-    let (changes, copied) = theirs.changes(image.security(), &former);
-    let chunks: Vec<_> = changes.chunks(SECURITY_CHANGES_PER_REQUEST_MAX).collect();
+    let (changes, mut copied) = theirs.changes(image.security(), &former);
+    if link.spec.copies_acls {
+        copied.insert(digest(&link.source_cluster_id));
+    }
+    let mut chunks: Vec<_> = changes.chunks(SECURITY_CHANGES_PER_REQUEST_MAX).collect();
+    if chunks.is_empty() && copied != former {
+        chunks.push(&[]);
+    }
     for (index, changes) in chunks.iter().enumerate() {
         let mut copied = copied.clone();
         if index + 1 < chunks.len() {
@@ -184,6 +198,15 @@ pub(super) fn copy(
                 "it has other quotas here, which stay",
             ));
         }
+    }
+    if link.spec.copies_acls {
+        let own = (image.security().acls.iter())
+            .filter(|it| !theirs.acls.contains(*it) && !former.contains(&digest(it)));
+        let reason = "it is this cluster's own, and stays; if the source has revoked it, remove it with `ringmain acl remove`";
+        theirs.notes.extend(
+            own.take(OWN_ACLS_NOTED_MAX)
+                .map(|it| Note::new("acl", it, reason)),
+        );
     }
     Ok(theirs.notes)
 }
@@ -216,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_link_has_created_is_removed() {
+    fn only_what_the_source_has_had_is_removed() {
         let acl = |name: &str| Acl {
             resource: ResourceType::Topic,
             principal: "User:a".to_owned(),
@@ -228,11 +251,21 @@ mod tests {
         };
         let (mut local, mut copied) = (SecurityImage::default(), BTreeSet::new());
         local.apply(&SecurityChange::AclCreated(acl("own")));
-        for (at_source, expected) in [(&["own", "new"][..], &["new", "own"][..]), (&[], &["own"])] {
+        local.apply(&SecurityChange::AclCreated(acl("both")));
+        for (at_source, expected) in [
+            (&["both", "new"][..], &["both", "new", "own"][..]),
+            (&[], &["own"]),
+        ] {
             let source = SourceSecurity {
                 acls: at_source.iter().map(|it| acl(it)).collect(),
                 ..SourceSecurity::default()
             };
+            let unknown = SourceSecurity {
+                lacks_authorizer: true,
+                ..SourceSecurity::default()
+            };
+            let (removals, kept) = unknown.changes(&local, &copied);
+            assert!(removals.is_empty() && kept == copied);
             let changes;
             (changes, copied) = source.changes(&local, &copied);
             assert!(changes.iter().all(|it| local.apply(it)));

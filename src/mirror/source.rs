@@ -335,7 +335,7 @@ pub(super) const NO_LEADER: &str = "it has no leader at the source";
 /// For the error code of one topic or partition.
 pub(super) fn refusal(code: i16) -> String {
     match code == kafka_protocol::ResponseError::TopicAuthorizationFailed.code() {
-        true => "the link's user may not read the topic at the source; grant it Read and DescribeConfigs there (TOPIC_AUTHORIZATION_FAILED)".to_owned(),
+        true => "the link's user may not read the topic at the source; grant it Read and DescribeConfigs there, and mind that any ACL on a topic, even a denial, ends allow.everyone.if.no.acl.found for it (TOPIC_AUTHORIZATION_FAILED)".to_owned(),
         false => format!("the source responds with {}", error_name(code)),
     }
 }

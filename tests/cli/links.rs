@@ -1,5 +1,6 @@
 //! `ringmain link` from one Ringmain node to another.
 
+mod acls;
 mod producers;
 mod tombstones;
 

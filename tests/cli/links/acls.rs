@@ -1,0 +1,67 @@
+//! Copied ACLs, and the fence that keeps producers off the source.
+
+use super::*;
+
+const FENCE: &str = "acl add --deny User:* --operation write --topic";
+
+/// Resources without ACLs are open to everyone.
+fn authorizing() -> Pair {
+    let settings = format!(
+        "{SETTINGS}\"authorizer.class.name\" = \"org.apache.kafka.metadata.authorizer.StandardAuthorizer\"\n\
+         \"allow.everyone.if.no.acl.found\" = true\n"
+    );
+    let [source, target] = [(); 2].map(|()| Settings::default().config(&settings).start());
+    Pair { source, target }
+}
+
+#[test]
+fn a_right_and_a_quota_that_both_sides_had_follow_the_source() {
+    let pair = authorizing();
+    let (source, target) = (&pair.source, &pair.target);
+    for broker in [source, target] {
+        output(
+            broker,
+            "acl add --allow User:both --operation read --topic t",
+        );
+        output(broker, "quota set --user both --producer-byte-rate 111111");
+    }
+    output(
+        target,
+        "acl add --allow User:own --operation read --topic t",
+    );
+    pair.create("--acls --quotas");
+    output(source, &format!("{FENCE} t"));
+    output(source, "quota set --user both --producer-byte-rate 222222");
+    output(source, "acl remove --principal User:both --yes");
+    wait_until("the revocation", || {
+        !output(target, "acl list").contains("User:both")
+    });
+    let acls = output(target, "acl list");
+    assert!(
+        acls.contains("User:own") && !acls.contains("User:*"),
+        "{acls}"
+    );
+    assert_has(&output(target, "quota list --json"), &["222222"]);
+    pair.await_status("User:own");
+}
+
+#[test]
+fn the_manuals_fence_stops_the_sources_producers_and_nobody_else() {
+    let pair = authorizing();
+    let (source, target) = (&pair.source, &pair.target);
+    calls::create_topic(&mut source.wire(), "t", 1);
+    pair.create("--acls");
+    write(source, "t", &Batch::of(&["a"]));
+    output(source, &format!("{FENCE} t"));
+    pair.await_status("allow.everyone.if.no.acl.found");
+    output(source, "acl add --allow User:* --operation all --topic t");
+    output(source, &format!("{FENCE} *"));
+    let refused = calls::produce(&mut source.wire(), "t", 0, Batch::of(&["no"]).build());
+    assert_eq!(
+        refused.error_code,
+        kafka_protocol::ResponseError::TopicAuthorizationFailed.code()
+    );
+    pair.await_status("caught up");
+    output(target, "link promote l --yes");
+    assert_eq!(write(target, "t", &Batch::of(&["b"])), 1);
+}
