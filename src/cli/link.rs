@@ -97,7 +97,8 @@ Examples:
   ringmain link alter old --throttle off
   ringmain link alter old --command-config new-password.properties
 
-A filter replaces the former one of its kind. Topics that have a mirror stay; `link abort` removes them.")]
+Each filter option replaces its own former list, and leaves the others. --topic '.*' and
+--exclude-topic '' reset theirs. Topics that have a mirror stay; `link abort` removes them.")]
 struct AlterArgs {
     /// The link
     name: String,

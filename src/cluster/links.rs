@@ -42,6 +42,34 @@ pub(crate) struct NameFilter {
     pub exclude: Vec<String>,
 }
 
+impl NameFilter {
+    pub const PATTERNS_MAX: usize = 1000;
+
+    /// The pattern that matches only this topic. Of a topic name's characters, only the dot is special.
+    pub fn literal(topic: &str) -> String {
+        topic.replace('.', "\\.")
+    }
+
+    /// Does nothing if the filter is full.
+    pub fn add_exclusion(&mut self, pattern: String) {
+        let has_room = self.include.len() + self.exclude.len() < Self::PATTERNS_MAX;
+        if has_room && !self.exclude.contains(&pattern) {
+            self.exclude.push(pattern);
+        }
+    }
+
+    /// Replaces each list that `changes` has.
+    pub fn alter(&mut self, changes: Self) {
+        if !changes.include.is_empty() {
+            self.include = changes.include;
+        }
+        if !changes.exclude.is_empty() {
+            self.exclude = changes.exclude;
+            self.exclude.retain(|it| !it.is_empty());
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Link {
@@ -54,6 +82,19 @@ pub(crate) struct Link {
     /// Digests of the ACLs and quota entities that follow the source; the link removes no others. From the first copy
     /// of ACLs on, it also has the digest of the source's cluster id, so it is empty only before that.
     pub copied_security: BTreeSet<u64>,
+}
+
+impl Link {
+    /// Its topic filter after [`NameFilter::alter`]. Aborted topics stay excluded.
+    pub fn altered_topics(&self, changes: NameFilter) -> NameFilter {
+        let mut filter = self.spec.topics.clone();
+        filter.alter(changes);
+        let released = self.released.iter().map(|it| NameFilter::literal(it));
+        for pattern in released.filter(|it| self.spec.topics.exclude.contains(it)) {
+            filter.add_exclusion(pattern);
+        }
+        filter
+    }
 }
 
 /// A topic that a link has created. It stays for as long as the topic.

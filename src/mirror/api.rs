@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::base::compact::SortCompact;
+use crate::base::text::printable;
 use crate::client::{Client, ClientError, Cluster};
 use crate::cluster::links::{LinkSpec, NameFilter};
 use crate::config::client::SentProperties;
@@ -55,6 +56,10 @@ pub(crate) enum Request {
     Status {
         name: Option<String>,
     },
+    /// The response has a [`Note`] for each topic that the source has now, and that lacks its mirror.
+    Unmirrored {
+        name: String,
+    },
     /// For the partitions' leader. The response has a [`Verified`] for as many as it got to.
     Verify {
         name: String,
@@ -62,7 +67,7 @@ pub(crate) enum Request {
     },
 }
 
-/// `None` leaves a part as it is.
+/// `None` leaves a part as it is, and so does an empty list in a filter.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Changes {
     pub source: Option<String>,
@@ -91,6 +96,29 @@ impl Note {
             reason: short(reason.to_string()),
         }
     }
+}
+
+pub(crate) const EXCLUSION_ADVICE: &str = "to do without one, give it to `ringmain link alter --exclude-topic`, together with the present exclusions that `ringmain link status` shows";
+
+/// Names the topics that lack a mirror, and says what to do. `None` if there are none.
+pub(crate) fn explain_unmirrored(topics: &[Note]) -> Option<String> {
+    const NAMED_MAX: usize = 20;
+    let named = topics.iter().take(NAMED_MAX);
+    let mut named: Vec<_> = named
+        .map(|it| format!("[{}: {}]", it.name, it.reason))
+        .collect();
+    if topics.len() > NAMED_MAX {
+        named.push(format!(
+            "and {} more, which `ringmain link verify` lists",
+            topics.len() - NAMED_MAX
+        ));
+    }
+    (!topics.is_empty()).then(|| {
+        printable(&format!(
+            "topics of the source lack a mirror: {}; {EXCLUSION_ADVICE}",
+            named.join(" ")
+        ))
+    })
 }
 
 /// What a new link copies.
@@ -172,6 +200,9 @@ pub(crate) struct LinkStatus {
     pub name: String,
     pub source: String,
     pub source_cluster_id: String,
+    /// The patterns of `--exclude-topic`.
+    #[serde(default)]
+    pub excluded_topics: Vec<String>,
     /// The earliest of its topics'.
     pub state: Stage,
     pub throttle_bytes_per_second: Option<u64>,
@@ -192,6 +223,9 @@ pub(crate) struct LinkStatus {
     pub problems: Vec<String>,
     /// What keeps a promotion from going on.
     pub waiting_for: Vec<String>,
+    /// Topics of the source that lack a mirror, and so hold up a promotion of the whole link.
+    #[serde(default)]
+    pub blocking_topics: BTreeSet<Note>,
     pub not_copied: Vec<Note>,
     pub topics: Vec<TopicStatus>,
 }
@@ -235,6 +269,7 @@ impl LinkStatus {
             .extend(other.groups_active_at_source);
         self.problems.extend(other.problems);
         self.waiting_for.extend(other.waiting_for);
+        self.blocking_topics.extend(other.blocking_topics);
         self.not_copied.extend(other.not_copied);
         for theirs in other.topics {
             let Ok(at) = self.topics.binary_search_by(|it| it.name.cmp(&theirs.name)) else {
@@ -299,7 +334,7 @@ pub(crate) fn ask<T: DeserializeOwned>(
     let (what, patience) = match request {
         Request::Status { .. } => ("cannot read links", Duration::ZERO),
         Request::Create { .. } => ("cannot create the link", SOURCE_PATIENCE),
-        Request::Verify { .. } => ("cannot verify", SOURCE_PATIENCE),
+        Request::Verify { .. } | Request::Unmirrored { .. } => ("cannot verify", SOURCE_PATIENCE),
         _ => ("cannot change the link", SOURCE_PATIENCE),
     };
     let body = serde_json::to_vec(request).expect("requests have string keys and go to memory");
@@ -336,6 +371,22 @@ pub(crate) fn change<T: DeserializeOwned>(
     request: &Request,
 ) -> Result<T, ClientError> {
     cluster.with_failover(|cluster| ask(cluster.home(), request))
+}
+
+/// The topics that lack a mirror, by a new survey of the source.
+pub(crate) fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>, ClientError> {
+    let request = Request::Unmirrored {
+        name: name.to_owned(),
+    };
+    match ask(cluster.home(), &request) {
+        // A node of 0.2.0 does not know the request, and has only the notes of its last survey.
+        Err(ClientError::Refused { code, .. }) if code == ResponseError::InvalidRequest.code() => {
+            let (links, _) = status(cluster, Some(name))?;
+            let notes = links.into_iter().flat_map(|it| it.not_copied);
+            Ok(notes.filter(|it| it.kind == "topic").collect())
+        }
+        response => response,
+    }
 }
 
 /// Asks all nodes, and joins what they know. The flag says whether all have answered.

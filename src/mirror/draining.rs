@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::api::{Note, explain_unmirrored};
 use super::runner::Runner;
 use super::source::Source;
 use super::sync;
@@ -21,6 +22,15 @@ const RETRY_TIME: Duration = Duration::from_millis(500);
 /// Mirrors with their numbers of partitions.
 pub(super) type Drained = BTreeMap<TopicId, usize>;
 
+/// What holds up a promotion until somebody acts.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Blockers {
+    /// In use here, with other offsets than the source's.
+    pub groups: BTreeSet<String>,
+    /// Of the source, without a mirror.
+    pub topics: Vec<Note>,
+}
+
 /// By the request that began them.
 #[derive(Default)]
 pub(super) struct Drains(BTreeMap<i64, Drain>);
@@ -34,14 +44,14 @@ impl Drains {
                     .or_insert_with(|| former.remove(&request).unwrap_or_default());
             }
         }
-        let (mut waiting_for, mut blocking_groups) = (Vec::new(), BTreeMap::new());
+        let (mut waiting_for, mut blockers) = (Vec::new(), BTreeMap::new());
         for (request, drain) in &mut self.0 {
-            let blocking = blocking_groups.entry(*request).or_default();
+            let blocking = blockers.entry(*request).or_default();
             waiting_for.extend(finish(runner, source, *request, drain, blocking).err());
         }
         let mut shared = runner.shared();
         shared.sync.waiting_for = waiting_for;
-        shared.sync.blocking_groups = blocking_groups;
+        shared.sync.blockers = blockers;
     }
 }
 
@@ -51,7 +61,7 @@ fn finish(
     source: &mut Source,
     request: i64,
     drain: &mut Drain,
-    blocking_groups: &mut BTreeSet<String>,
+    blockers: &mut Blockers,
 ) -> Result<(), String> {
     let drained = observe(runner, source, request, drain)?;
     let image = runner.host.state.image();
@@ -62,14 +72,23 @@ fn finish(
         runner.sleep(RETRY_TIME);
         return Err(error);
     }
+    if link.is_closing {
+        blockers.topics.clone_from(&runner.shared().sync.unmirrored);
+    }
+    if let Some(reason) = explain_unmirrored(&blockers.topics) {
+        runner.sleep(RETRY_TIME);
+        return Err(reason);
+    }
     let strict = Phase::Draining {
         request,
         keeps_local_offsets: false,
     };
     if (image.links().mirrors_of(&runner.name)).any(|(_, it)| it.phase == strict) {
-        blocking_groups.clone_from(&runner.shared().sync.groups.in_use);
+        blockers
+            .groups
+            .clone_from(&runner.shared().sync.groups.in_use);
     }
-    if let Some(group) = blocking_groups.first() {
+    if let Some(group) = blockers.groups.first() {
         runner.sleep(RETRY_TIME);
         return Err(printable(&format!(
             "group `{group}` is in use here with other offsets than the source's; stop and delete it here, or promote with --keep-local-offsets"

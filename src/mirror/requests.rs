@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::api::{Changes, LinkStatus, Report, Request, Verified};
+use super::api::{Changes, LinkStatus, Note, Report, Request, Verified, explain_unmirrored};
 use super::source::{Access, ConnectError, Source};
 use super::topics::{Matcher, Survey};
 use super::{Mirrors, report, security, status, verify};
@@ -17,7 +17,7 @@ use crate::base::text::shortened;
 use crate::broker::errors::controller_code;
 use crate::broker::links::{LINK_API_NAME, LinkCall};
 use crate::cluster::ControllerError;
-use crate::cluster::controller::links::{LinkCommand, no_link};
+use crate::cluster::controller::links::{LinkCommand, check_none_stopped, no_link};
 use crate::cluster::links::{Link, LinkSpec};
 use crate::protocol::link::LinkError;
 use crate::security::acl::{CLUSTER, Caller, Operation, ResourceType};
@@ -32,6 +32,7 @@ enum Response {
     Report(Report),
     Topics(Vec<String>),
     Status(Vec<LinkStatus>),
+    Unmirrored(Vec<Note>),
     Verified(Vec<Verified>),
 }
 
@@ -86,6 +87,9 @@ impl Mirrors {
         }
         let (name, verb, command) = match request {
             Request::Status { name } => return self.status(name.as_deref()).map(Response::Status),
+            Request::Unmirrored { name } => {
+                return self.unmirrored(&name).map(Response::Unmirrored);
+            }
             Request::Verify { name, partitions } => {
                 let runner = self.runner(&name).ok_or_else(|| self.no_link(&name))?;
                 return verify::step(&runner, partitions)
@@ -123,7 +127,8 @@ impl Mirrors {
                     "began the promotion of"
                 };
                 if !is_failover {
-                    self.follow_topics(&name)?;
+                    let unmirrored = self.follow_topics(&name)?;
+                    self.check_promotion(&name, &topics, &unmirrored)?;
                 }
                 (
                     name,
@@ -265,12 +270,38 @@ impl Mirrors {
         Ok(report)
     }
 
-    /// So that a promotion includes the newest topics, and fails at once without its source.
-    fn follow_topics(&self, name: &str) -> Result<(), LinkError> {
+    fn unmirrored(&self, name: &str) -> Result<Vec<Note>, LinkError> {
+        let link = self.link(name)?;
+        let mut source = self.source(&link.spec, Some(&link.source_cluster_id))?;
+        Survey::take(&mut source, &self.host, name, &link)
+            .and_then(|it| it.unmirrored(&self.host.state.image(), name))
+            .map_err(|it| LinkError::new(ResponseError::UnknownServerError, it))
+    }
+
+    /// Refuses to promote a whole link that lacks mirrors. The message has the controller's objection too.
+    fn check_promotion(
+        &self,
+        name: &str,
+        topics: &[String],
+        unmirrored: &[Note],
+    ) -> Result<(), LinkError> {
+        let Some(missing) = explain_unmirrored(unmirrored).filter(|_| topics.is_empty()) else {
+            return Ok(());
+        };
+        Err(invalid(
+            match check_none_stopped(&self.host.state.image(), name, topics) {
+                Ok(()) => missing,
+                Err(stopped) => format!("{}; also, {missing}", stopped.message),
+            },
+        ))
+    }
+
+    /// So that a promotion includes the newest topics, and fails at once without its source. Returns those that lack a mirror.
+    fn follow_topics(&self, name: &str) -> Result<Vec<Note>, LinkError> {
         let link = self.link(name)?;
         let is_under_way = self.host.state.image().links().has_ended(name);
         if is_under_way {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let mut source = self.source(&link.spec, Some(&link.source_cluster_id))?;
         let advised = |it: String| {
@@ -283,7 +314,10 @@ impl Mirrors {
             other @ ConnectError::OtherCluster { .. } => invalid(String::from(other)),
         })?;
         let mut survey = Survey::take(&mut source, &self.host, name, &link).map_err(advised)?;
-        survey.follow(&self.host, name).map_err(invalid)
+        survey.follow(&self.host, name).map_err(invalid)?;
+        survey
+            .unmirrored(&self.host.state.image(), name)
+            .map_err(invalid)
     }
 
     fn altered(&self, name: &str, changes: Changes) -> Result<LinkSpec, LinkError> {
@@ -297,8 +331,8 @@ impl Mirrors {
         }
         spec.source = changes.source.unwrap_or(spec.source);
         spec.client = changes.client.unwrap_or(spec.client);
-        spec.topics = changes.topics.unwrap_or(spec.topics);
-        spec.groups = changes.groups.unwrap_or(spec.groups);
+        spec.topics = link.altered_topics(changes.topics.unwrap_or_default());
+        spec.groups.alter(changes.groups.unwrap_or_default());
         if let Some(rate) = changes.throttle_bytes_per_second {
             spec.throttle_bytes_per_second = Some(rate).filter(|it| *it > 0);
         }

@@ -1,6 +1,6 @@
 //! What one node knows of a link, for `link status` and the metrics.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::api::{LinkStatus, PartitionState, PartitionStatus, Stage, TopicStatus};
@@ -57,7 +57,7 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
     let found = keys.iter().zip(runner.host.shards.ranges(keys.clone()));
     ranges.extend(found.filter_map(|(key, range)| Some((*key, range.ok()?.1))));
     let shared = runner.shared();
-    let mut topics = Vec::new();
+    let (mut topics, mut blocking_topics) = (Vec::new(), BTreeSet::new());
     for (topic, mirror) in select(image, &runner.name, &[]).ok()? {
         let partitions = topic.keys().zip(&topic.partitions).map(|(key, partition)| {
             let led = shared.progress.get(&key).zip(ranges.get(&key).copied());
@@ -72,12 +72,17 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
         });
         let blocking = mirror
             .drain_request()
-            .and_then(|it| shared.sync.blocking_groups.get(&it));
+            .and_then(|it| shared.sync.blockers.get(&it));
+        if let Some(blockers) = blocking
+            && blocking_topics.is_empty()
+        {
+            blocking_topics.extend(blockers.topics.iter().cloned());
+        }
         topics.push(TopicStatus {
             name: topic.name.to_string(),
             state: stage(mirror.phase),
             lag: None,
-            blocking_groups: blocking.cloned().unwrap_or_default(),
+            blocking_groups: blocking.map(|it| it.groups.clone()).unwrap_or_default(),
             partitions: partitions.collect(),
         });
     }
@@ -91,6 +96,7 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
         name: runner.name.clone(),
         source: link.spec.source.clone(),
         source_cluster_id: link.source_cluster_id.clone(),
+        excluded_topics: link.spec.topics.exclude.clone(),
         state: if link.is_closing {
             Stage::Promoted
         } else {
@@ -109,6 +115,7 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
         groups_active_at_source: sync.groups.active.clone(),
         problems: shared.problems.values().cloned().collect(),
         waiting_for: sync.waiting_for.clone(),
+        blocking_topics,
         not_copied: [
             &sync.topic_notes[..],
             &sync.groups.notes,

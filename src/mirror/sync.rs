@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-use super::api::Note;
+use super::api::{Note, explain_unmirrored};
 use super::catch_up::CatchUp;
-use super::draining::{Drained, Drains};
+use super::draining::{Blockers, Drained, Drains};
 use super::groups::{self, GroupsStatus};
 use super::runner::Runner;
 use super::security;
@@ -23,15 +23,18 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const FAILURE_INTERVAL: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(250);
 const SUBJECT: &str = "sync";
+const UNMIRRORED_SUBJECT: &str = "unmirrored";
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct SyncStatus {
     pub topic_notes: Vec<Note>,
+    /// Topics of the source that lack a mirror.
+    pub unmirrored: Vec<Note>,
     pub security_notes: Vec<Note>,
     pub groups: GroupsStatus,
     pub waiting_for: Vec<String>,
     /// By the request of the promotion that they hold up.
-    pub blocking_groups: BTreeMap<i64, BTreeSet<String>>,
+    pub blockers: BTreeMap<i64, Blockers>,
     /// The source's high watermarks of promoted partitions.
     pub source_ends: BTreeMap<PartitionKey, Offset>,
 }
@@ -54,6 +57,7 @@ pub(super) fn run(runner: &Runner) {
             (runner.shared().sync, drains, due) =
                 (SyncStatus::default(), Drains::default(), Instant::now());
             runner.set_problem(SUBJECT, None);
+            runner.set_problem(UNMIRRORED_SUBJECT, None);
             continue;
         };
         if Instant::now() >= due || spec.as_ref() != Some(&link.spec) {
@@ -73,6 +77,11 @@ pub(super) fn run(runner: &Runner) {
                     .filter(|_| !image.links().has_ended(&runner.name)),
             );
         }
+        let unmirrored = explain_unmirrored(&runner.shared().sync.unmirrored);
+        runner.set_problem(
+            UNMIRRORED_SUBJECT,
+            unmirrored.filter(|_| !image.links().has_ended(&runner.name)),
+        );
         catch_up.poll(runner, &mut source);
         drains.poll(runner, &mut source);
     }
@@ -88,8 +97,11 @@ pub(super) fn follow(
     let (host, name) = (&runner.host, runner.name.as_str());
     let mut survey = Survey::take(source, host, name, link)?;
     let followed = survey.follow(host, name);
-    runner.shared().sync.topic_notes = survey.notes.clone();
     let image = host.state.image();
+    let unmirrored = survey.unmirrored(&image, name)?;
+    let notes = BTreeSet::from_iter(survey.notes.iter().chain(&unmirrored).cloned());
+    runner.shared().sync.topic_notes = Vec::from_iter(notes);
+    runner.shared().sync.unmirrored = unmirrored;
     watch_promoted(runner, source, &image, &survey);
     if image.links().has_ended(name) {
         return Ok(());

@@ -16,12 +16,11 @@ use crate::cluster::controller::links::following::{
     treatment,
 };
 use crate::cluster::image::Overrides;
-use crate::cluster::links::{Link, NameFilter};
+use crate::cluster::links::{Link, NameFilter, Phase};
 use crate::config::TopicDefaults;
 use crate::config::table::{Support, topic_setting};
 use crate::protocol::pattern::{Pattern, Subject};
 
-const PATTERNS_MAX: usize = 1000;
 const TOPICS_PER_REQUEST: usize = 500;
 /// Kafka's own, beside those that it marks as internal.
 const INTERNAL_TOPICS: [&str; 5] = [
@@ -53,9 +52,10 @@ pub(super) struct Matcher {
 
 impl Matcher {
     pub fn new(filter: &NameFilter) -> Result<Self, String> {
-        if filter.include.len() + filter.exclude.len() > PATTERNS_MAX {
+        if filter.include.len() + filter.exclude.len() > NameFilter::PATTERNS_MAX {
             return Err(format!(
-                "a filter may have {PATTERNS_MAX} patterns; join them with `|`"
+                "a filter may have {} patterns; join them with `|`",
+                NameFilter::PATTERNS_MAX
             ));
         }
         let compile = |patterns: &[String]| -> Result<Vec<Pattern>, String> {
@@ -101,13 +101,7 @@ impl Survey {
         let info = source.metadata(None)?.info;
         let (phase, mut wanted, mut notes) =
             (first_phase(&image, name, link), BTreeMap::new(), Vec::new());
-        for topic in &info.topics {
-            if topic.is_internal
-                || INTERNAL_TOPICS.contains(&&*topic.name)
-                || topic.partitions.is_empty()
-            {
-                continue;
-            }
+        for topic in copyable(&info) {
             match treatment(&image, (name, link), phase, (&topic.name, topic.id)) {
                 Treatment::Follow(_) => drop(wanted.insert(topic.name.as_str(), topic)),
                 _ if !matcher.matches(&topic.name) => {}
@@ -148,6 +142,37 @@ impl Survey {
         found.ok().map(|at| &self.info.topics[at])
     }
 
+    /// The topics that the link is to copy, and that lack a mirror or some partitions of it in `image`.
+    pub fn unmirrored(&self, image: &MetadataImage, name: &str) -> Result<Vec<Note>, String> {
+        let Some(link) = image.links().get(name) else {
+            return Ok(Vec::new());
+        };
+        let (mut matcher, phase) = (
+            Matcher::new(&link.spec.topics)?,
+            first_phase(image, name, link),
+        );
+        let failures = self.notes.iter().filter(|it| it.kind == "topic");
+        let failures = BTreeMap::from_iter(failures.map(|it| (&it.name, &it.reason)));
+        let mut found = Vec::new();
+        for topic in copyable(&self.info).filter(|it| matcher.matches(&it.name)) {
+            let (ours, theirs) = (
+                mirrored_partitions(image, &topic.name),
+                topic.partitions.len(),
+            );
+            let reason = match treatment(image, (name, link), phase, (&topic.name, topic.id)) {
+                Treatment::Refuse(reason) => reason,
+                Treatment::Create(_) => "its mirror is not created yet".to_owned(),
+                _ if ours < theirs => {
+                    format!("it has {theirs} partitions at the source, and {ours} mirrored")
+                }
+                Treatment::Follow(_) | Treatment::Leave => continue,
+            };
+            let reason = failures.get(&topic.name).copied().unwrap_or(&reason);
+            found.push(Note::new("topic", &topic.name, reason));
+        }
+        Ok(found)
+    }
+
     /// Creates the missing mirrors and partitions, and changes settings. What fails gets a note.
     pub fn follow(&mut self, host: &Host, name: &str) -> Result<(), String> {
         let image = host.state.image();
@@ -173,6 +198,22 @@ impl Survey {
         );
         Ok(())
     }
+}
+
+fn copyable(info: &ClusterInfo) -> impl Iterator<Item = &TopicInfo> {
+    info.topics.iter().filter(|it| {
+        !(it.is_internal || INTERNAL_TOPICS.contains(&&*it.name) || it.partitions.is_empty())
+    })
+}
+
+fn mirrored_partitions(image: &MetadataImage, name: &str) -> usize {
+    image.topic(name).map_or(0, |topic| {
+        match image.links().mirror(topic.id).map(|it| it.phase) {
+            Some(Phase::Promoted { partitions }) => usize::try_from(partitions).unwrap_or(0),
+            Some(_) => topic.partitions.len(),
+            None => 0,
+        }
+    })
 }
 
 fn is_followed(image: &MetadataImage, topic: &SourceTopic) -> bool {

@@ -1,6 +1,7 @@
 //! `ringmain link` from one Ringmain node to another.
 
 mod acls;
+mod coverage;
 mod producers;
 mod tombstones;
 
@@ -146,6 +147,18 @@ impl Pair {
                 offset(&self.target, topic, time)
             });
         }
+    }
+
+    #[track_caller]
+    fn await_metric(&self, name: &str, value: u64) {
+        let line = format!("ringmain_link_{name}{{link=\"l\"}} {value}");
+        wait_until(&line, || {
+            self.target
+                .admin_get("/metrics")
+                .1
+                .lines()
+                .any(|it| it == line)
+        });
     }
 
     #[track_caller]

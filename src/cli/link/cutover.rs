@@ -14,7 +14,7 @@ use crate::cli::output::{
     Column, Consent, Listing, confirm, counted, print_json, print_line, print_lines, tell,
 };
 use crate::client::Cluster;
-use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage};
+use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time between two lines about what it waits for, and the most.
@@ -91,9 +91,11 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         "nothing was promoted",
     )?;
     let after = carry_out(selection, cluster, Some(args))?;
+    let completeness = check_complete(selection, &after);
     if selection.json {
-        return print_json(&after);
+        return print_json(&after).and(completeness);
     }
+    completeness?;
     print_line(&format!(
         "promoted {} with {}; restart their clients against this cluster",
         counted(after.topics.len() as u64, "topic"),
@@ -109,6 +111,26 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     let mut notes = after.not_copied;
     notes.retain(|it| it.kind == "group" || (it.kind == "topic" && selection.topics.is_empty()));
     print_notes(&notes)
+}
+
+/// A mirror may have been deleted since the promotion began. The source of a promoted link may be gone, and then its last survey counts.
+fn check_complete(selection: &Selection, after: &LinkStatus) -> Result<(), Failure> {
+    if !selection.topics.is_empty() {
+        return Ok(());
+    }
+    let cluster = selection.connect.connect().ok();
+    let surveyed = cluster.and_then(|mut it| api::unmirrored(&mut it, &selection.name).ok());
+    let noted = after
+        .not_copied
+        .iter()
+        .filter(|it| it.kind == "topic" && after.topics.iter().all(|topic| topic.name != it.name));
+    let topics = surveyed.unwrap_or_else(|| noted.cloned().collect());
+    if let Some(reason) = explain_unmirrored(&topics) {
+        return Err(Failure::run(format!(
+            "the link's mirrors are promoted, but {reason}"
+        )));
+    }
+    Ok(())
 }
 
 pub(super) fn failover(args: &FailoverArgs) -> Result<(), Failure> {
@@ -205,6 +227,15 @@ fn carry_out(
             return Err(Failure::run(format!(
                 "the promotion is cancelled, and the link goes on copying: these groups have members or commits here, and other offsets than the source's: {}; stop them and delete them here with `ringmain group delete`, or give --keep-local-offsets",
                 listed(&blocking)
+            )));
+        }
+        let unmirrored = Vec::from_iter(link.blocking_topics.iter().cloned());
+        if let Some(reason) = explain_unmirrored(&unmirrored)
+            && !is_failover
+            && cancel(selection, &mut connected)?
+        {
+            return Err(Failure::run(format!(
+                "the promotion is cancelled, and the link goes on copying: {reason}"
             )));
         }
         let is_stopped = link.partitions().any(|(topic, it)| {

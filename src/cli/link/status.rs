@@ -78,6 +78,9 @@ fn print_summary(link: &LinkStatus) -> Result<(), Failure> {
         "source:    {} (cluster {})",
         link.source, link.source_cluster_id
     ))?;
+    if !link.excluded_topics.is_empty() {
+        print_line(&format!("excluded:  {}", link.excluded_topics.join(",")))?;
+    }
     if link.state != Stage::Promoted {
         let seen = match link.problems.is_empty() {
             true => String::new(),

@@ -6,11 +6,12 @@ use clap::Args;
 use serde_json::json;
 
 use super::Selection;
+use super::report::print_notes;
 use crate::cli::Failure;
 use crate::cli::output::{Column, Listing, counted, grouped, print_json, print_line, print_lines};
 use crate::cli::units::show_bytes;
 use crate::client::Client;
-use crate::mirror::api::{self, Request, Stage, Verified};
+use crate::mirror::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
 use crate::partition::mirror::comparison::Tally;
 
 const PARTITIONS_PER_REQUEST: usize = 1000;
@@ -23,7 +24,8 @@ Examples:
   ringmain link verify old --topic orders --json
 
 It reads all that both sides have, and compares offsets and every byte under the checksum. Batches
-that compaction has changed on one side are counted apart. The exit code is 1 if the sides differ.")]
+that compaction has changed on one side are counted apart. The exit code is 1 if the sides differ,
+or if a topic of the source matches the link's filter and has no mirror.")]
 pub(super) struct VerifyArgs {
     #[command(flatten)]
     selection: Selection,
@@ -32,6 +34,9 @@ pub(super) struct VerifyArgs {
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let selection = &args.selection;
     let mut cluster = selection.connect.connect()?;
+    // First, so that a mirror that is created meanwhile is either named or compared.
+    let mut unmirrored = api::unmirrored(&mut cluster, &selection.name)?;
+    unmirrored.retain(|it| selection.topics.is_empty() || selection.topics.contains(&it.name));
     let (link, _) = selection.status(&mut cluster)?;
     let mut by_leader = BTreeMap::<i32, Vec<Verified>>::new();
     for (topic, partition) in link.partitions() {
@@ -88,18 +93,31 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     }
     let results: Vec<Verified> = results.into_values().collect();
     let differing = results.iter().filter(|it| it.difference.is_some()).count();
-    match selection.json {
-        true => print_json(
-            &json!({"link": link.name, "is_same": differing == 0, "partitions": results}),
-        )?,
-        false => print(&results, differing)?,
-    }
-    match differing {
-        0 => Ok(()),
-        count => Err(Failure::run(format!(
+    let mut faults = Vec::new();
+    if differing > 0 {
+        faults.push(format!(
             "the two sides differ in {}",
-            counted(count as u64, "partition")
-        ))),
+            counted(differing as u64, "partition")
+        ));
+    }
+    if !unmirrored.is_empty() {
+        faults.push(format!(
+            "a mirror is missing for {} of the source; {EXCLUSION_ADVICE}",
+            counted(unmirrored.len() as u64, "topic")
+        ));
+    }
+    match selection.json {
+        true => print_json(&json!({
+            "link": link.name,
+            "is_same": faults.is_empty(),
+            "partitions": results,
+            "unmirrored_topics": unmirrored,
+        }))?,
+        false => print(&results, differing, &unmirrored)?,
+    }
+    match faults.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::run(faults.join(", and "))),
     }
 }
 
@@ -123,7 +141,7 @@ fn verify(
     Ok(done)
 }
 
-fn print(results: &[Verified], differing: usize) -> Result<(), Failure> {
+fn print(results: &[Verified], differing: usize, unmirrored: &[Note]) -> Result<(), Failure> {
     let mut listing = Listing::new(&[
         Column::Text("TOPIC"),
         Column::Number("BATCHES"),
@@ -164,7 +182,8 @@ fn print(results: &[Verified], differing: usize) -> Result<(), Failure> {
             print_line(&format!("{}-{}: {difference}", it.topic, it.partition))?;
         }
     }
-    if differing > 0 {
+    print_notes(unmirrored)?;
+    if differing > 0 || !unmirrored.is_empty() {
         return Ok(());
     }
     let mut line = format!(

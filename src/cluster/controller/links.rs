@@ -11,7 +11,7 @@ use crate::base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{MetadataImage, TopicImage};
 use crate::cluster::links::{
-    Link, LinkChange, LinkSpec, Mirror, PROMOTED_EPOCH, Phase, Seal, Stop,
+    Link, LinkChange, LinkSpec, Mirror, NameFilter, PROMOTED_EPOCH, Phase, Seal, Stop,
 };
 use crate::cluster::records::MetadataRecord;
 use crate::security::image::SecurityChange;
@@ -159,6 +159,25 @@ pub(crate) fn select<'a>(
     Ok(all.into_values().collect())
 }
 
+/// A mirror with a stopped partition can only be failed over.
+pub(crate) fn check_none_stopped(
+    image: &MetadataImage,
+    link: &str,
+    topics: &[String],
+) -> Decided<()> {
+    for (topic, mirror) in select(image, link, topics)? {
+        if let Some((partition, stop)) = mirror.stops.first_key_value()
+            && mirror.is_fetching()
+        {
+            return Err(invalid(format!(
+                "partition {partition} of `{}` is stopped: {stop}",
+                topic.name
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn invalid(message: String) -> ControllerError {
     ControllerErrorKind::InvalidRequest.with(message)
 }
@@ -232,18 +251,14 @@ impl LinkDraft<'_> {
         is_failover: bool,
         keeps_local_offsets: bool,
     ) -> Decided<()> {
+        if !is_failover {
+            check_none_stopped(self.image, self.name, topics)?;
+        }
         let request = self.image.version();
         for (topic, stored) in select(self.image, self.name, topics)? {
             self.note(topic);
             if !stored.is_fetching() {
                 continue;
-            }
-            if let Some((partition, stop)) = stored.stops.first_key_value().filter(|_| !is_failover)
-            {
-                return Err(invalid(format!(
-                    "partition {partition} of `{}` is stopped: {stop}",
-                    topic.name
-                )));
             }
             if let Some(mirror) = self.mirror(topic.id) {
                 mirror.phase = match is_failover {
@@ -286,7 +301,12 @@ impl LinkDraft<'_> {
         for (topic, mirror) in select(self.image, self.name, topics)? {
             if !mirror.is_promoted() {
                 self.note(topic);
-                self.edit_link(|link| link.released.extend([topic.name.to_string()]));
+                self.edit_link(|link| {
+                    link.released.insert(topic.name.to_string());
+                    link.spec
+                        .topics
+                        .add_exclusion(NameFilter::literal(&topic.name));
+                });
                 let deleted = MetadataRecord::TopicDeleted { id: topic.id };
                 self.after.push(MetadataEntry::Record(deleted));
             } else if !topics.is_empty() {

@@ -37,7 +37,7 @@ pub(crate) struct SourceTopic {
 pub(crate) enum Treatment<'a> {
     Create(Phase),
     Follow(&'a TopicImage),
-    /// It is promoted, sealed or aborted.
+    /// Its mirror is promoted or sealed, or is of a former topic of that name and so stopped.
     Leave,
     Refuse(String),
 }
@@ -67,7 +67,19 @@ pub(crate) fn treatment<'a>(
 ) -> Treatment<'a> {
     let refuse = |reason: &str| Treatment::Refuse(reason.to_owned());
     if link.released.contains(topic) {
-        return Treatment::Leave;
+        let mirror = image
+            .topic(topic)
+            .and_then(|it| image.links().mirror(it.id));
+        return match mirror {
+            Some(it) if !it.is_promoted() => refuse("another link copies it now"),
+            Some(it) if it.source_id == source_id => Treatment::Leave,
+            Some(_) => refuse(
+                "the source has created it again since its promotion; delete it here, and copy it with another link",
+            ),
+            None => refuse(
+                "its mirror was aborted, or was promoted and then deleted; copy it with another link",
+            ),
+        };
     }
     let Some(local) = image.topic(topic) else {
         return match first_phase {
