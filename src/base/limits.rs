@@ -9,7 +9,7 @@ pub const DISK_BLOCK_BYTES: usize = 4096;
 /// INVALID_TOPIC_EXCEPTION.
 pub const TOPIC_NAME_CHARS_MAX: usize = 249;
 
-/// Links of a cluster; each takes three threads on every node. Beyond it: INVALID_REQUEST.
+/// Links of a cluster; each takes four threads on every node. Beyond it: INVALID_REQUEST.
 pub(crate) const LINKS_MAX: usize = 32;
 
 /// A request of `ringmain link`, with its key and trust stores, in bytes. Beyond it: INVALID_REQUEST.

@@ -179,7 +179,7 @@ pub(crate) struct PartitionStatus {
     pub end: Option<i64>,
     /// The source's high watermark when it was last seen.
     pub source_end: Option<i64>,
-    /// After the promotion: what the source has beyond the copy.
+    /// `None` rather than 0 while the source does not respond. After the promotion: what the source has beyond the copy.
     pub lag: Option<u64>,
     pub aborted_transactions: u32,
 }
@@ -211,10 +211,10 @@ pub(crate) struct LinkStatus {
     pub bytes_per_second: u64,
     pub records_per_second: u64,
     pub source_records_per_second: u64,
-    /// `None` while the lag is unknown or does not shrink.
+    /// `None` while the lag is unknown or does not shrink. 0 means caught up, and nothing is wrong.
     pub seconds_left: Option<u64>,
     pub stopped_partitions: usize,
-    /// Unix times.
+    /// Unix times. The first is that of the partition whose end at the source was seen longest ago.
     pub source_seen_ms: Option<i64>,
     pub groups_synced_ms: Option<i64>,
     pub groups: usize,
@@ -251,6 +251,17 @@ impl Verified {
     }
 }
 
+impl PartitionStatus {
+    /// Whether its lag is known, and nothing keeps it from shrinking.
+    pub(super) fn is_following(&self) -> bool {
+        match self.state {
+            PartitionState::Copying => self.lag.is_some(),
+            PartitionState::Sealed | PartitionState::Promoted => self.lag == Some(0),
+            PartitionState::Unknown | PartitionState::Retrying | PartitionState::Stopped => false,
+        }
+    }
+}
+
 impl LinkStatus {
     pub fn partitions(&self) -> impl Iterator<Item = (&TopicStatus, &PartitionStatus)> {
         let topics = self.topics.iter();
@@ -262,7 +273,11 @@ impl LinkStatus {
         self.bytes_per_second += other.bytes_per_second;
         self.records_per_second += other.records_per_second;
         self.source_records_per_second += other.source_records_per_second;
-        self.source_seen_ms = self.source_seen_ms.max(other.source_seen_ms);
+        self.source_seen_ms = self
+            .source_seen_ms
+            .into_iter()
+            .chain(other.source_seen_ms)
+            .min();
         self.groups_synced_ms = self.groups_synced_ms.max(other.groups_synced_ms);
         self.groups = self.groups.max(other.groups);
         self.groups_active_at_source
@@ -304,18 +319,24 @@ impl LinkStatus {
             .partitions()
             .filter(|(_, it)| it.state == PartitionState::Stopped);
         self.stopped_partitions = stopped.count();
-        self.seconds_left = self.lag.and_then(|lag| self.seconds_for(lag));
+        let are_following = self
+            .partitions()
+            .filter(|(topic, _)| topic.state != Stage::Promoted || self.state == Stage::Promoted)
+            .all(|(_, it)| it.is_following());
+        self.seconds_left = self
+            .lag
+            .and_then(|lag| self.seconds_for(lag, are_following));
         self.problems.sort_compact();
         self.problems.dedup();
     }
 
-    pub(super) fn seconds_for(&self, lag: u64) -> Option<u64> {
+    pub(super) fn seconds_for(&self, lag: u64, are_following: bool) -> Option<u64> {
         let gain = self
             .records_per_second
             .saturating_sub(self.source_records_per_second);
         // A link that keeps up with a busy source gains nothing, and is never quite at zero.
         if lag <= self.records_per_second / 2 {
-            return Some(0);
+            return (are_following && self.problems.is_empty()).then_some(0);
         }
         (gain > 0).then(|| lag.div_ceil(gain))
     }

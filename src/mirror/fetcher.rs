@@ -8,6 +8,7 @@ use kafka_protocol::ResponseError;
 use tracing::info;
 
 use super::directory::Trouble;
+use super::progress::Sighting;
 use super::runner::Runner;
 use super::source::explain;
 use crate::base::compact::SortCompact;
@@ -19,6 +20,7 @@ use crate::cluster::links::Stop;
 use crate::partition::PartitionError;
 use crate::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
 use crate::shard::mirrors::Outcomes;
+use crate::storage::BatchView;
 use crate::storage::log_manager::PartitionKey;
 
 /// A fetcher holds two responses at most. One is larger only if its first batch is.
@@ -30,6 +32,8 @@ const FETCH_WAIT_MS: i32 = 300;
 /// After a smaller response, the next fetch waits a moment, so that a trickle of records does not keep both sides busy.
 const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
 const ROUND_TIME_MIN: Duration = Duration::from_millis(5);
+/// A shorter pause for a quota of the source is not reported.
+const REPORTED_QUOTA_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_TIME: Duration = Duration::from_millis(200);
 const LASTING_RETRY_TIME: Duration = Duration::from_secs(3);
 
@@ -57,10 +61,34 @@ struct Copying {
 
 #[derive(Default)]
 struct News {
-    source: Option<(Offset, Offset)>,
+    source: Option<Sighting>,
+    queued: Option<Instant>,
     trouble: Option<Option<Trouble>>,
     stop: Option<(LeaderEpoch, Stop)>,
     has_skipped: bool,
+}
+
+impl News {
+    /// With `follows_batches`, partitions before this one may have filled the response.
+    fn note_response(
+        &mut self,
+        fetched: &SourceFetched,
+        (asked, received): (Instant, Instant),
+        follows_batches: bool,
+    ) {
+        if fetched.error_code != 0 {
+            return;
+        }
+        self.source = Some(Sighting {
+            start: Offset(fetched.log_start.max(0)),
+            end: Offset(fetched.high_watermark.max(0)),
+            asked,
+            received,
+        });
+        let has_batch =
+            BatchView::header(&fetched.batches).is_ok_and(|it| it.len() <= fetched.batches.len());
+        self.queued = (follows_batches && !has_batch).then_some(received);
+    }
 }
 
 impl Copying {
@@ -188,7 +216,8 @@ impl Fetcher<'_> {
     /// One round. Returns the pause before the next.
     fn copy(&mut self, client: &mut Client) -> Result<Duration, ClientError> {
         let (started, throttle) = (Instant::now(), self.runner.shared().throttle);
-        if let Some((_, allowed_at)) = throttle.filter(|(_, at)| *at > started) {
+        let allowed_at = throttle.map(|(_, at)| at).max(client.throttled_until());
+        if let Some(allowed_at) = allowed_at.filter(|at| *at > started) {
             return Ok((allowed_at - started).min(RETRY_TIME));
         }
         self.open_cursors(started);
@@ -216,10 +245,16 @@ impl Fetcher<'_> {
         };
         let asked = TimestampMs::now();
         let results = client.fetch_from_source(&wanted.collect::<Vec<_>>(), limits)?;
+        let received = Instant::now();
         self.await_append();
         self.round += 1;
         let (mut appends, mut out_of_range) = (Vec::new(), Vec::new());
-        for (key, result) in keys.into_iter().zip(results) {
+        for (key, result) in keys.iter().copied().zip(results) {
+            if let Some((partition, fetched)) = self.partitions.get_mut(&key).zip(result.as_ref()) {
+                partition
+                    .news
+                    .note_response(fetched, (started, received), self.copied.0 > 0);
+            }
             match result {
                 Some(it) if it.error_code == ResponseError::OffsetOutOfRange.code() => {
                     out_of_range.push(key)
@@ -233,7 +268,12 @@ impl Fetcher<'_> {
             let keys = appends.iter().map(|(key, _)| *key).collect();
             self.appending = Some((keys, self.runner.host.shards.append(appends)));
         }
-        self.runner.shared().source_seen = Some(TimestampMs::now());
+        let quota_pause = client
+            .throttled_until()
+            .map(|it| it.saturating_duration_since(received));
+        if let Some(pause) = quota_pause.filter(|it| *it >= REPORTED_QUOTA_PAUSE_MIN) {
+            self.report_quota(&keys, pause);
+        }
         if !out_of_range.is_empty() {
             self.find_starts(client, &out_of_range)?;
         }
@@ -241,6 +281,19 @@ impl Fetcher<'_> {
             true => ROUND_TIME_MIN.saturating_sub(started.elapsed()),
             false => Duration::ZERO,
         })
+    }
+
+    fn report_quota(&mut self, keys: &[PartitionKey], pause: Duration) {
+        let trouble = Trouble::passing(format!(
+            "a quota of the source has paused the link for {} s; raise the quota of the link's user or client id there",
+            pause.as_secs()
+        ));
+        for key in keys {
+            if let Some(partition) = self.partitions.get_mut(key) {
+                let reported = partition.news.trouble.get_or_insert(None);
+                reported.get_or_insert_with(|| trouble.clone());
+            }
+        }
     }
 
     fn open_cursors(&mut self, now: Instant) {
@@ -314,10 +367,6 @@ impl Fetcher<'_> {
             high_watermark: Offset(fetched.high_watermark),
             batches: fetched.batches,
         };
-        partition.news.source = Some((
-            read.log_start.max(Offset::ZERO),
-            read.high_watermark.max(Offset::ZERO),
-        ));
         let (rules, former_offset) = (&partition.assigned.rules, cursor.fetch_offset());
         let append = match cursor.handle_read(read, rules, TimestampMs::now()) {
             Ok(append) => append,
@@ -386,15 +435,12 @@ impl Fetcher<'_> {
             let Some(progress) = shared.progress.get_mut(key) else {
                 continue;
             };
-            if let Some(((_, end), (_, former_end))) = news.source.zip(progress.source) {
-                growth = growth.saturating_add((end.0 - former_end.0).max(0).unsigned_abs());
+            if news.stop.is_some() {
+                progress.source = None;
+            } else if let Some(sighting) = news.source {
+                growth = growth.saturating_add(progress.handle_sighting(sighting));
             }
-            // Nothing tells where the source of a stopped partition ends.
-            let is_refused = matches!(&news.trouble, Some(Some(it)) if it.is_lasting);
-            progress.source = match news.stop {
-                Some(_) => None,
-                None => news.source.or(progress.source.filter(|_| !is_refused)),
-            };
+            progress.queued = news.queued.or(progress.queued);
             progress.stop = news.stop.or(progress.stop);
             progress.has_skipped |= news.has_skipped;
             if let Some(trouble) = news.trouble {

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | worker | [`runner`] | Assigns the mirror partitions that the node leads to fetchers; reports stops and seals |
 //! | directory | [`directory`] | Finds their leaders at the source |
+//! | ends | [`ends`] | Reads where they end at the source, for their [`progress`] |
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks, and hands the batches to the shards |
 //! | sync, at work on one node | [`sync`] | Follows [`topics`], [`groups`] and [`security`]; stores the [`catch_up`]; ends a [`draining`] |
 //!
@@ -18,10 +19,12 @@ pub(crate) mod api;
 mod catch_up;
 mod directory;
 mod draining;
+mod ends;
 mod fetcher;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod groups;
+mod progress;
 mod report;
 mod requests;
 mod runner;

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
-use super::Host;
 use super::directory::{self, Trouble};
 use super::fetcher::{self, Assigned};
+use super::progress::Progress;
 use super::source::{Access, SourceMetadata};
 use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
+use super::{Host, ends};
 use crate::base::sync::lock;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::controller::links::LinkCommand;
 use crate::cluster::links::{Link, Phase, Stop};
 use crate::cluster::{MetadataImage, TopicImage};
@@ -50,22 +50,13 @@ pub(super) struct Shared {
     /// This node's share, and when it allows the next fetch.
     pub throttle: Option<(u64, Instant)>,
     pub rates: Rates,
-    pub source_seen: Option<TimestampMs>,
+    /// The oldest sighting of the partitions that this node has sealed last.
+    pub seen_at_seal: Option<Instant>,
+    /// When the high watermark of any of its partitions last moved.
+    pub moved: Option<Instant>,
     /// By what has them.
     pub problems: BTreeMap<String, String>,
     pub sync: SyncStatus,
-}
-
-#[derive(Debug, Clone, Default)]
-pub(super) struct Progress {
-    /// The source's log start and high watermark.
-    pub source: Option<(Offset, Offset)>,
-    /// Why no fetcher has it.
-    pub unassigned: Option<Trouble>,
-    pub trouble: Option<Trouble>,
-    /// Not in the metadata yet.
-    pub stop: Option<(LeaderEpoch, Stop)>,
-    pub has_skipped: bool,
 }
 
 impl Runner {
@@ -80,6 +71,7 @@ impl Runner {
         });
         this.spawn("link", Self::work);
         this.spawn("link-directory", |it| directory::run(it));
+        this.spawn("link-ends", |it| ends::run(it));
         this.spawn("link-sync", |it| sync::run(it));
         this
     }
@@ -183,6 +175,7 @@ impl Runner {
             if Instant::now() >= sample_at {
                 sample_at = Instant::now() + SAMPLE_INTERVAL;
                 self.shared().rates.sample(Instant::now());
+                status::report_stalls(self, &image);
                 status::publish_metrics(self, &image);
             }
         }
@@ -198,6 +191,7 @@ impl Runner {
             .map(|it| it.topic_defaults)
             .unwrap_or_default();
         let (mut assignments, mut led) = (BTreeMap::<String, Vec<_>>::new(), BTreeMap::new());
+        let mut probes = BTreeMap::new();
         let (mut topics, mut leaders) = (BTreeSet::new(), BTreeSet::new());
         for (id, mirror) in image.links().mirrors_of(&self.name) {
             let Some(topic) = image.topic_by_id(id).filter(|_| !mirror.is_promoted()) else {
@@ -211,11 +205,18 @@ impl Runner {
                     continue;
                 }
                 led.insert(key, None);
-                if !mirror.is_fetching() || mirror.stops.contains_key(&key.partition) {
+                if has_other_history(image, key) {
                     continue;
                 }
                 topics.insert(Arc::clone(&topic.name));
-                match directory.leader(&topic.name, mirror.source_id, key.partition) {
+                let leader = directory.leader(&topic.name, mirror.source_id, key.partition);
+                if let Ok((address, _)) = leader {
+                    probes.insert(key, (Arc::<str>::from(address), Arc::clone(&topic.name)));
+                }
+                if !mirror.is_fetching() || mirror.stops.contains_key(&key.partition) {
+                    continue;
+                }
+                match leader {
                     Ok((address, source_epoch)) => assignments
                         .entry(address.to_owned())
                         .or_default()
@@ -261,7 +262,11 @@ impl Runner {
                 self.log_stop(image, key, &trouble.cause);
                 progress.source = None;
             }
+            if has_other_history(image, key) {
+                progress.source = None;
+            }
             progress.unassigned = unassigned;
+            progress.probe = probes.remove(&key);
         }
     }
 
@@ -336,20 +341,34 @@ impl Runner {
                 );
             }
         }
+        let now = Instant::now();
+        keys.retain(|key| {
+            self.shared()
+                .progress
+                .entry(*key)
+                .or_default()
+                .poll_seal(now)
+        });
         if keys.is_empty() {
             return;
         }
         let (outcomes, mut seals) = (self.host.shards.seal(keys.clone()), Vec::new());
+        let mut oldest: Option<Instant> = None;
         for (key, outcome) in keys.into_iter().zip(outcomes) {
             let mut shared = self.shared();
             let progress = shared.progress.entry(key).or_default();
             progress.trouble = outcome.as_ref().err().map(Trouble::passing);
             if let Ok(mut seal) = outcome {
-                seal.source_end = progress.source.map(|(_, end)| end);
+                // An old sighting does not show that nothing is lost.
+                let is_known = progress.lag(seal.end, now).is_some();
+                seal.source_end = progress.source.filter(|_| is_known).map(|it| it.end);
+                let seen = progress.source.map(|it| it.asked);
+                oldest = oldest.into_iter().chain(seen).min();
                 seals.push((key, seal));
             }
         }
         if !seals.is_empty() {
+            self.shared().seen_at_seal = oldest;
             let partitions = seals.len();
             if self
                 .host
@@ -363,6 +382,13 @@ impl Runner {
             }
         }
     }
+}
+
+/// Whether the source's offsets no longer tell what the mirror lacks.
+fn has_other_history(image: &MetadataImage, key: PartitionKey) -> bool {
+    let mirror = image.links().mirror(key.topic_id);
+    let stop = mirror.and_then(|it| it.stops.get(&key.partition));
+    matches!(stop, Some(Stop::Truncated { .. } | Stop::Diverged { .. }))
 }
 
 /// Kafka Streams deletes what it has processed from its repartition topics, and nothing else deletes there.

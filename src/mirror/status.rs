@@ -5,12 +5,14 @@ use std::time::Instant;
 
 use super::api::{LinkStatus, PartitionState, PartitionStatus, Stage, TopicStatus};
 use super::directory::Trouble;
-use super::runner::{Progress, Runner};
-use crate::base::Offset;
+use super::progress::{Progress, STALL_TIME};
+use super::runner::{Runner, Shared};
+use crate::base::{Offset, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::cluster::controller::links::select;
 use crate::cluster::links::{Mirror, Phase};
 use crate::observability::node_metrics::LinkMetrics;
+use crate::storage::log_manager::PartitionKey;
 
 /// Rates are taken over so many samples, which are a second apart.
 const SAMPLES_KEPT: usize = 6;
@@ -52,10 +54,7 @@ impl Rates {
 /// `None` if the image lacks the link.
 pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStatus> {
     let link = image.links().get(&runner.name)?;
-    let keys: Vec<_> = runner.shared().progress.keys().copied().collect();
-    let mut ranges = BTreeMap::new();
-    let found = keys.iter().zip(runner.host.shards.ranges(keys.clone()));
-    ranges.extend(found.filter_map(|(key, range)| Some((*key, range.ok()?.1))));
+    let ranges = high_watermarks(runner);
     let shared = runner.shared();
     let (mut topics, mut blocking_topics) = (Vec::new(), BTreeSet::new());
     for (topic, mirror) in select(image, &runner.name, &[]).ok()? {
@@ -109,7 +108,7 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
         source_records_per_second,
         seconds_left: None,
         stopped_partitions: 0,
-        source_seen_ms: shared.source_seen.map(|it| it.0),
+        source_seen_ms: source_seen_ms(&shared, image.links().has_ended(&runner.name)),
         groups_synced_ms: sync.groups.synced.map(|it| it.0),
         groups: sync.groups.count,
         groups_active_at_source: sync.groups.active.clone(),
@@ -126,6 +125,59 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
     };
     status.sum_up();
     Some(status)
+}
+
+/// Of the partitions that this node leads.
+fn high_watermarks(runner: &Runner) -> BTreeMap<PartitionKey, Offset> {
+    let keys: Vec<_> = runner.shared().progress.keys().copied().collect();
+    let found = keys.iter().zip(runner.host.shards.ranges(keys.clone()));
+    found
+        .filter_map(|(key, range)| Some((*key, range.ok()?.1)))
+        .collect()
+}
+
+/// The oldest of the partitions' last sightings.
+fn source_seen_ms(shared: &Shared, has_ended: bool) -> Option<i64> {
+    let sightings = shared.progress.values().filter_map(|it| it.source);
+    let oldest = sightings.map(|it| it.asked).min();
+    let seen = oldest.or(shared.seen_at_seal.filter(|_| has_ended))?;
+    Some(TimestampMs::now().0 - i64::try_from(seen.elapsed().as_millis()).ok()?)
+}
+
+/// Makes it a problem of the link if partitions do not advance, whatever the cause. Stopped ones are counted apart.
+pub(super) fn report_stalls(runner: &Runner, image: &MetadataImage) {
+    let (offsets, now) = (high_watermarks(runner), Instant::now());
+    let problem = {
+        let shared = &mut *runner.shared();
+        for (key, progress) in &mut shared.progress {
+            if progress.handle_high_watermark(offsets.get(key).copied(), now) {
+                shared.moved = Some(now);
+            }
+        }
+        let mut stalled = shared.progress.iter().filter_map(|(key, progress)| {
+            let mirror = image.links().mirror(key.topic_id)?;
+            let trouble = progress.unassigned.as_ref().or(progress.trouble.as_ref());
+            let is_stopped = mirror.stops.contains_key(&key.partition)
+                || trouble.is_some_and(|it| it.is_lasting);
+            let topic = image.topic_by_id(key.topic_id)?;
+            (mirror.is_fetching() && !is_stopped && progress.is_stalled(shared.moved, now))
+                .then_some((&topic.name, key.partition, trouble))
+        });
+        let first = stalled.next();
+        let others = match stalled.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        first.map(|(topic, partition, trouble)| {
+            let advice = "check the source, the link's --throttle, and the disks and replicas here";
+            format!(
+                "the copy of {topic}-{partition}{others} has stalled for over {} s: {}",
+                STALL_TIME.as_secs(),
+                trouble.map_or(advice, |it| it.cause.as_str())
+            )
+        })
+    };
+    runner.set_problem("stalled", problem);
 }
 
 fn stage(phase: Phase) -> Stage {
@@ -174,13 +226,14 @@ fn of_partition(
         ),
         // A partition that was added after the promotion.
         None if mirror.is_promoted() => (Some(Offset::ZERO), Some(Offset::ZERO)),
-        None => (led.map(|it| it.1), source.map(|(_, end)| end)),
+        None => (led.map(|it| it.1), source.map(|it| it.end)),
     };
-    let from = end.map(|end| {
-        source
-            .filter(|_| seal.is_none())
-            .map_or(end, |(start, _)| end.max(start))
-    });
+    let lag = match seal.is_some() || mirror.is_promoted() {
+        true => source_end
+            .zip(end)
+            .map(|(theirs, ours)| theirs.0.saturating_sub(ours.0).max(0).unsigned_abs()),
+        false => led.and_then(|(progress, end)| progress.lag(end, Instant::now())),
+    };
     PartitionStatus {
         partition,
         leader: -1,
@@ -188,8 +241,7 @@ fn of_partition(
         cause,
         end: end.map(|it| it.0),
         source_end: source_end.map(|it| it.0),
-        lag: (source_end.zip(from))
-            .map(|(end, from)| end.0.saturating_sub(from.0).max(0).unsigned_abs()),
+        lag,
         aborted_transactions: seal.map_or(0, |it| it.aborted_transactions),
     }
 }
@@ -206,14 +258,16 @@ pub(super) fn publish_metrics(runner: &Runner, image: &MetadataImage) {
         copied_records,
         ..LinkMetrics::default()
     };
+    let mut are_following = true;
     for (topic, partition) in status.partitions() {
         if topic.state != Stage::Promoted && partition.leader == node.0 {
+            are_following &= partition.is_following();
             metrics.partitions += 1;
             metrics.stopped_partitions += u64::from(partition.state == PartitionState::Stopped);
             metrics.lag = metrics.lag.saturating_add(partition.lag.unwrap_or(0));
         }
     }
-    let is_beyond = |(key, end): &(&crate::storage::log_manager::PartitionKey, &Offset)| {
+    let is_beyond = |(key, end): &(&PartitionKey, &Offset)| {
         let seal = image
             .links()
             .mirror(key.topic_id)
@@ -227,6 +281,6 @@ pub(super) fn publish_metrics(runner: &Runner, image: &MetadataImage) {
         .iter()
         .filter(is_beyond)
         .count() as u64;
-    metrics.seconds_left = status.seconds_for(metrics.lag);
+    metrics.seconds_left = status.seconds_for(metrics.lag, are_following);
     (runner.host.state.metrics().node().links()).insert(runner.name.clone(), metrics);
 }

@@ -3,6 +3,7 @@
 mod acls;
 mod coverage;
 mod producers;
+mod stalls;
 mod tombstones;
 
 use kafka_protocol::messages::txn_offset_commit_request::{

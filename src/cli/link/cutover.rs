@@ -330,7 +330,10 @@ fn print_losses(before: &LinkStatus, after: &LinkStatus) -> Result<(), Failure> 
     print_line(&format!(
         "lost: {} that the source was known to have, and whatever it took after it was last seen, {}",
         counted(lost, "record"),
-        ago(before.source_seen_ms)
+        ago(after
+            .source_seen_ms
+            .filter(|_| after.state == Stage::Promoted)
+            .or(before.source_seen_ms))
     ))?;
     if unknown > 0 {
         print_line(&format!(

@@ -82,7 +82,7 @@ fn print_summary(link: &LinkStatus) -> Result<(), Failure> {
         print_line(&format!("excluded:  {}", link.excluded_topics.join(",")))?;
     }
     if link.state != Stage::Promoted {
-        let seen = match link.problems.is_empty() {
+        let seen = match link.problems.is_empty() && link.lag.is_some() {
             true => String::new(),
             false => format!("; the source was last seen {}", ago(link.source_seen_ms)),
         };
@@ -116,12 +116,10 @@ fn print_summary(link: &LinkStatus) -> Result<(), Failure> {
 
 pub(super) fn time_left(link: &LinkStatus) -> String {
     match link.seconds_left {
-        _ if link.stopped_partitions > 0 || (link.lag == Some(0) && !link.problems.is_empty()) => {
-            "unknown".to_owned()
-        }
+        _ if link.stopped_partitions > 0 => "unknown".to_owned(),
         Some(0) => "none, caught up".to_owned(),
         Some(seconds) => duration(seconds),
-        None if link.lag.is_some() => "unknown, the lag does not shrink".to_owned(),
+        None if link.lag > Some(0) => "unknown, the lag does not shrink".to_owned(),
         None => "unknown".to_owned(),
     }
 }

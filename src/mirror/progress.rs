@@ -1,0 +1,166 @@
+//! What a node knows of one mirror partition that it leads: where the source ends, and whether the copy moves.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::directory::Trouble;
+use crate::base::{LeaderEpoch, Offset};
+use crate::cluster::links::Stop;
+
+/// An older sighting of the source's end does not show that a mirror is caught up.
+const SIGHTING_AGE_MAX: Duration = Duration::from_secs(5);
+/// A partition that is not caught up and copies nothing for so long is stalled.
+pub(super) const STALL_TIME: Duration = Duration::from_secs(10);
+/// For a last look at the source's end, so that a failover reports what it loses.
+const SEAL_WAIT_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Progress {
+    pub source: Option<Sighting>,
+    /// The address of the source's leader, and the topic. `None` if the source's end cannot be read or would mean nothing.
+    pub probe: Option<(Arc<str>, Arc<str>)>,
+    /// When [`super::ends`] last asked for the end, with or without success.
+    pub probed: Option<Instant>,
+    /// Why no fetcher has it.
+    pub unassigned: Option<Trouble>,
+    pub trouble: Option<Trouble>,
+    /// Not in the metadata yet.
+    pub stop: Option<(LeaderEpoch, Stop)>,
+    pub has_skipped: bool,
+    /// When it last got nothing from a fetch in which a partition before it got batches.
+    pub queued: Option<Instant>,
+    /// Its high watermark, and when that last moved or was known to be the source's.
+    advanced: Option<(Option<Offset>, Instant)>,
+    seal_due: Option<Instant>,
+}
+
+/// The source's log, at some time between `asked` and `received`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sighting {
+    pub start: Offset,
+    pub end: Offset,
+    pub asked: Instant,
+    pub received: Instant,
+}
+
+impl Progress {
+    /// Returns by how many offsets the source has grown.
+    pub fn handle_sighting(&mut self, mut new: Sighting) -> u64 {
+        let former = self.source.unwrap_or(new);
+        // Of two requests that overlap, either may have been served first.
+        if new.asked < former.received {
+            new.end = new.end.max(former.end);
+            new.asked = new.asked.max(former.asked);
+        }
+        self.source = Some(new);
+        (new.end.0 - former.end.0).max(0).unsigned_abs()
+    }
+
+    /// What a mirror with this high watermark lacks at least. It is 0 only while the source responds.
+    pub fn lag(&self, high_watermark: Offset, now: Instant) -> Option<u64> {
+        let source = self.source?;
+        let lag = (source.end.0 - high_watermark.max(source.start).0).max(0);
+        let has_failed_since = self.probed > Some(source.received);
+        let is_current = !has_failed_since && now < source.asked + SIGHTING_AGE_MAX;
+        (lag > 0 || is_current).then_some(lag.unsigned_abs())
+    }
+
+    /// `None` if the replica does not tell. Returns whether it has moved.
+    pub fn handle_high_watermark(&mut self, offset: Option<Offset>, now: Instant) -> bool {
+        let has_moved = self.advanced.is_none_or(|(former, _)| former != offset);
+        if has_moved || offset.and_then(|it| self.lag(it, now)) == Some(0) {
+            self.advanced = Some((offset, now));
+        }
+        has_moved
+    }
+
+    /// To wait behind other partitions is no stall while those move, as one last did at `any_moved`.
+    pub fn is_stalled(&self, any_moved: Option<Instant>, now: Instant) -> bool {
+        let active = self.advanced.map(|it| it.1).max(self.queued.min(any_moved));
+        active.is_some_and(|it| now >= it + STALL_TIME)
+    }
+
+    /// The first call asks for a last look at the source's end.
+    pub fn poll_seal(&mut self, now: Instant) -> bool {
+        let due = *self.seal_due.get_or_insert(now);
+        !self.awaits_probe() || now >= due + SEAL_WAIT_MAX
+    }
+
+    pub fn awaits_probe(&self) -> bool {
+        self.probe.is_some() && self.probed < self.seal_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sighting(end: i64, asked: Instant, received: Instant) -> Sighting {
+        Sighting {
+            start: Offset::ZERO,
+            end: Offset(end),
+            asked,
+            received,
+        }
+    }
+
+    fn clock() -> impl Fn(u64) -> Instant {
+        let start = Instant::now();
+        move |second| start + Duration::from_secs(second)
+    }
+
+    #[test]
+    fn a_lag_of_zero_needs_a_recent_sighting_and_no_failure_since() {
+        let at = clock();
+        for row in [
+            (9, 0, 4, Some(0)),
+            (9, 0, 5, None),
+            (9, 1, 1, None),
+            (7, 1, 60, Some(2)),
+        ] {
+            let (high_watermark, probed, now, expected) = row;
+            let mut progress = Progress::default();
+            progress.handle_sighting(sighting(9, at(0), at(0)));
+            progress.probed = Some(at(probed));
+            assert_eq!(
+                progress.lag(Offset(high_watermark), at(now)),
+                expected,
+                "{row:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_later_request_lowers_the_sources_end() {
+        let (at, mut progress) = (clock(), Progress::default());
+        for (end, asked, received, lag) in [(9, 0, 2, 9), (8, 1, 3, 9), (7, 4, 5, 7)] {
+            progress.handle_sighting(sighting(end, at(asked), at(received)));
+            assert_eq!(progress.lag(Offset::ZERO, at(received)), Some(lag));
+        }
+    }
+
+    #[test]
+    fn a_partition_is_stalled_unless_it_is_caught_up_moves_or_waits_for_others_that_move() {
+        let at = clock();
+        for row in [
+            (Some(9), 5, None, 9, true),
+            (None, 5, None, 9, true),
+            (Some(5), 5, None, 0, false),
+            (Some(9), 6, None, 0, false),
+            (Some(9), 5, Some(9), 9, false),
+            (Some(9), 5, Some(9), 0, true),
+        ] {
+            let (source_end, high_watermark, queued, any_moved, expected) = row;
+            let mut progress = Progress::default();
+            progress.handle_high_watermark(Some(Offset(5)), at(0));
+            progress.source = source_end.map(|it| sighting(it, at(9), at(9)));
+            progress.queued = queued.map(&at);
+            progress.handle_high_watermark(Some(Offset(high_watermark)), at(10));
+            assert_eq!(
+                progress.is_stalled(Some(at(any_moved)), at(10)),
+                expected,
+                "{row:?}"
+            );
+        }
+    }
+}
